@@ -1,8 +1,10 @@
 //! States in the builder of a node.
 
-use std::{collections::BTreeSet, fmt, path::Path};
+use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
 
-use rivven_cluster::{Cluster, DataPlane, StartError, duties::MetadataOnly, lifecycle::ClusterBuilder};
+use rivven_cluster::{
+    Cluster, DataPlane, StartError, duties::MetadataOnly, lifecycle::ClusterBuilder, services::Service,
+};
 use rivven_cluster_runtime::bootstrap::Hosting as _;
 use rivven_cluster_state::states::StateChange;
 
@@ -70,6 +72,20 @@ impl<D> StateBuilder<D> {
 }
 
 impl<D: DataPlane> StateBuilder<D> {
+    /// Like [`ClusterBuilder::data_plane`].
+    pub fn data_plane<P: DataPlane>(self, plane: P) -> StateBuilder<P> {
+        StateBuilder {
+            cluster: self.cluster.data_plane(plane),
+            states: self.states,
+        }
+    }
+
+    /// Like [`ClusterBuilder::service`].
+    pub fn service(mut self, service: Arc<dyn Service>) -> Self {
+        self.cluster = self.cluster.service(service);
+        self
+    }
+
     /// Starts the node, like [`Cluster::start`]. The states load their data afterwards; [`Cluster::wait_ready`] waits for
     /// them.
     ///
@@ -98,6 +114,9 @@ fn check(states: &[(String, Box<dyn Opener>)]) -> Result<(), String> {
         if opener.version() == 0 {
             return Err(format!("state {name} has `VERSION` 0; begin with 1"));
         }
+        opener
+            .check_types()
+            .map_err(|cause| format!("state {name}: {cause}"))?;
     }
     match states.len() > StateChange::MAX_STATES {
         true => Err(format!(

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 /// Code of the failures that a [`Replicated`](crate::Replicated) repeats by itself until its time is up.
 const UNAVAILABLE: &str = "state-unavailable";
 
+const ANSWER_LOST: &str = "answer-lost";
+
+pub(crate) const UNKNOWN: &str = "state-unknown";
+
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
@@ -54,6 +58,14 @@ impl StateError {
             name,
             format!("{what} does not fit its type: {cause}; {remedy}"),
         )
+    }
+
+    pub(crate) fn answer_lost(name: &str, cause: impl fmt::Display) -> Self {
+        Self::new(ANSWER_LOST, name, cause).or_acted(true)
+    }
+
+    pub(crate) fn is_answer_lost(&self) -> bool {
+        self.code == ANSWER_LOST
     }
 
     pub(crate) fn too_large(name: &str, what: &str, size: usize, limit: usize) -> Self {

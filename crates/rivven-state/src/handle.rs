@@ -1,5 +1,6 @@
 //! [`Replicated`]: the handle through which a program changes and reads a state.
 
+mod batch_limit;
 mod batcher;
 mod route;
 
@@ -11,7 +12,8 @@ use tokio::time::Instant;
 use self::{batcher::Batcher, route::Route};
 use crate::{
     error::StateError,
-    state::{Messages, Origin, decode, decode_command, encode},
+    machine::round_trip,
+    state::{Messages, decode},
     wire::{Freshness, MAX_REQUEST_BYTES, Query, check_name},
 };
 
@@ -120,12 +122,10 @@ impl<M: Messages> Replicated<M> {
         let batcher = Arc::clone(&self.batcher);
         let timeout = self.timeout;
         let version = M::version_of(&command);
-        // A command that its own type cannot read must not fail the others of its batch.
-        let bytes = encode(&command)
-            .and_then(|bytes| decode_command::<M>(version, &bytes, Origin::Caller).map(|_| bytes));
+        let encoded = round_trip::encode_command::<M>(version, &command);
         async move {
             let name = &batcher.route.name;
-            let bytes = checked(name, "the command", bytes)?;
+            let bytes = checked(name, "the command", encoded)?;
             let (index, answer) = batcher
                 .propose(version, bytes.into(), Instant::now() + timeout)
                 .await?;
@@ -152,7 +152,7 @@ impl<M: Messages> Replicated<M> {
         let batcher = Arc::clone(&self.batcher);
         let timeout = self.timeout;
         let freshness = freshness.into();
-        let bytes = encode(&query);
+        let bytes = round_trip::encode_query::<M>(&query);
         async move {
             let route = &batcher.route;
             let name = &batcher.route.name;

@@ -1,5 +1,6 @@
 //! [`Host`]: all replicas of a node, and the handlers of their calls.
 
+mod relay;
 mod report;
 
 use std::{
@@ -22,12 +23,16 @@ use rivven_cluster::{
 use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
 use tokio::time::timeout;
 
+use self::relay::relay;
 use crate::{
     error::StateError,
     local::Local,
     machine::Opener,
     replica::{Pace, Replica},
-    wire::{AskAcknowledged, AskReport, Image, Locate, MayJoin, Propose, Query, SendImage, check_name},
+    wire::{
+        AskAcknowledged, AskReport, FetchAnswers, Image, Locate, MayJoin, Propose, Query, SendImage,
+        check_name,
+    },
 };
 
 /// Time limit for the program to sync a state at shutdown, and to let go of it.
@@ -39,6 +44,7 @@ const STOP_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
     me: NodeId,
+    node: Arc<HostParts>,
     replicas: BTreeMap<String, Arc<Replica>>,
 }
 
@@ -60,6 +66,7 @@ impl Host {
         let host = Arc::new(Self {
             me: node.context.local.node,
             replicas: replicas.collect(),
+            node: Arc::clone(&node),
         });
         register(&node.router, &Arc::downgrade(&host));
         let raft = Arc::clone(&node.raft);
@@ -99,12 +106,22 @@ impl Host {
 
 fn register(router: &Router, host: &Weak<Host>) {
     serve::<Propose, _>(router, host, |host, caller, request| async move {
-        host.replica(&request.name)?
-            .propose(request, caller.deadline)
-            .await
+        match host.replica(&request.name) {
+            Ok(replica) => replica.propose(request, caller.deadline).await,
+            Err(error) => relay::<Propose, _, _>(&host.node, request, error, caller.deadline).await,
+        }
     });
     serve::<Query, _>(router, host, |host, caller, request| async move {
-        host.replica(&request.name)?.query(request, caller.deadline).await
+        match host.replica(&request.name) {
+            Ok(replica) => replica.query(request, caller.deadline).await,
+            Err(error) => relay::<Query, _, _>(&host.node, request, error, caller.deadline).await,
+        }
+    });
+    serve::<FetchAnswers, _>(router, host, |host, caller, request| async move {
+        match host.replica(&request.name) {
+            Ok(replica) => replica.answers(request, caller.deadline).await,
+            Err(error) => relay::<FetchAnswers, _, _>(&host.node, request, error, caller.deadline).await,
+        }
     });
     serve::<Locate, _>(router, host, |host, _, ()| async move { host.me });
     serve::<AskReport, _>(router, host, |host, _, (name, has_doubts)| async move {

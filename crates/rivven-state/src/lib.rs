@@ -5,11 +5,13 @@
 //! | Replicate a type that fits into memory | [`State`], [`WithStates::state`] |
 //! | Replicate a database of your own | [`DiskState`], [`WithStates::disk_state`] |
 //! | Change and read it, on a node or in another program | [`StateAccess::state`], [`Replicated`] |
+//! | Find mistakes in it with a test | [`StateCheck`] |
 //! | Change its types from one release to the next | [`State::VERSION`], [`pin()`] |
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 
 mod builder;
+mod check;
 mod error;
 mod group;
 mod handle;
@@ -25,6 +27,7 @@ mod state;
 mod wire;
 
 pub use builder::{StateBuilder, WithStates};
+pub use check::{CheckError, StateCheck};
 pub use error::StateError;
 pub use handle::{Receipt, Replicated, StateAccess};
 pub use pin::{PinError, pin, pin_messages};

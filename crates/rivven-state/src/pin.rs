@@ -6,6 +6,7 @@ mod sample;
 use std::{collections::BTreeSet, fmt, fs, io, path::Path};
 
 use self::describe::describe;
+pub(crate) use self::describe::parts;
 use crate::state::{Messages, State};
 
 /// Types that have no version of their own, so that they may only get further variants.

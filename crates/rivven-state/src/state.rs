@@ -14,7 +14,8 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 ///
 /// The methods run on threads where blocking is allowed. All types are encoded with
 /// [postcard](https://docs.rs/postcard), which has no field names: `flatten`, `untagged` and `skip_serializing_if` do not
-/// work. Fields that serde skips are not replicated.
+/// work, nor does `skip` on a variant other than the last. Fields that serde skips are not replicated; see
+/// [`Self::after_load`].
 pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Change of the state, of at most 1 MiB.
     type Command: Serialize + DeserializeOwned + 'static;
@@ -35,6 +36,17 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Answers a query. No command is applied meanwhile. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Reply;
+
+    /// Rebuilds derived data, such as an index in a field that serde skips. Runs whenever the state was decoded, also
+    /// for the initial value and after [`Self::upgrade`], before any command or query.
+    fn after_load(&mut self) {}
+
+    /// Hash for the comparison of replicas, which must be equal on equal replicas, in every build of this version. Supply
+    /// one that `apply` keeps current if the state is large, or if its encoding has an order that means nothing.
+    /// Default: `None`, which hashes all that serde encodes.
+    fn content_hash(&self) -> Option<u64> {
+        None
+    }
 
     /// Lowest version that can read `command`. It is refused until every member has that version, so name the earlier
     /// one for commands that have not changed: they then go on during an upgrade. Default: [`Self::VERSION`].
@@ -160,6 +172,8 @@ pub trait DiskState: Messages + Send + Sync {
 
     /// Fills a state that was opened in a new directory with an image of `version`, which is not above its own. It may
     /// use many transactions: the directory counts only once it is complete. `input` is buffered.
+    ///
+    /// Remove the rows that `open` creates in a new directory: the result must equal the image.
     ///
     /// # Errors
     /// The new directory is deleted, and the node tries again later.

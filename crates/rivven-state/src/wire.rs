@@ -1,5 +1,7 @@
 //! Methods that handles and other nodes call. `docs/formats/state.md` describes them.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use rivven_cluster::{
     Consistency, NodeId,
@@ -17,7 +19,7 @@ use crate::error::StateError;
 /// Maximum size in bytes of a command, of the commands of one batch, and of a query.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
 
-/// Maximum size in bytes of a reply, and of the answers to one batch.
+/// Maximum size in bytes of a reply, and of the answers in one message.
 pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
 
 /// Maximum number of commands in one batch.
@@ -54,6 +56,12 @@ methods! {
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
     /// Highest command of a generation that the node may have acknowledged; `None` if it does not run the state.
     pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, (String, u64) => Option<u64>;
+    /// Answers to the applied commands in a range of indexes, as far as they fit into one reply.
+    pub(crate) FetchAnswers = 0x0707, "state.answers", Client, 256 => REPLY,
+        Request<Range<u64>> => Result<Vec<Result<Bytes, StateError>>, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
+            Declaration::writes(Request::keys, |request, _| Ok(Err(request.not_granted("write"))), Cost::READ);
+    };
 }
 
 impl<B> Request<B> {

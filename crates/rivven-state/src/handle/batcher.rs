@@ -2,7 +2,7 @@
 //! so many callers share one entry of the log.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -15,10 +15,10 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::route::Route;
+use super::{batch_limit::BatchLimit, route::Route};
 use crate::{
     error::StateError,
-    wire::{Batch, MAX_BATCH, MAX_REQUEST_BYTES, Propose, Proposed},
+    wire::{Batch, FetchAnswers, MAX_REQUEST_BYTES, Propose, Proposed},
 };
 
 /// Maximum memory in bytes of the commands that wait in one handle, and the part that each takes besides its content.
@@ -52,6 +52,7 @@ struct Line {
     batches: u64,
     /// Highest index that the handle has seen.
     seen: u64,
+    limit: BatchLimit,
     /// Last failure of the batch that is being sent.
     trouble: Option<StateError>,
 }
@@ -62,7 +63,7 @@ impl Line {
         let mut taken = Vec::<Waiting>::new();
         let mut bytes = 0;
         while let Some(next) = self.waiting.front()
-            && taken.len() < MAX_BATCH
+            && taken.len() < self.limit.get()
             && taken.first().is_none_or(|first| {
                 first.version == next.version && bytes + next.bytes.len() <= MAX_REQUEST_BYTES
             })
@@ -76,6 +77,11 @@ impl Line {
         }
         taken
     }
+}
+
+fn latest_deadline(commands: &[Waiting]) -> Instant {
+    let deadlines = commands.iter().map(|command| command.deadline);
+    deadlines.max().unwrap_or_else(Instant::now)
 }
 
 pub(super) struct Batcher {
@@ -171,24 +177,73 @@ impl Batcher {
                 }
                 commands
             };
-            let (first, answers) = match self.send(&commands).await {
-                Ok(applied) => applied,
-                Err(error) => (0, vec![Err(error); commands.len()]),
-            };
-            for ((command, answer), index) in commands.into_iter().zip(answers).zip(first..) {
-                let _ = command.answer.send(answer.map(|bytes| (index, bytes)));
+            match self.send(&commands).await {
+                Ok((first, answers)) => self.deliver(commands, first, answers).await,
+                Err(error) => {
+                    for command in commands {
+                        let _ = command.answer.send(Err(error.clone()));
+                    }
+                }
             }
             // Lets the callers that were just answered add their next commands.
             tokio::task::yield_now().await;
         }
     }
 
+    /// Gives the callers of a batch, which was applied from index `first` on, their answers. Fetches those that did not
+    /// fit into the reply.
+    async fn deliver(&self, commands: Vec<Waiting>, first: u64, answers: Vec<Result<Bytes, StateError>>) {
+        let count = commands.len();
+        let deadline = latest_deadline(&commands);
+        let mut open: BTreeMap<u64, Waiting> = (first..).zip(commands).collect();
+        let mut received = Vec::from_iter((first..).zip(answers));
+        let mut largest_answer = 0;
+        while !received.is_empty() {
+            let mut lacking = Vec::new();
+            for (index, answer) in received {
+                if answer.as_ref().is_err_and(StateError::is_answer_lost) {
+                    lacking.push((index, answer));
+                } else if let Some(command) = open.remove(&index) {
+                    largest_answer = largest_answer.max(answer.as_ref().map_or(0, Bytes::len));
+                    let _ = command.answer.send(answer.map(|bytes| (index, bytes)));
+                }
+            }
+            // Once a fetch brings none of them, they are lost.
+            received = self.fetch(&open, deadline).await;
+            if received.is_empty() {
+                for (index, error) in lacking {
+                    if let Some(command) = open.remove(&index) {
+                        let _ = command.answer.send(error.map(|bytes| (index, bytes)));
+                    }
+                }
+            }
+        }
+        lock(&self.line).limit.record(count, largest_answer);
+    }
+
+    /// Answers to the `open` commands, by index. Empty if the node has none of them, as one of release 0.1.3 has not.
+    async fn fetch(
+        &self,
+        open: &BTreeMap<u64, Waiting>,
+        deadline: Instant,
+    ) -> Vec<(u64, Result<Bytes, StateError>)> {
+        let Some((first, last)) = open.keys().next().zip(open.keys().next_back()) else {
+            return Vec::new();
+        };
+        let request = self.route.request(*first..last + 1);
+        let Ok(Ok(answers)) = self.route.attempt::<FetchAnswers>(&request, deadline).await else {
+            return Vec::new();
+        };
+        let mut answers = Vec::from_iter((*first..).zip(answers));
+        answers.retain(|(index, _)| open.contains_key(index));
+        if answers.iter().all(|(_, answer)| answer.is_err()) {
+            answers.clear();
+        }
+        answers
+    }
+
     async fn send(&self, commands: &[Waiting]) -> Result<(u64, Vec<Result<Bytes, StateError>>), StateError> {
-        let deadline = commands
-            .iter()
-            .map(|command| command.deadline)
-            .max()
-            .unwrap_or_else(Instant::now);
+        let deadline = latest_deadline(commands);
         let mut request = self.route.request(Batch {
             proposer: self.id,
             number: 0,

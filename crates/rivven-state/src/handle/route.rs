@@ -106,7 +106,8 @@ impl Route {
         }
     }
 
-    async fn attempt<M: Method>(
+    /// Makes a call once.
+    pub(super) async fn attempt<M: Method>(
         &self,
         request: &M::Request,
         deadline: Instant,

@@ -3,6 +3,10 @@
 use std::{io::Read as _, path::Path};
 
 use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
+use super::{
+    byte_sum::{ByteSum, SummingReader},
+    round_trip,
+};
 use crate::{
     image::{ImageReader, Mark},
     queue::Command,
@@ -21,6 +25,10 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
 
     fn is_in_memory(&self) -> bool {
         false
+    }
+
+    fn check_types(&self) -> Result<(), String> {
+        round_trip::check_messages::<S>()
     }
 
     fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
@@ -45,16 +53,7 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
         image: Option<&mut ImageReader<'_>>,
     ) -> Result<Box<dyn Machine>, Failure> {
         let mut replica = Replica(run("open", || self.0(dir))?);
-        if let Some(image) = image {
-            check_version::<S>(image)?;
-            run("read_image", || {
-                replica.0.read_image(image.version, image)?;
-                match image.read(&mut [0])? {
-                    0 => Ok(()),
-                    _ => Err("it has not read the image to its end".into()),
-                }
-            })?;
-        }
+        let received = image.map(|image| replica.read_image(image)).transpose()?;
         replica.apply(&[], mark)?;
         replica.sync(mark)?;
         // Without its mark, the state would apply commands twice after a restart.
@@ -62,7 +61,61 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
             true => Ok(()),
             false => Err("it does not return the mark that `apply` got with no commands".into()),
         })?;
+        if let Some(Received { version, sum }) = received
+            && version == S::VERSION
+        {
+            replica.check_equals_source(sum)?;
+        }
         Ok(Box::new(replica))
+    }
+}
+
+/// Image that a new replica has read.
+struct Received {
+    version: u32,
+    sum: ByteSum,
+}
+
+impl<S: DiskState> Replica<S> {
+    fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<Received, Failure> {
+        check_version::<S>(image)?;
+        let version = image.version;
+        let mut input = SummingReader {
+            input: image,
+            sum: ByteSum::default(),
+        };
+        run("read_image", || {
+            self.0.read_image(version, &mut input)?;
+            match input.read(&mut [0])? {
+                0 => Ok(()),
+                _ => Err("it has not read the image to its end".into()),
+            }
+        })?;
+        Ok(Received {
+            version,
+            sum: input.sum,
+        })
+    }
+
+    /// Checks that this new replica would write the image that it has read, whose sum is `source`.
+    ///
+    /// Otherwise it would serve other data than its source, and two such copies would outvote that. A state whose
+    /// `write_content` differs from its `write_image` says that equal data may have different images, so only the
+    /// periodic comparison can judge it.
+    fn check_equals_source(&self, source: ByteSum) -> Result<(), Failure> {
+        let sum = |content: Content| {
+            let mut sum = ByteSum::default();
+            content(&mut sum).map(|()| sum)
+        };
+        let image = sum(self.image()?)?;
+        if image == source || image != sum(self.comparable()?)? {
+            return Ok(());
+        }
+        run("read_image", || {
+            Err("the filled replica differs from the image; remove the rows that `open` creates in a new directory, \
+                 and read all that `write_image` writes"
+                .into())
+        })
     }
 }
 

@@ -16,6 +16,19 @@ pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<u64, Error> {
     value.serialize(Hasher(0))
 }
 
+/// Whether the type of this name yields its items in an order that means nothing. Adapters such as `map` keep the order
+/// of their first argument.
+fn is_unordered(name: &str) -> bool {
+    let mut types = name.split('<').map(|name| name.trim_start_matches('&'));
+    let source = types.find(|name| !name.starts_with("core::iter::adapters::"));
+    source.is_some_and(|source| {
+        let is_collection = ["HashMap", "HashSet", "BinaryHeap"]
+            .iter()
+            .any(|end| source.ends_with(end));
+        is_collection || source.starts_with("std::collections::hash::")
+    })
+}
+
 /// Hash of all parts so far, in their order.
 struct Hasher(u64);
 
@@ -112,8 +125,7 @@ impl Serializer for Hasher {
 
     /// Serde passes a set as a sequence; only its type tells that the order means nothing.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<u64, Error> {
-        let container = type_name::<I>().split('<').next().unwrap_or_default();
-        if container.ends_with("HashSet") || container.ends_with("BinaryHeap") {
+        if is_unordered(type_name::<I>()) {
             return self.collect_map(items.into_iter().map(|item| (item, ())));
         }
         let mut items = items.into_iter();
@@ -222,6 +234,21 @@ mod tests {
         let mut other = value();
         other.entry(7).or_default().insert(99);
         assert_ne!(of(&value()), of(&other));
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the order is what is tested")]
+    fn a_hash_map_that_is_written_as_a_list_has_no_order() {
+        let hashes = || {
+            let map = HashMap::<u32, u32>::from_iter((0..50).map(|key| (key, key)));
+            [
+                Hasher(0).collect_seq(&map),
+                Hasher(0).collect_seq(map.iter()),
+                Hasher(0).collect_seq(map.keys().map(|key| key + 1)),
+            ]
+        };
+        assert_eq!(hashes(), hashes());
+        assert!(!is_unordered(type_name::<&Vec<HashSet<u8>>>()));
     }
 
     #[test]

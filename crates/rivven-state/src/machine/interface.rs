@@ -27,6 +27,9 @@ pub(crate) trait Opener: Send + Sync {
 
     fn is_in_memory(&self) -> bool;
 
+    /// Checks that the types of the program survive their encoding.
+    fn check_types(&self) -> Result<(), String>;
+
     /// Checks that a command can be decoded. Does not block.
     fn check(&self, version: u32, command: &[u8]) -> Result<(), Failure>;
 

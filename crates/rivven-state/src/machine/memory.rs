@@ -8,8 +8,8 @@ use std::{
 
 use rivven_cluster::disk::{self, File, PacedWriter};
 
-use super::hash;
 use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
+use super::{hash, round_trip};
 use crate::{
     image::{ImageReader, ImageWriter, Mark},
     queue::Command,
@@ -35,6 +35,11 @@ impl<S: State> Opener for InMemory<S> {
 
     fn is_in_memory(&self) -> bool {
         true
+    }
+
+    fn check_types(&self) -> Result<(), String> {
+        round_trip::check_messages::<S>()?;
+        round_trip::check_state(&self.0)
     }
 
     fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
@@ -76,7 +81,7 @@ impl<S: State> Opener for InMemory<S> {
 
 impl<S: State> Replica<S> {
     fn decode(file: PathBuf, version: u32, bytes: &[u8]) -> Result<Self, Failure> {
-        let state = match version < S::VERSION {
+        let mut state = match version < S::VERSION {
             true => run("upgrade", || {
                 S::upgrade(Encoded {
                     version,
@@ -86,14 +91,18 @@ impl<S: State> Replica<S> {
             })?,
             false => run("deserialize", || decode(bytes))?,
         };
+        run("after_load", || {
+            state.after_load();
+            Ok(())
+        })?;
         let bytes = AtomicU64::new(bytes.len() as u64);
         Ok(Self { state, file, bytes })
     }
 
-    /// Encodes the state, and proves that it can be decoded: the image may become its only copy.
+    /// Encodes the state, and proves that it decodes to the same value: the image may become its only copy.
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         let bytes = run("serialize", || encode(&self.state))?;
-        run("deserialize", || decode::<S>(&bytes).map(drop))?;
+        run("deserialize", || round_trip::check::<S>(&bytes))?;
         Ok(bytes)
     }
 }
@@ -127,7 +136,10 @@ impl<S: State> Machine for Replica<S> {
     }
 
     fn comparable(&self) -> Result<Content, Failure> {
-        let hash = run("serialize", || Ok(hash::of(&self.state)?))?;
+        let hash = match run("content_hash", || Ok(self.state.content_hash()))? {
+            Some(hash) => hash,
+            None => run("serialize", || Ok(hash::of(&self.state)?))?,
+        };
         Ok(written(hash.to_le_bytes().into()))
     }
 }

@@ -1,7 +1,12 @@
 //! Description of a type, from the calls of its `Deserialize`. Each pass follows one path into the type and ends there,
 //! so it needs no values of the type.
 
-use std::{any::type_name, cell::Cell, collections::BTreeMap};
+use std::{
+    any::type_name,
+    cell::Cell,
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess,
@@ -22,37 +27,70 @@ struct Found {
     identity: Option<&'static str>,
 }
 
+/// Part of a type, such as a field or a variant.
+pub(crate) struct Part {
+    /// Number of the part to take in each type that contains it.
+    path: Vec<usize>,
+    /// The same path for people.
+    pub(crate) name: String,
+    kind: String,
+}
+
+impl Part {
+    /// Smallest `T` that contains this part; `None` if the type refuses it.
+    pub(crate) fn value<T: DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(Sample::along(&self.path)).ok()
+    }
+}
+
 /// One line for each part of `T`, whose path begins with `name`.
 pub(super) fn describe<T: DeserializeOwned>(name: &str) -> Vec<String> {
-    let mut lines = Vec::new();
+    let parts = parts::<T>(name).into_iter();
+    parts
+        .map(|part| format!("{}: {}", part.name, part.kind))
+        .collect()
+}
+
+/// `T` itself, under `name`, and all its parts.
+pub(crate) fn parts<T: DeserializeOwned>(name: &str) -> Vec<Part> {
+    let mut all = Vec::new();
     let mut known = BTreeMap::new();
     let mut open = vec![(Vec::new(), name.to_owned())];
     while let Some((path, name)) = open.pop() {
         let found = Cell::new(None);
-        drop(T::deserialize(Probe {
+        let probe = Probe {
             path: &path,
             found: &found,
-        }));
+        };
+        // A type may panic at the made-up values before the part.
+        drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(probe))));
+        let mut note = |kind| {
+            all.push(Part {
+                path: path.clone(),
+                name: name.clone(),
+                kind,
+            });
+        };
         let Some(Found {
             kind,
             parts,
             identity,
         }) = found.take().filter(|_| path.len() < MAX_DEPTH)
         else {
-            lines.push(format!("{name}: unknown"));
+            note("unknown".to_owned());
             continue;
         };
         if let Some(first) = identity.map(|identity| known.entry(identity).or_insert_with(|| name.clone()))
             && *first != name
         {
-            lines.push(format!("{name}: like {first}"));
+            note(format!("like {first}"));
             continue;
         }
-        lines.push(format!("{name}: {kind}"));
+        note(kind);
         let parts = parts.into_iter().enumerate().rev();
         open.extend(parts.map(|(at, part)| ([&path[..], &[at]].concat(), format!("{name}/{part}"))));
     }
-    lines
+    all
 }
 
 /// Deserializer that takes the parts of `path`, and notes the type that it finds then.

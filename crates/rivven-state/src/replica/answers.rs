@@ -72,10 +72,10 @@ impl Answers {
             _ => {
                 let cause = format!(
                     "command {index} was applied, but its answer is too old, cannot be encoded, or exceeds the fixed limit of \
-                     {} MiB for the answers of one batch; query the state",
+                     {} MiB; query the state",
                     MAX_REPLY_BYTES >> 20
                 );
-                Err(StateError::new("answer-lost", name, cause).or_acted(true))
+                Err(StateError::answer_lost(name, cause))
             }
         };
         (first..first + count).map(answer).collect()

@@ -1,6 +1,6 @@
 //! Commands and queries of handles. A node whose replica does not serve passes them on once.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{
@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{data::Replica, readers::MAX_WAITING};
 use crate::{
-    error::StateError,
+    error::{StateError, UNKNOWN},
     local::{MAX_DELAY, Phase, Progress},
     sequencer::{Entry, Sequenced, Sequencer},
-    wire::{Batch, Freshness, MAX_BATCH, MAX_REPLY_BYTES, Propose, Proposed, Query, Request},
+    wire::{Batch, FetchAnswers, Freshness, MAX_BATCH, MAX_REPLY_BYTES, Propose, Proposed, Query, Request},
 };
 
 /// Longest time by which a node gives up before its caller, so that the cause arrives.
@@ -58,6 +58,25 @@ impl Replica {
             Err(error) => self.relay::<Query, _, _>(request, error, deadline).await,
             reply => reply,
         }
+    }
+
+    /// Answers that did not fit into the reply to their batch.
+    pub(crate) async fn answers(
+        &self,
+        request: Request<Range<u64>>,
+        deadline: Instant,
+    ) -> Result<Vec<Result<Bytes, StateError>>, StateError> {
+        let first = request.body.start;
+        let count = request.body.end.saturating_sub(first).min(MAX_BATCH as u64);
+        {
+            let answers = lock(&self.answers);
+            if answers.find(first).is_some() {
+                return Ok(answers.get(&self.local.name, first, count));
+            }
+        }
+        let error = self.unavailable("this replica lacks the answers");
+        self.relay::<FetchAnswers, _, _>(request, error, before(deadline))
+            .await
     }
 
     /// Image for a backup.
@@ -117,7 +136,11 @@ impl Replica {
             .call::<M>(leader, &request, CallCtx::until(deadline))
             .await;
         let answer = answer.unwrap_or_else(|failed| Err(StateError::of_call(&local.name, &failed)));
-        answer.map_err(|there| there.or_acted(error.may_have_acted()))
+        answer.map_err(|there| match there.code() == UNKNOWN {
+            // The cluster's leader need not run the state, and another attempt may find a node that does.
+            true => error,
+            false => there.or_acted(error.may_have_acted()),
+        })
     }
 
     async fn propose_here(&self, batch: &Batch, deadline: Instant) -> Result<Proposed, StateError> {

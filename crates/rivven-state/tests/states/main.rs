@@ -7,6 +7,11 @@
 )]
 
 #[expect(dead_code, reason = "its `main`")]
+#[path = "../../examples/bank.rs"]
+mod bank;
+mod check;
+mod handles;
+#[expect(dead_code, reason = "its `main`")]
 #[path = "../../examples/ledger.rs"]
 mod ledger;
 #[cfg(target_os = "linux")]

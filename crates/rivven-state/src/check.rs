@@ -1,0 +1,133 @@
+//! [`StateCheck`]: a test that finds the mistakes of a state before a cluster does.
+
+mod runs;
+mod subject;
+
+use std::{fmt, marker::PhantomData, path::Path};
+
+use self::subject::{Sample, Subject};
+use crate::{
+    machine::{InMemory, OnDisk, Opener, round_trip},
+    state::{BoxError, DiskState, Messages, State},
+};
+
+/// First difference that a [`StateCheck`] has found, with its likely cause.
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct CheckError(String);
+
+/// Like `Display`, since that is what a failed test prints.
+impl fmt::Debug for CheckError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Test of a state that needs no cluster. It applies your sample commands to several replicas, and compares their
+/// answers, their data and their replies to your sample queries after each command.
+///
+/// | One replica | Finds |
+/// |---|---|
+/// | runs a second later | a clock, randomness, the order of a `HashMap` |
+/// | gets all commands in one call | an `apply` that depends on its batch |
+/// | is restarted after each command | data that is not stored, such as a field that serde skips |
+/// | crashes after each command | a mark that is not stored with its commands |
+/// | is refilled after each command | a table that the image lacks, a row that `open` creates |
+///
+/// It sees only what the samples reach: give it commands that change and delete, and a query for each table.
+///
+/// ```
+/// use rivven_state::{State, StateCheck};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Sum(u64);
+///
+/// impl State for Sum {
+///     type Command = u64;
+///     type Answer = ();
+///     type Query = ();
+///     type Reply = u64;
+///
+///     fn apply(&mut self, number: u64) {
+///         self.0 += number;
+///     }
+///
+///     fn query(&self, (): ()) -> u64 {
+///         self.0
+///     }
+/// }
+///
+/// StateCheck::in_memory(Sum(0)).commands([3, 4]).queries([()]).run()?;
+/// # Ok::<(), rivven_state::CheckError>(())
+/// ```
+#[must_use = "only `run` checks anything"]
+pub struct StateCheck<M> {
+    subject: Subject,
+    /// The release before.
+    previous: Option<Subject>,
+    messages: PhantomData<fn() -> M>,
+}
+
+impl<M> fmt::Debug for StateCheck<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StateCheck").finish_non_exhaustive()
+    }
+}
+
+impl<S: State> StateCheck<S> {
+    /// Check of a state in memory that begins with `initial`.
+    pub fn in_memory(initial: S) -> Self {
+        Self::of(Box::new(InMemory(initial)))
+    }
+}
+
+impl<S: DiskState + 'static> StateCheck<S> {
+    /// Check of a state on disk; `open` is the function for [`disk_state`](crate::WithStates::disk_state).
+    pub fn on_disk(open: impl Fn(&Path) -> Result<S, BoxError> + Send + Sync + 'static) -> Self {
+        Self::of(Box::new(OnDisk(open)))
+    }
+}
+
+impl<M: Messages> StateCheck<M> {
+    fn of(opener: Box<dyn Opener>) -> Self {
+        Self {
+            subject: Subject::new(opener),
+            previous: None,
+            messages: PhantomData,
+        }
+    }
+
+    /// Adds sample commands, which are applied in this order.
+    pub fn commands(mut self, commands: impl IntoIterator<Item = M::Command>) -> Self {
+        for command in commands {
+            let version = M::version_of(&command);
+            let encoded = round_trip::encode_command::<M>(version, &command);
+            self.subject.add(Sample::Command { version }, encoded);
+        }
+        self
+    }
+
+    /// Adds sample queries, which are all asked after each command.
+    pub fn queries(mut self, queries: impl IntoIterator<Item = M::Query>) -> Self {
+        for query in queries {
+            self.subject
+                .add(Sample::Query, round_trip::encode_query::<M>(&query));
+        }
+        self
+    }
+
+    /// Also checks a rolling upgrade from the release before: for each of its commands, one replica changes to this
+    /// release at that command. They must all end with the same data.
+    pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
+        self.previous = Some(previous.subject);
+        self
+    }
+
+    /// Runs the check in a temporary directory. Blocks for at least a second.
+    ///
+    /// # Errors
+    /// The first difference or failure, with its likely cause.
+    pub fn run(self) -> Result<(), CheckError> {
+        runs::all(&self.subject, self.previous.as_ref()).map_err(CheckError)
+    }
+}

@@ -1,0 +1,200 @@
+//! Runs of a check: one that records what an undisturbed replica does, and others that must do the same.
+
+use std::{slice, time::Duration};
+
+use super::subject::{Replica, Subject, View};
+use crate::machine::{Answer, ByteSum, Failure};
+
+/// Pause after the first run, so that a clock with a resolution of seconds has moved on.
+const CLOCK_STEP: Duration = Duration::from_millis(1_010);
+
+const HASH_ORDER: &str = "the answer has the order of a `HashMap` or `HashSet`; sort it, or use a `BTreeMap`";
+
+/// What happens to a replica after each command.
+#[derive(Clone, Copy)]
+enum Event {
+    Nothing,
+    Restart,
+    Crash,
+    Refill,
+}
+
+impl Event {
+    const fn replica(self) -> &'static str {
+        match self {
+            Self::Nothing => "a second replica",
+            Self::Restart => "a restarted replica",
+            Self::Crash => "a replica that has crashed and replayed its commands",
+            Self::Refill => "a refilled replica",
+        }
+    }
+
+    const fn likely_cause(self, is_in_memory: bool) -> &'static str {
+        match (self, is_in_memory) {
+            (Self::Nothing, _) => {
+                "the state depends on a clock, on randomness, on a global or on the order of a `HashMap`; put times and \
+                 random numbers into the command"
+            }
+            (_, true) => "serde skips a field; encode it, or rebuild it in `after_load`",
+            (Self::Restart, false) => {
+                "`sync` does not store all data, or `open` does not load it or changes it"
+            }
+            (Self::Crash, false) => "`apply` does not store the mark and the commands in one transaction",
+            (Self::Refill, false) => {
+                "`write_image` or `read_image` forgets a table, or `read_image` keeps rows that `open` creates"
+            }
+        }
+    }
+}
+
+/// Answer to one command, and the replica after it.
+struct Step {
+    answer: Option<Answer>,
+    view: View,
+}
+
+/// Runs all checks. The order matters: a cause is only likely once the runs before have passed.
+pub(super) fn all(subject: &Subject, previous: Option<&Subject>) -> Result<(), String> {
+    subject.check()?;
+    let expected = run(subject, Event::Nothing)?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the program under test reads the real clock"
+    )]
+    std::thread::sleep(CLOCK_STEP);
+    for event in [Event::Nothing, Event::Restart, Event::Crash, Event::Refill] {
+        let found = run(subject, event)?;
+        for (command, (expected, found)) in (1..).zip(expected.iter().zip(&found)) {
+            let Some(difference) = step_difference(expected, found) else {
+                continue;
+            };
+            let cause = match is_reordered(expected, found) {
+                true => HASH_ORDER,
+                false => event.likely_cause(subject.opener.is_in_memory()),
+            };
+            let replica = event.replica();
+            return Err(format!(
+                "at command {command}, {replica} {difference}. Likely cause: {cause}"
+            ));
+        }
+    }
+    if let Some(last) = expected.last() {
+        check_one_batch(subject, &last.view)?;
+    }
+    previous.map_or(Ok(()), |previous| check_upgrades(subject, previous))
+}
+
+fn run(subject: &Subject, event: Event) -> Result<Vec<Step>, String> {
+    let mut replica = Replica::new(subject).map_err(|failure| format!("at the start, {failure}"))?;
+    let mut steps = Vec::new();
+    for command in &subject.commands {
+        let index = command.index;
+        let answers = replica.apply(slice::from_ref(command));
+        let answer = answers
+            .map_err(|failure| format!("at command {index}, {failure}"))?
+            .pop();
+        let failed = |failure: Failure| format!("at command {index}, in {}, {failure}", event.replica());
+        replica = disturb(subject, replica, event).map_err(failed)?;
+        let view = replica.view().map_err(failed)?;
+        steps.push(Step { answer, view });
+    }
+    Ok(steps)
+}
+
+/// Returns the replica after `event`, at the same command.
+fn disturb<'a>(subject: &'a Subject, replica: Replica<'a>, event: Event) -> Result<Replica<'a>, Failure> {
+    let index = replica.index;
+    match event {
+        Event::Nothing => Ok(replica),
+        Event::Refill => replica.refilled(),
+        Event::Restart => {
+            replica.sync()?;
+            let replica = replica.reopen(subject)?;
+            match replica.index == index {
+                true => Ok(replica),
+                false => Err(Failure::new(
+                    "`mark` is not the one that `apply` got before `sync`",
+                )),
+            }
+        }
+        Event::Crash => {
+            let mut replica = replica.reopen(subject)?;
+            let durable = replica.index;
+            let commands = subject.commands.iter();
+            for command in commands.filter(|command| (durable + 1..=index).contains(&command.index)) {
+                replica.apply(slice::from_ref(command))?;
+            }
+            Ok(replica)
+        }
+    }
+}
+
+fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
+    let replica = "a replica that got all commands in one call";
+    let view = || {
+        let mut replica = Replica::new(subject)?;
+        replica.apply(&subject.commands)?;
+        replica.view()
+    };
+    let found = view().map_err(|failure: Failure| format!("in {replica}, {failure}"))?;
+    view_difference(expected, &found).map_or(Ok(()), |difference| {
+        Err(format!(
+            "{replica} {difference}. Likely cause: `apply` does something once for each call, or does not see the \
+             effects of earlier commands in the same call"
+        ))
+    })
+}
+
+fn check_upgrades(subject: &Subject, previous: &Subject) -> Result<(), String> {
+    previous
+        .check()
+        .map_err(|cause| format!("in the release before, {cause}"))?;
+    let upgraded_after = |count: usize| {
+        let (before, after) = previous.commands.split_at(count);
+        let view = || {
+            let mut replica = Replica::new(previous)?;
+            replica.apply(before)?;
+            replica.sync()?;
+            let mut replica = replica.reopen(subject)?;
+            replica.apply(after)?;
+            replica.view()
+        };
+        view().map_err(|failure: Failure| format!("in an upgrade after {count} commands, {failure}"))
+    };
+    let expected = upgraded_after(0)?;
+    for count in 1..=previous.commands.len() {
+        if let Some(difference) = view_difference(&expected, &upgraded_after(count)?) {
+            return Err(format!(
+                "a replica that is upgraded after command {count} {difference} than one that is upgraded before it. \
+                 Likely cause: the upgrade derives data that later commands change, or an old command has another effect. \
+                 Each node is upgraded at another command, so derive such data in a command of the new version"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn step_difference(expected: &Step, found: &Step) -> Option<String> {
+    let hash = |step: &Step| step.answer.as_ref().map(|answer| answer.hash);
+    match hash(expected) == hash(found) {
+        true => view_difference(&expected.view, &found.view),
+        false => Some("gives another answer".to_owned()),
+    }
+}
+
+fn view_difference(expected: &View, found: &View) -> Option<String> {
+    let mut replies = expected.replies.iter().zip(&found.replies);
+    match replies.position(|(expected, found)| expected != found) {
+        Some(at) => Some(format!("gives another reply to query {}", at + 1)),
+        None => (expected.data != found.data).then(|| "has other data".to_owned()),
+    }
+}
+
+/// Whether the answers differ only in the order of their parts.
+fn is_reordered(expected: &Step, found: &Step) -> bool {
+    let Some((expected, found)) = expected.answer.as_ref().zip(found.answer.as_ref()) else {
+        return false;
+    };
+    let sum = |answer: &Answer| answer.bytes.as_deref().map(ByteSum::of);
+    expected.hash != found.hash && sum(expected) == sum(found)
+}

@@ -1,0 +1,65 @@
+//! [`BatchLimit`]: the number of commands that a handle sends together.
+
+use crate::wire::{MAX_BATCH, MAX_REPLY_BYTES};
+
+/// Limit of a handle that has seen no answer yet.
+const FIRST: usize = 16;
+
+/// Factor by which the limit rises after a batch that has reached it.
+const GROWTH: usize = 4;
+
+/// Maximum number of commands in the next batch.
+///
+/// A replica keeps its latest answers in a fixed amount of memory, so the answers to a large batch could displace one
+/// another before they are sent. Their size is known only afterwards. So the limit starts low, rises only while batches
+/// reach it, and falls to the number of the largest recent answers that fit into one reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BatchLimit(usize);
+
+impl Default for BatchLimit {
+    fn default() -> Self {
+        Self(FIRST)
+    }
+}
+
+impl BatchLimit {
+    pub(super) const fn get(self) -> usize {
+        self.0
+    }
+
+    /// Adjusts the limit after a batch of `commands`, whose largest answer had `largest_answer` bytes.
+    pub(super) fn record(&mut self, commands: usize, largest_answer: usize) {
+        let grown = if commands >= self.0 {
+            self.0 * GROWTH
+        } else {
+            self.0
+        };
+        let fitting = MAX_REPLY_BYTES / largest_answer.max(1);
+        self.0 = grown.min(fitting).clamp(1, MAX_BATCH);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_rises_with_full_batches_and_falls_with_large_answers() {
+        let mut limit = BatchLimit::default();
+        let batches = [
+            (1, 8),
+            (16, 8),
+            (64, 8),
+            (256, 8),
+            (1_024, 8),
+            (3, 64 << 10),
+            (1, 9 << 20),
+            (1, 0),
+        ];
+        let limits = batches.map(|(commands, largest_answer)| {
+            limit.record(commands, largest_answer);
+            limit.get()
+        });
+        assert_eq!(limits, [16, 64, 256, 1_024, 1_024, 64, 1, 4]);
+    }
+}

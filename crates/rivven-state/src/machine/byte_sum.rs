@@ -1,0 +1,99 @@
+//! [`ByteSum`]: compares two encodings without regard to the order of their parts.
+
+use std::{
+    array,
+    io::{self, Read, Write},
+    sync::LazyLock,
+};
+
+use postcard::ser_flavors::Flavor;
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Hash of each value of a byte.
+static HASHES: LazyLock<[u64; 256]> = LazyLock::new(|| array::from_fn(|byte| xxh3_64(&byte.to_le_bytes())));
+
+/// Sum of a hash of each byte.
+///
+/// Equal values may be encoded in different orders, as the entries of a `HashMap` are, and neither serde nor an image
+/// tells where that is so. Another order of the same parts has the same sum; a changed, missing or additional part has
+/// another. So different sums prove different content, while equal sums miss only a change that exchanges bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ByteSum(u64);
+
+impl ByteSum {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let mut sum = Self::default();
+        sum.add(bytes);
+        sum
+    }
+
+    /// Sum of the encoding of `value`, which needs no memory for it.
+    pub(crate) fn of_encoded(value: &impl Serialize) -> postcard::Result<Self> {
+        postcard::serialize_with_flavor(value, Self::default())
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        let table = &*HASHES;
+        let hashes = bytes.iter().filter_map(|byte| table.get(usize::from(*byte)));
+        self.0 = hashes.fold(self.0, |sum, hash| sum.wrapping_add(*hash));
+    }
+}
+
+impl Write for ByteSum {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.add(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Flavor for ByteSum {
+    type Output = Self;
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.add(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Self> {
+        Ok(self)
+    }
+}
+
+/// Reader that sums the bytes that it yields.
+pub(crate) struct SummingReader<R> {
+    pub(crate) input: R,
+    pub(crate) sum: ByteSum,
+}
+
+impl<R: Read> Read for SummingReader<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(out)?;
+        self.sum.add(out.get(..read).unwrap_or_default());
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn only_the_order_of_the_bytes_does_not_count() {
+        assert_eq!(ByteSum::of(b"ab\0"), ByteSum::of(b"\0ba"));
+        let pairs = (0..=255).flat_map(|high| (0..=high).map(move |low| ByteSum::of(&[low, high]).0));
+        let singles = (0..=255).map(|byte| ByteSum::of(&[byte]).0);
+        let sums = BTreeSet::from_iter(pairs.chain(singles).chain([0]));
+        assert_eq!(sums.len(), 256 * 257 / 2 + 256 + 1);
+    }
+}

@@ -1,0 +1,152 @@
+//! Checks that values decode to what was encoded.
+//!
+//! Serde numbers the variants of an enum with those that have `#[serde(skip)]` when it encodes, and without them when it
+//! decodes. Each later variant then silently becomes the next one. Encoding the decoded value again reveals that.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::byte_sum::ByteSum;
+use crate::{
+    pin::parts,
+    state::{BoxError, Messages, Origin, State, decode, decode_command, encode},
+};
+
+const CHANGED: &str =
+    "it decodes to another value; if an enum has a variant with `#[serde(skip)]`, make that its last";
+
+/// Encodes a command of `version`, and checks that a replica decodes what was meant. One that cannot be decoded would
+/// fail the others of its batch.
+pub(crate) fn encode_command<M: Messages>(version: u32, command: &M::Command) -> Result<Vec<u8>, BoxError> {
+    let bytes = encode(command)?;
+    let decoded = decode_command::<M>(version, &bytes, Origin::Caller)?;
+    check_decoded(&decoded, &bytes)?;
+    Ok(bytes)
+}
+
+/// Encodes a query, and checks that a replica does not take it for another. One that cannot be decoded fails there.
+pub(crate) fn encode_query<M: Messages>(query: &M::Query) -> Result<Vec<u8>, BoxError> {
+    let bytes = encode(query)?;
+    check_unchanged::<M::Query>(&bytes)?;
+    Ok(bytes)
+}
+
+/// Checks that `decoded`, which was decoded from `bytes`, has the same content.
+fn check_decoded(decoded: &impl Serialize, bytes: &[u8]) -> Result<(), BoxError> {
+    match ByteSum::of_encoded(decoded) == Ok(ByteSum::of(bytes)) {
+        true => Ok(()),
+        false => Err(CHANGED.into()),
+    }
+}
+
+/// Checks that `bytes`, if they are a `T` at all, do not decode to another value.
+fn check_unchanged<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), BoxError> {
+    Origin::Caller
+        .decode::<T>(bytes)
+        .map_or(Ok(()), |decoded| check_decoded(&decoded, bytes))
+}
+
+/// Checks that `bytes` decode to the `T` that they were encoded from.
+pub(crate) fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), BoxError> {
+    check_decoded(&decode::<T>(bytes)?, bytes)
+}
+
+/// Refuses messages that would be changed on their way. A message that cannot be decoded at all fails alone when it is
+/// sent, so the others of its type stay usable.
+pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
+    check_samples::<M::Command>("Command", check_unchanged::<M::Command>)?;
+    check_samples::<M::Answer>("Answer", check_unchanged::<M::Answer>)?;
+    check_samples::<M::Query>("Query", check_unchanged::<M::Query>)?;
+    check_samples::<M::Reply>("Reply", check_unchanged::<M::Reply>)
+}
+
+/// Refuses a state that a restart or a refill would lose or change.
+pub(crate) fn check_state<S: State>(initial: &S) -> Result<(), String> {
+    check_samples::<S>("State", |bytes| {
+        let unreadable = |error| {
+            format!(
+                "it cannot be decoded: {error}; do without `flatten`, `untagged` and `skip_serializing_if`"
+            )
+        };
+        check_decoded(&decode::<S>(bytes).map_err(unreadable)?, bytes)
+    })?;
+    let checked = catch_unwind(AssertUnwindSafe(|| check::<S>(&encode(initial)?)));
+    let checked = checked.unwrap_or_else(|_| Err("its encoding has panicked".into()));
+    checked.map_err(|error| format!("its initial value does not survive its encoding: {error}"))
+}
+
+/// Runs `check` on the encoding of a made-up value for each part of `T`, such as each variant.
+fn check_samples<T: Serialize + DeserializeOwned>(
+    name: &str,
+    check: fn(&[u8]) -> Result<(), BoxError>,
+) -> Result<(), String> {
+    for part in parts::<T>(name) {
+        // The program may refuse a made-up value in any way, which says nothing about real ones.
+        let checked = catch_unwind(AssertUnwindSafe(|| {
+            Some(check(&encode(&part.value::<T>()?).ok()?))
+        }));
+        if let Ok(Some(Err(error))) = checked {
+            return Err(format!("`{}` does not survive its encoding: {error}", part.name));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, HashMap};
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    #[expect(dead_code, reason = "only the type counts")]
+    enum Shifted {
+        Guest,
+        #[serde(skip)]
+        Unset,
+        User,
+        Admin,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    #[expect(dead_code, reason = "only the type counts")]
+    enum Sound {
+        Leaf(HashMap<String, u8>),
+        #[serde(alias = "Tree")]
+        Branch(Vec<Self>),
+        #[serde(skip)]
+        Unset,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Nested {
+        None,
+        Some {
+            id: u64,
+            roles: BTreeMap<u8, Vec<Option<Shifted>>>,
+        },
+    }
+
+    fn strictly<T: Serialize + DeserializeOwned>() -> Result<(), String> {
+        check_samples::<T>("T", check::<T>)
+    }
+
+    #[test]
+    fn a_shifted_variant_is_found_at_any_depth() {
+        let error = strictly::<(String, Nested)>().unwrap_err();
+        assert!(
+            error.starts_with("`T/1/1 Some/1 roles/value/item/some/1 User` does"),
+            "{error}"
+        );
+        assert_eq!(strictly::<Sound>(), Ok(()));
+    }
+
+    #[test]
+    fn the_order_of_a_hash_map_is_no_change() {
+        let map = HashMap::<u32, String>::from_iter((0..300).map(|key| (key, key.to_string())));
+        check::<HashMap<u32, String>>(&encode(&map).unwrap()).unwrap();
+    }
+}

@@ -1,0 +1,295 @@
+//! [`StateCheck`] passes the examples, and finds the mistakes that users have made.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "clocks and the order of hashes are the mistakes to find"
+)]
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    fs,
+    io::{Read, Write},
+    path::{Path, PathBuf},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use rivven_state::{BoxError, CheckError, DiskState, Encoded, Messages, State, StateCheck};
+use serde::{Deserialize, Serialize};
+
+use crate::{bank::Bank, ledger::Ledger, salary};
+
+#[track_caller]
+fn assert_finds(result: Result<(), CheckError>, parts: [&str; 2]) {
+    let message = result.unwrap_err().to_string();
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+#[test]
+fn the_bank_and_the_ledger_pass() {
+    let transfer = |cents| ("ann".to_owned(), "bob".to_owned(), cents);
+    StateCheck::in_memory(Bank([("ann".into(), 100)].into()))
+        .commands([transfer(30), transfer(80), transfer(70)])
+        .queries(["ann".into(), "bob".into()])
+        .run()
+        .unwrap();
+    StateCheck::on_disk(Ledger::open)
+        .commands([salary(0), salary(9)])
+        .queries(["ann".into()])
+        .run()
+        .unwrap();
+}
+
+/// Mistakes of [`Numbers`].
+const NONE: u8 = 0;
+const CLOCK: u8 = 1;
+const HASH_ORDER: u8 = 2;
+const NOT_REBUILT: u8 = 3;
+const DERIVED_IN_UPGRADE: u8 = 4;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Numbers<const MISTAKE: u8> {
+    all: HashSet<u64>,
+    note: u64,
+    #[serde(skip)]
+    sum: u64,
+}
+
+impl<const MISTAKE: u8> State for Numbers<MISTAKE> {
+    /// Adds all numbers below it.
+    type Command = u64;
+    type Answer = Vec<u64>;
+    type Query = ();
+    type Reply = u64;
+
+    const VERSION: u32 = if MISTAKE == DERIVED_IN_UPGRADE { 2 } else { 1 };
+
+    fn apply(&mut self, end: u64) -> Vec<u64> {
+        self.all.extend(0..end);
+        self.sum = self.all.iter().sum();
+        if MISTAKE == CLOCK {
+            self.note = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        }
+        let mut all = Vec::from_iter(self.all.iter().copied());
+        if MISTAKE != HASH_ORDER {
+            all.sort_unstable();
+        }
+        all
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.sum
+    }
+
+    fn after_load(&mut self) {
+        if MISTAKE != NOT_REBUILT {
+            self.sum = self.all.iter().sum();
+        }
+    }
+
+    fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
+        let mut numbers: Self = old.decode()?;
+        numbers.note = numbers.all.len() as u64;
+        Ok(numbers)
+    }
+}
+
+fn numbers<const MISTAKE: u8>() -> StateCheck<Numbers<MISTAKE>> {
+    StateCheck::in_memory(Numbers::default())
+        .commands([1, 50])
+        .queries([()])
+}
+
+#[test]
+fn mistakes_of_a_state_in_memory_are_found() {
+    numbers::<NONE>().upgraded_from(numbers::<NONE>()).run().unwrap();
+    assert_finds(
+        numbers::<CLOCK>().run(),
+        ["at command 1, a second replica has other data", "a clock"],
+    );
+    assert_finds(
+        numbers::<HASH_ORDER>().run(),
+        ["at command 2, a second replica gives another answer", "sort it"],
+    );
+    assert_finds(
+        numbers::<NOT_REBUILT>().run(),
+        [
+            "a restarted replica gives another reply to query 1",
+            "`after_load`",
+        ],
+    );
+    assert_finds(
+        numbers::<DERIVED_IN_UPGRADE>()
+            .upgraded_from(numbers::<NONE>())
+            .run(),
+        [
+            "upgraded after command 1 has other data",
+            "in a command of the new version",
+        ],
+    );
+    assert_finds(
+        StateCheck::in_memory(Numbers::<NONE>::default()).run(),
+        ["no sample", "`commands`"],
+    );
+}
+
+/// State whose hash leaves out the time that it notes.
+#[derive(Default, Serialize, Deserialize)]
+struct OwnHash(Numbers<CLOCK>);
+
+impl State for OwnHash {
+    type Command = u64;
+    type Answer = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, end: u64) {
+        self.0.apply(end);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn content_hash(&self) -> Option<u64> {
+        Some(self.0.all.len() as u64)
+    }
+}
+
+#[test]
+fn replicas_are_compared_by_the_hash_that_the_state_supplies() {
+    StateCheck::in_memory(OwnHash::default())
+        .commands([3])
+        .run()
+        .unwrap();
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mistake {
+    None,
+    ImageLacksTable,
+    KeepsFirstRow,
+    StoresRowsWithoutMark,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Tables {
+    users: BTreeSet<String>,
+    changes: u64,
+}
+
+/// Users in a file. A new one has the user `admin`.
+struct Users {
+    file: PathBuf,
+    mistake: Mistake,
+    mark: Option<Vec<u8>>,
+    tables: Tables,
+}
+
+impl Users {
+    fn open(dir: &Path, mistake: Mistake) -> Result<Self, BoxError> {
+        let file = dir.join("users");
+        let mut users = Self {
+            file,
+            mistake,
+            mark: None,
+            tables: Tables::default(),
+        };
+        match fs::read(&users.file) {
+            Ok(bytes) => (users.mark, users.tables) = postcard::from_bytes(&bytes)?,
+            Err(_) => drop(users.tables.users.insert("admin".into())),
+        }
+        Ok(users)
+    }
+}
+
+impl Messages for Users {
+    /// Adds a user, or removes one that exists.
+    type Command = String;
+    type Answer = ();
+    type Query = ();
+    type Reply = (BTreeSet<String>, u64);
+}
+
+impl DiskState for Users {
+    type Image = Tables;
+
+    fn mark(&self) -> Result<Option<Vec<u8>>, BoxError> {
+        Ok(self.mark.clone())
+    }
+
+    fn apply(&mut self, names: Vec<String>, mark: &[u8]) -> Result<Vec<()>, BoxError> {
+        let answers = vec![(); names.len()];
+        for name in names {
+            self.tables.changes += 1;
+            if !self.tables.users.remove(&name) {
+                self.tables.users.insert(name);
+            }
+        }
+        if self.mistake == Mistake::StoresRowsWithoutMark {
+            self.sync()?;
+        }
+        self.mark = Some(mark.into());
+        Ok(answers)
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(fs::write(
+            &self.file,
+            postcard::to_allocvec(&(&self.mark, &self.tables))?,
+        )?)
+    }
+
+    fn query(&self, (): ()) -> Result<Self::Reply, BoxError> {
+        Ok((self.tables.users.clone(), self.tables.changes))
+    }
+
+    fn image(&self) -> Result<Tables, BoxError> {
+        let mut image = self.tables.clone();
+        if self.mistake == Mistake::ImageLacksTable {
+            image.changes = 0;
+        }
+        Ok(image)
+    }
+
+    fn write_image(image: Tables, out: &mut dyn Write) -> Result<(), BoxError> {
+        Ok(out.write_all(&postcard::to_allocvec(&image)?)?)
+    }
+
+    fn read_image(&mut self, _: u32, input: &mut dyn Read) -> Result<(), BoxError> {
+        let mut bytes = Vec::new();
+        input.read_to_end(&mut bytes)?;
+        let mut tables: Tables = postcard::from_bytes(&bytes)?;
+        if self.mistake == Mistake::KeepsFirstRow {
+            tables.users.append(&mut self.tables.users);
+        }
+        self.tables = tables;
+        Ok(())
+    }
+}
+
+#[test]
+fn mistakes_of_a_state_on_disk_are_found() {
+    let check = |mistake| {
+        StateCheck::on_disk(move |dir| Users::open(dir, mistake))
+            .commands(["ann".into(), "admin".into()])
+            .queries([()])
+            .run()
+    };
+    check(Mistake::None).unwrap();
+    assert_finds(
+        check(Mistake::ImageLacksTable),
+        [
+            "at command 1, a refilled replica gives another reply",
+            "forgets a table",
+        ],
+    );
+    assert_finds(
+        check(Mistake::KeepsFirstRow),
+        [
+            "at command 2, in a refilled replica",
+            "the rows that `open` creates",
+        ],
+    );
+    assert_finds(
+        check(Mistake::StoresRowsWithoutMark),
+        ["at command 1, a replica that has crashed", "one transaction"],
+    );
+}

@@ -1,0 +1,157 @@
+//! What a handle sends and receives is what the program meant.
+
+use std::collections::VecDeque;
+
+use futures_util::future::{join_all, try_join_all};
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, duties::MetadataOnly};
+use rivven_state::{Messages, prelude::*};
+use serde::{Deserialize, Serialize};
+
+use crate::{LIMIT, code};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Jobs(VecDeque<String>);
+
+impl State for Jobs {
+    /// Adds a job, or takes one.
+    type Command = Option<String>;
+    type Answer = Option<String>;
+    type Query = ();
+    type Reply = usize;
+
+    fn apply(&mut self, job: Option<String>) -> Option<String> {
+        let Some(job) = job else { return self.0.pop_front() };
+        self.0.push_back(job);
+        None
+    }
+
+    fn query(&self, (): ()) -> usize {
+        self.0.len()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_that_exceed_one_reply_all_arrive() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let builder = Cluster::builder(config).state("jobs", Jobs::default());
+    let node = builder.data_plane(MetadataOnly).start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    let jobs = node.state::<Jobs>("jobs").unwrap().with_timeout(LIMIT);
+    let job = |number: usize| format!("{number:02}").repeat(300 << 10);
+    for number in 0..40 {
+        jobs.propose(Some(job(number))).await.unwrap();
+    }
+    // The answers take 24 MiB, which is more than a replica keeps.
+    let taken = try_join_all((0..40).map(|_| jobs.propose(None))).await.unwrap();
+    for (number, receipt) in taken.into_iter().enumerate() {
+        assert!(receipt.answer == Some(job(number)), "job {number}");
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_state_passes_requests_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = ClusterConfig::dev_cluster(dir.path(), 3).unwrap();
+    let builder = |config: &ClusterConfig| Cluster::builder(config.clone()).state("old", Jobs::default());
+    let mut nodes = try_join_all(configs.iter().map(|config| builder(config).start()))
+        .await
+        .unwrap();
+    try_join_all(nodes.iter().map(|node| node.wait_ready(LIMIT)))
+        .await
+        .unwrap();
+    // A client talks to the leader.
+    let leader = nodes[0].status().controller.unwrap();
+    for (node, config) in nodes.iter_mut().zip(&configs) {
+        if node.node_id() != leader {
+            node.shutdown().await;
+            *node = builder(config)
+                .state("new", Jobs::default())
+                .start()
+                .await
+                .unwrap();
+            node.wait_ready(LIMIT).await.unwrap();
+        }
+    }
+    let upgraded = nodes.iter().find(|node| node.node_id() != leader).unwrap();
+    let jobs = upgraded.state::<Jobs>("new").unwrap().with_timeout(LIMIT);
+    jobs.propose(Some("first".into())).await.unwrap();
+
+    let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+        .await
+        .unwrap();
+    client
+        .kv()
+        .with_timeout(LIMIT)
+        .put("finds", "the leader")
+        .await
+        .unwrap();
+    let jobs = client.state::<Jobs>("new").unwrap().with_timeout(LIMIT);
+    assert_eq!(jobs.query(Linearizable, ()).await, Ok(1));
+    assert_eq!(jobs.propose(None).await.unwrap().answer.as_deref(), Some("first"));
+    assert_eq!(
+        code(client.state::<Jobs>("none").unwrap().propose(None).await),
+        "state-unknown"
+    );
+    join_all(nodes.iter().map(Cluster::shutdown)).await;
+}
+
+/// Serde decodes `Deposit` as `Withdraw`.
+#[derive(Serialize, Deserialize)]
+enum Shifted {
+    #[serde(skip)]
+    #[expect(dead_code, reason = "it only shifts the others")]
+    Unset,
+    Deposit(u64),
+    Withdraw(u64),
+}
+
+struct ShiftedMessages;
+
+impl Messages for ShiftedMessages {
+    type Command = Shifted;
+    type Answer = ();
+    type Query = Shifted;
+    type Reply = ();
+}
+
+#[derive(Serialize, Deserialize)]
+struct History(Vec<Shifted>);
+
+impl State for History {
+    type Command = u64;
+    type Answer = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, cents: u64) {
+        self.0.push(Shifted::Deposit(cents));
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_type_that_decodes_to_another_value_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let builder = Cluster::builder(config.clone()).state("history", History(Vec::new()));
+    let error = builder.start().await.unwrap_err();
+    assert_eq!(error.code(), "state-invalid");
+    assert!(error.to_string().contains("`#[serde(skip)]`"), "{error}");
+
+    let node = Cluster::builder(config)
+        .state("jobs", Jobs::default())
+        .start()
+        .await
+        .unwrap();
+    let handle = node.state::<ShiftedMessages>("jobs").unwrap();
+    let error = handle.propose(Shifted::Deposit(30)).await.unwrap_err();
+    assert!(error.to_string().contains("decodes to another value"), "{error}");
+    assert_eq!(
+        code(handle.query(Local, Shifted::Deposit(30)).await),
+        "state-encoding"
+    );
+    node.shutdown().await;
+}
