@@ -1,4 +1,4 @@
-//! Errors of a process that can open no further file.
+//! The limit of open files, and the errors of a process that has reached it.
 
 use std::{error::Error, io, iter};
 
@@ -16,4 +16,16 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     let inner = error.get_ref().map(|inner| inner as &(dyn Error + 'static));
     let mut causes = iter::successors(inner, |cause| Error::source(*cause));
     cfg!(unix) && (is_limit(error) || causes.any(|cause| cause.downcast_ref().is_some_and(is_limit)))
+}
+
+/// Number of files that this process may have open at present; [`usize::MAX`] if there is no limit, as on Windows.
+#[must_use]
+pub fn max_open_files() -> usize {
+    #[cfg(unix)]
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    #[cfg(not(unix))]
+    let limit = None::<u64>;
+    limit
+        .and_then(|files| files.try_into().ok())
+        .unwrap_or(usize::MAX)
 }

@@ -36,7 +36,7 @@ use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
     ballast::Ballast,
-    descriptors::is_out_of_descriptors,
+    descriptors::{is_out_of_descriptors, max_open_files},
     file::{File, is_full, write_anew},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},

@@ -18,7 +18,7 @@ pub(crate) struct FileBudget {
 
 impl FileBudget {
     pub(crate) fn of_process() -> Self {
-        Self::of(max_open_files())
+        Self::of(rivven_cluster::disk::max_open_files())
     }
 
     fn of(files: usize) -> Self {
@@ -33,20 +33,6 @@ impl FileBudget {
     pub(super) const fn watch_connections(self) -> usize {
         self.watches + self.watches / 8
     }
-}
-
-#[cfg(unix)]
-fn max_open_files() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    limit
-        .and_then(|files| files.try_into().ok())
-        .unwrap_or(usize::MAX)
-}
-
-/// Windows has no such limit for sockets.
-#[cfg(not(unix))]
-const fn max_open_files() -> usize {
-    usize::MAX
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Root {
         Self {
             path,
             lock,
-            files: OpenFiles::new(),
+            files: OpenFiles::new(disk::max_open_files()),
             reserve: Reserve::default(),
             splitting: Mutex::default(),
         }

@@ -10,11 +10,12 @@ use std::{
 use rivven_cluster::disk::File;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Number of files that stay open for their next use.
+/// Maximum number of files that stay open for their next use.
 const MAX_CACHED: usize = 256;
 
-/// Number of files that stay open for their sync.
-const MAX_PINNED: usize = 128;
+/// Share of the files of the process that may stay open for their next use. Half as many may stay open for their sync.
+/// The rest is for the Raft log, its snapshots and connections.
+const CACHED_SHARE: usize = 4;
 
 /// Cache of the most recently used files. Files are opened and closed outside its lock, because both may block.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ struct Cache<K> {
     /// Each file, with the value of `uses` at its last use.
     files: BTreeMap<K, (u64, Arc<File>)>,
     uses: u64,
+    capacity: usize,
 }
 
 /// File with unsynced writes. It stays open, because a sync through a later descriptor may miss that they have failed.
@@ -38,11 +40,17 @@ pub(super) struct Pinned {
 }
 
 impl<K: Copy + Ord> OpenFiles<K> {
-    pub(super) fn new() -> Self {
-        let files = BTreeMap::new();
+    /// Cache for a process that may have `max_open_files`.
+    pub(super) fn new(max_open_files: usize) -> Self {
+        let capacity = (max_open_files / CACHED_SHARE).clamp(2, MAX_CACHED);
+        let cache = Cache {
+            files: BTreeMap::new(),
+            uses: 0,
+            capacity,
+        };
         Self {
-            cache: Mutex::new(Cache { files, uses: 0 }),
-            pins: Arc::new(Semaphore::new(MAX_PINNED)),
+            cache: Mutex::new(cache),
+            pins: Arc::new(Semaphore::new(capacity / 2)),
         }
     }
 
@@ -93,7 +101,7 @@ impl<K: Copy + Ord> Cache<K> {
     /// Returns the file that had to go.
     fn insert(&mut self, key: K, file: Arc<File>) -> Option<Arc<File>> {
         let replaced = self.files.insert(key, (self.uses, file));
-        if self.files.len() <= MAX_CACHED {
+        if self.files.len() <= self.capacity {
             return replaced.map(|(_, file)| file);
         }
         let (&oldest, _) = self.files.iter().min_by_key(|(_, (used, _))| used)?;
