@@ -29,6 +29,8 @@ pub(crate) mod states;
 pub(crate) mod tokens;
 pub(crate) mod txn;
 pub(crate) mod watch;
+#[cfg(feature = "streams")]
+pub(crate) mod workers;
 
 use std::{
     any::TypeId,
@@ -83,6 +85,8 @@ pub(crate) struct Api {
     /// Producers by topic. Requests share them, because a partition remembers only so many.
     #[cfg(feature = "streams")]
     pub(crate) producers: Mutex<std::collections::BTreeMap<rivven_cluster::TopicId, rivven_log::Producer>>,
+    #[cfg(feature = "streams")]
+    pub(crate) workers: workers::Workers,
     /// Returns the OpenAPI document.
     pub(crate) openapi: fn() -> Result<Bytes, String>,
 }

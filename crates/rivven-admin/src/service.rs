@@ -86,6 +86,8 @@ impl AdminService {
         } = options;
         let max_watches = FileBudget::of_process().watches;
         Self(Arc::new(Api {
+            #[cfg(feature = "streams")]
+            workers: crate::handlers::workers::Workers::new(cluster.tasks()),
             admission: cluster.router().admission().clone(),
             cluster,
             access: AccessCheck::new(token),

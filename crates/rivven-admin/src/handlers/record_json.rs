@@ -116,7 +116,7 @@ impl Page {
     }
 }
 
-fn size(record: &Record) -> usize {
+pub(super) fn size(record: &Record) -> usize {
     // An empty header takes two bytes for its lengths.
     let headers = record
         .headers

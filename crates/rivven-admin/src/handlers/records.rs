@@ -10,7 +10,7 @@ use rivven_log::{LogClient, LogError, NewRecord, PartitionLog, Producer};
 use super::{
     Api, Params, Prepared, answer,
     long_poll::Wait,
-    record_json::{Addressed, Append, PAGE_BYTES, Page},
+    record_json::{Addressed, Append, PAGE_BYTES, Page, size},
     respond,
 };
 use crate::{
@@ -42,8 +42,9 @@ fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
 pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBody> {
     let topic = topic(params, "rivven/topics/")?;
     respond(async move |api, input| {
-        let records = input.json::<Append>()?.records;
-        drop(input);
+        let bytes = input.body.len();
+        let decode = move || input.json::<Append>();
+        let records = api.workers.run(bytes, decode).await?.records;
         let records = records
             .map_err(|cause| ApiError::bad_request("bad-record", cause, "correct it; none is stored"))?;
         if records.is_empty() {
@@ -154,7 +155,9 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
                 fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
             }
         }
-        ok(&Page::new(partition, from, fetched, limit))
+        let bytes = fetched.records.iter().take(limit).map(size).sum();
+        let encode = move || ok(&Page::new(partition, from, fetched, limit));
+        api.workers.run(bytes, encode).await
     })
 }
 
