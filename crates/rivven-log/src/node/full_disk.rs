@@ -44,8 +44,18 @@ impl Node {
         Some(capacity)
     }
 
-    /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it.
-    pub(super) fn renew_refusal(&self, capacity: &Capacity) {
+    /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it. Ends
+    /// the reports of refusals once a store that was full has room, so that nobody deletes further records for them.
+    ///
+    /// A refusal whose cause `capacity` never shows, such as a quota of the file system, ends by its age.
+    pub(super) fn review_refusals(&self, capacity: &Capacity) {
+        let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
+        if was_full && !capacity.is_full() && !capacity.would_refuse() {
+            self.change_faults(|faults| {
+                faults.refused_append = None;
+                faults.refused_piece = None;
+            });
+        }
         let has_refused = lock(&self.faults).refused_append.is_some();
         let is_needed = |replica: &Arc<Replica>| self.is_last_copy(replica.key);
         if capacity.would_refuse() && has_refused && self.replicas.assigned().iter().any(is_needed) {

@@ -172,6 +172,8 @@ pub(super) struct Faults {
     pub(super) refused_append: Option<Instant>,
     /// The same for a piece of a leader.
     pub(super) refused_piece: Option<Instant>,
+    /// Whether the store was full at its last measurement.
+    pub(super) was_full: bool,
     /// Message of `store-nearly-full`, while the store is so.
     pub(super) warning: Option<Advice>,
     /// Records that cannot be read, by replica and first offset.

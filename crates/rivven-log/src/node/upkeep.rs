@@ -73,7 +73,7 @@ pub(super) async fn run(node: Arc<Node>) {
 
 async fn review_space(node: Arc<Node>, report: Arc<Mutex<Report>>) {
     if let Some(capacity) = node.review_capacity().await {
-        node.renew_refusal(&capacity);
+        node.review_refusals(&capacity);
         node.give_up_full_replicas(&capacity);
         lock(&report).publish(&node, &capacity);
     }

@@ -2,7 +2,12 @@
 
 mod volume;
 
-use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt as _, symlink},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -11,7 +16,7 @@ use tokio::time::Instant;
 use self::volume::{VOLUME_MIB, Volume};
 use crate::{
     streams::Shell,
-    support::{LIMIT, prints, until},
+    support::{BINARY, LIMIT, prints, until},
 };
 
 /// Time in which a deletion must have returned its bytes.
@@ -90,6 +95,9 @@ async fn records_leave_room_for_keys_and_the_command_of_the_status_ends_a_full_d
         nearly_full(&shell)?.map_or(Ok(()), |finding| Err(anyhow::anyhow!("{finding}")))
     })
     .await;
+    let status = shell.admin("status -o json").output().unwrap().stdout;
+    let status = String::from_utf8(status).unwrap();
+    assert!(!status.contains("its store is full"), "{status}");
     until("appends go on", async || {
         ensure!(produce(&shell, 10).output()?.status.success());
         Ok(())
@@ -116,6 +124,12 @@ async fn a_node_goes_on_starts_and_frees_space_although_another_program_takes_ev
     shell.0.wait_ready(&[1], LIMIT).await.unwrap();
     shell.app("kv put greeting hello", b"");
 
+    // The other program takes what that start has released.
+    shell.0.kill_all().unwrap();
+    volume.fill();
+    shell.0.start_all().unwrap();
+    shell.0.wait_ready(&[1], LIMIT).await.unwrap();
+
     // Both ballasts are gone, so only whole segments can make the first room.
     shell.0.kill_all().unwrap();
     drop(fs::remove_file(volume.path.join("ballast")));
@@ -129,5 +143,33 @@ async fn a_node_goes_on_starts_and_frees_space_although_another_program_takes_ev
     shell.0.start_all().unwrap();
     shell.0.wait_ready(&[1], LIMIT).await.unwrap();
     assert_eq!(shell.app("kv get greeting", b"").trim(), "hello");
+    shell.0.kill_all().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_leave_file_descriptors_to_the_raft_log() {
+    const MAX_FILES: usize = 128;
+    let mut harness = Shell::prepare(1);
+    let script = harness.dir().join("few-files");
+    fs::write(
+        &script,
+        format!("#!/bin/sh\nulimit -n {MAX_FILES}\nexec '{BINARY}' \"$@\"\n"),
+    )
+    .unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    // A process that another test forks may still have the script open for writing.
+    until("the script can run", async || {
+        Ok(Command::new(&script).arg("--version").output()?)
+    })
+    .await;
+    harness.node_mut(1).unwrap().set_binary(&script);
+    let mut shell = Shell::start_prepared(harness).await;
+    prints(&mut shell.admin("topic create logs --partitions 160 --replication-factor 1"));
+    let lines = String::from_iter((0..1_000).map(|key| format!("{key}:record\n")));
+    shell.app("produce logs -K : --timeout 60s", lines.as_bytes());
+
+    let pid = shell.0.node(1).unwrap().pid().unwrap();
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+    assert!(open < MAX_FILES * 3 / 4, "{open} files are open");
     shell.0.kill_all().unwrap();
 }

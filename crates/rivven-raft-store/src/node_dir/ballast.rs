@@ -13,6 +13,9 @@ const MAX_BYTES: u64 = 256 << 20;
 /// Part of the ballast that only a start releases.
 const START_BYTES: u64 = 16 << 20;
 
+/// Smallest rest of the ballast with which a start can write its files.
+const MIN_KEPT_BYTES: u64 = 128 << 10;
+
 pub(crate) fn hold(dir: &Path) -> io::Result<()> {
     Ballast::of(dir).hold(bytes_on(rivven_disk::space(dir)?.size))
 }
@@ -22,12 +25,17 @@ pub(super) fn release_for_log(dir: &Path) -> bool {
     release(dir, START_BYTES)
 }
 
-/// Releases the whole ballast, if the volume has less free space than that.
+/// Releases most of the ballast, if the volume has less free space than that. A program that goes on filling the volume
+/// takes what the node does not use at once, so a part stays for the next start.
 pub(super) fn release_for_start(dir: &Path) {
     let held = Ballast::of(dir).held();
     if held > 0 && rivven_disk::space(dir).is_ok_and(|space| space.free < held) {
-        release(dir, 0);
+        release(dir, kept_for_next_start(held));
     }
+}
+
+fn kept_for_next_start(held: u64) -> u64 {
+    Some(held / 8).filter(|kept| *kept >= MIN_KEPT_BYTES).unwrap_or(0)
 }
 
 fn release(dir: &Path, kept: u64) -> bool {
