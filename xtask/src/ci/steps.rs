@@ -63,7 +63,8 @@ const BUILD: &[Row] = &[
     ("python", "xtask python --require"),
     ("manifests", "xtask manifests --require"),
     ("cross", "xtask cross"),
-    ("package", "package --workspace --no-verify --allow-dirty --quiet"),
+    // The excluded crates are never published, and depend on one another.
+    ("package", "package --workspace --exclude rivven-tests --exclude xtask --no-verify --allow-dirty --quiet"),
     // One build of both tiers keeps all cores busy.
     ("build-tests", "test --workspace --no-run --lib --bins --test *"),
 ];
