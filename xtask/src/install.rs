@@ -113,7 +113,13 @@ impl Work<'_> {
         let target = self.dir.join("packaged");
         let mut cargo = self.cargo(self.root);
         cargo
-            .args(["package", "--workspace", "--no-verify", "--quiet", "--target-dir"])
+            .args([
+                "package",
+                "--workspace",
+                "--exclude=rivven-tests",
+                "--exclude=xtask",
+            ])
+            .args(["--no-verify", "--quiet", "--target-dir"])
             .arg(&target);
         run(&mut cargo)?;
         let unpacked = self.dir.join("unpacked");
