@@ -48,10 +48,16 @@ pub(super) async fn full(context: &mut Context<'_>) -> anyhow::Result<()> {
     let host = context.host(id)?;
     host.disk.fill()?;
     writes_go_on(&load).await?;
-    // The first start has the ballast.
+    // The first starts have the ballast, although the other program takes what each of them releases.
     context.restart(id)?;
     context.harness.wait_ready(&[id], STEP_LIMIT).await?;
     context.harness.node_mut(id)?.kill()?;
+    host.disk.fill()?;
+    context.harness.node_mut(id)?.start()?;
+    context.harness.wait_ready(&[id], STEP_LIMIT).await?;
+    let node = context.harness.node_mut(id)?;
+    node.kill()?;
+    std::fs::remove_file(node.spec().data_dir.join("ballast"))?;
     host.disk.fill()?;
     context.restart_until_it_says(id, DISK_FULL).await?;
     writes_go_on(&load).await?;
