@@ -10,7 +10,7 @@ const CLOCK_STEP: Duration = Duration::from_millis(1_010);
 
 const HASH_ORDER: &str = "the answer has the order of a `HashMap` or `HashSet`; sort it, or use a `BTreeMap`";
 
-/// What happens to a replica after each command.
+/// Disturbance that a run applies to its replica after each command.
 #[derive(Clone, Copy)]
 enum Event {
     Nothing,

@@ -72,7 +72,7 @@ impl Subject {
     }
 }
 
-/// What a replica shows at one moment.
+/// Hashes of the data of a replica and of its replies, by which the check compares replicas.
 pub(super) struct View {
     /// Hash of what replicas compare.
     pub(super) data: u64,

@@ -1,4 +1,4 @@
-//! What a handle sends and receives is what the program meant.
+//! Handles of states: large answers, a node without the state, and types that decode to another value.
 
 use std::collections::VecDeque;
 
