@@ -4,7 +4,7 @@ pub mod calls;
 pub(super) mod client_use;
 pub mod memory;
 
-use rivven_cluster_state::{machine::kv_quotas, memory::needed, published::Published};
+use rivven_cluster_state::{machine::kv_quotas, published::Published};
 use rivven_partition::Quotas;
 use rivven_raft::{KvUse, MAX_SESSIONS, RESERVED_SESSIONS, RaftNode};
 
@@ -69,9 +69,7 @@ pub(crate) fn quotas(published: &Published) -> Quotas {
 pub fn total(raft: &RaftHandle, published: &Published) -> TotalUse {
     let mut total = total_by_settings(raft, published);
     if let Some((_, limit)) = published.memory().smallest() {
-        let used = published.kv_use();
-        let needed = published.read(|state| needed(&used, state.map()));
-        let overhead = needed.saturating_sub(used.bytes);
+        let overhead = published.memory_needed().saturating_sub(total.used.bytes);
         total.limit.bytes = total.limit.bytes.min(limit.capacity.saturating_sub(overhead));
     }
     total

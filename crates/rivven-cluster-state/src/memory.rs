@@ -132,7 +132,7 @@ impl MemoryLimit {
 }
 
 /// Estimate of the memory for one copy of the state, in bytes.
-pub fn needed(kv: &KvUse, map: &PartitionMap) -> u64 {
+pub(crate) fn needed(kv: &KvUse, map: &PartitionMap) -> u64 {
     let counts = [
         (kv.keys, KEY_BYTES),
         (kv.leases, LEASE_BYTES),

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::{
     api_tokens::{ApiTokenRegistry, MAX_API_TOKENS},
     certificates::CertificateRegistry,
-    memory::MemoryLimits,
+    memory::{self, MemoryLimits},
     states::StateList,
 };
 
@@ -78,6 +78,12 @@ impl Published {
     /// Resources that the keys use.
     pub fn kv_use(&self) -> KvUse {
         *lock(&self.kv_use)
+    }
+
+    /// Estimate of the memory for one copy of the state, in bytes.
+    pub fn memory_needed(&self) -> u64 {
+        let used = self.kv_use();
+        self.read(|state| memory::needed(&used, state.map()))
     }
 
     pub(crate) fn publish_join_tokens(&self, tokens: &Arc<TokenBook>) {

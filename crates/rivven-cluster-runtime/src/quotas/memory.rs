@@ -7,7 +7,7 @@ use std::{path::Path, sync::Mutex, time::Duration};
 
 use rivven_cluster_state::{
     machine::ClusterState,
-    memory::{MemoryCommand, MemoryLimit, MemoryLimits, needed},
+    memory::{MemoryCommand, MemoryLimit, MemoryLimits},
     op::Op,
     published::Published,
 };
@@ -63,7 +63,7 @@ impl MemoryWatch {
 
     /// Raises or clears `memory-nearly-full` for the current state. Reads no file.
     pub fn review(&self, context: &Context, published: &Published) {
-        let state = state_bytes(published);
+        let state = published.memory_needed();
         let problem = lock(&self.0).and_then(|memory| problem(context.local.node, &memory, state));
         context.problems.note(ProblemKind::MemoryNearlyFull, problem);
     }
@@ -80,13 +80,9 @@ fn set_budget(context: &Context, published: &Published, admission: &Admission) -
         Some(machine) => Memory::new(machine.memory?, Source::Machine),
         None => probe::read(Path::new("/"))?,
     };
-    let budget = memory.budget(state_bytes(published));
+    let budget = memory.budget(published.memory_needed());
     admission.set_memory_limit(usize::try_from(budget).unwrap_or(usize::MAX));
     Some(memory)
-}
-
-fn state_bytes(published: &Published) -> u64 {
-    published.read(|state| needed(&published.kv_use(), state.map()))
 }
 
 /// Proposes the changes that this node is responsible for. Returns `false` if some may be left.
