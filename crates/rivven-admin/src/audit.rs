@@ -49,10 +49,10 @@ impl Audited {
         })
     }
 
-    /// Adds the body of the request, unless it has values of keys, or certificates. No other body contains a secret.
+    /// Adds the body of the request, unless it has data of clients, or certificates. No other body contains a secret.
     pub(crate) fn take_body(&mut self, body: &[u8], cluster: &Cluster) {
         let is_shown =
-            |entry: &&mut AuditEntry| !["key.put", "key.txn", "authority.change"].contains(&entry.action);
+            |entry: &&mut AuditEntry| !entry.action.starts_with("key.") && entry.action != "authority.change";
         let Some(entry) = self.entry.as_mut().filter(is_shown) else {
             return;
         };
@@ -171,7 +171,7 @@ fn object_of(route: &Route, method: &Method, path: &str) -> Option<String> {
     }
     let parent = match route.path.split_once("/{*") {
         Some((parent, _)) => parent,
-        None if reads_keys => route.path,
+        None if reads_keys && !route.path.contains('{') => route.path,
         None => return route.unparsed_argument(path).map(str::to_owned),
     };
     let name = match path.strip_prefix(parent)? {

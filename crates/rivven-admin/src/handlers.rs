@@ -25,6 +25,8 @@ mod record_json;
 #[cfg(feature = "streams")]
 pub(crate) mod records;
 pub(crate) mod snapshot;
+#[cfg(feature = "states")]
+pub(crate) mod state_json;
 pub(crate) mod states;
 pub(crate) mod tokens;
 pub(crate) mod txn;

@@ -29,7 +29,7 @@ use crate::{
 };
 
 pub use self::{
-    hosting::{HostParts, Hosting},
+    hosting::{HostParts, Hosting, Locate},
     joining::announce,
     starter::RaftStarter,
 };

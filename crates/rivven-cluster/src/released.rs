@@ -5,6 +5,7 @@
 mod forwards;
 mod state_changes;
 mod state_list;
+mod state_locator;
 
 use std::sync::Arc;
 
@@ -14,7 +15,10 @@ use crate::{StartError, node::LocalNode};
 /// Adds the services that every node has. `hosted` names the states that its program runs.
 pub(crate) fn add_services(node: &LocalNode, hosted: Vec<String>) -> Result<(), StartError> {
     let services = &node.context.services;
-    let published = Arc::clone(&node.published);
-    services.add(Arc::new(StateList { published, hosted }), true)?;
+    let parts = Arc::new(node.host_parts());
+    if hosted.is_empty() {
+        state_locator::serve(&parts);
+    }
+    services.add(Arc::new(StateList { node: parts, hosted }), true)?;
     services.add(Arc::new(Forwards(Arc::clone(&node.forwarded))), false)
 }

@@ -13,7 +13,7 @@ use thiserror::Error;
 use self::{
     keys::{
         CLIENT_APPENDS, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key, LEADER_LEASE, MIN_IN_SYNC,
-        REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD, Scope, ZONES,
+        REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD, STATE_SIZE, Scope, ZONES,
     },
     policy::InSyncRule,
 };
@@ -181,7 +181,7 @@ impl Settings {
     pub fn quantity(&self, key: &str) -> Option<u64> {
         match key {
             RETENTION_TIME => units::millis(self.get(key)?),
-            RETENTION_SIZE | CLIENT_APPENDS => units::bytes(self.get(key)?),
+            RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE => units::bytes(self.get(key)?),
             _ => None,
         }
     }

@@ -9,7 +9,7 @@ use std::{
 
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition};
 use rivven_cluster::{Cluster, ClusterConfig};
-use rivven_state::{BoxError, DiskState, Messages, prelude::*};
+use rivven_state::{BoxError, DiskState, Messages, QueryView, prelude::*};
 use serde::{Deserialize, Serialize};
 
 /// Balances under `balance/ACCOUNT`, and the journal of all transfers under `entry/NUMBER`.
@@ -60,6 +60,10 @@ type Rows<'txn> = Table<'txn, &'static str, &'static [u8]>;
 fn number(rows: &impl ReadableTable<&'static str, &'static [u8]>, key: &str) -> Result<u64, BoxError> {
     let bytes = rows.get(key)?.map(|row| row.value().try_into()).transpose()?;
     Ok(bytes.map_or(0, u64::from_le_bytes))
+}
+
+fn balance(txn: &ReadTransaction, account: &str) -> Result<u64, BoxError> {
+    number(&txn.open_table(ROWS)?, &format!("balance/{account}"))
 }
 
 fn pay(rows: &mut Rows<'_>, transfer: &Transfer) -> Result<bool, BoxError> {
@@ -119,10 +123,13 @@ impl DiskState for Ledger {
     }
 
     fn query(&self, account: String) -> Result<u64, BoxError> {
-        number(
-            &self.0.begin_read()?.open_table(ROWS)?,
-            &format!("balance/{account}"),
-        )
+        balance(&self.0.begin_read()?, &account)
+    }
+
+    /// A read transaction lets commands go on while a query runs.
+    fn query_view(&self) -> Result<Option<QueryView<Self>>, BoxError> {
+        let txn = self.0.begin_read()?;
+        Ok(Some(Box::new(move |account| balance(&txn, &account))))
     }
 
     fn image(&self) -> Result<ReadTransaction, BoxError> {

@@ -1,6 +1,6 @@
 //! States in the builder of a node.
 
-use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
+use std::{any::TypeId, fmt, path::Path, sync::Arc};
 
 use rivven_cluster::{
     Cluster, DataPlane, StartError, duties::MetadataOnly, lifecycle::ClusterBuilder, services::Service,
@@ -10,8 +10,9 @@ use rivven_cluster_state::states::StateChange;
 
 use crate::{
     host::Host,
-    machine::{InMemory, OnDisk, Opener},
-    state::{BoxError, DiskState, State},
+    machine::{EffectKind, InMemory, OnDisk, Opener},
+    replica::Declared,
+    state::{BoxError, DiskState, EffectRun, Messages, State},
     wire::check_name,
 };
 
@@ -43,6 +44,14 @@ impl<D> WithStates<D> for StateBuilder<D> {}
 pub struct StateBuilder<D = MetadataOnly> {
     cluster: ClusterBuilder<D>,
     states: Vec<(String, Box<dyn Opener>)>,
+    effects: Vec<EffectsOf>,
+}
+
+/// Effects, with the name and the type of their state.
+struct EffectsOf {
+    name: String,
+    state: TypeId,
+    kind: EffectKind,
 }
 
 impl<D> From<ClusterBuilder<D>> for StateBuilder<D> {
@@ -50,6 +59,7 @@ impl<D> From<ClusterBuilder<D>> for StateBuilder<D> {
         Self {
             cluster,
             states: Vec::new(),
+            effects: Vec::new(),
         }
     }
 }
@@ -65,6 +75,31 @@ impl<D> fmt::Debug for StateBuilder<D> {
 }
 
 impl<D> StateBuilder<D> {
+    /// Carries out work that commands of the state `name` have queued, such as mails. `apply` stores each effect in the
+    /// state under an id, and one node runs it at least once: the leader of the state.
+    ///
+    /// `pending` returns up to so many of the oldest effects, with their ids. `run` carries one out, and returns the
+    /// command that removes it from the state. Up to 64 run at a time, on the runtime. After an error, a panic or 60 s
+    /// the effect runs again, with pauses of up to 30 s. A node that loses the lead drops its futures.
+    pub fn effects<S, E, F>(
+        mut self,
+        name: &str,
+        pending: impl Fn(&S, usize) -> Result<Vec<(u64, E)>, BoxError> + Send + Sync + 'static,
+        run: impl Fn(E, EffectRun) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        S: Messages,
+        E: Send + 'static,
+        F: Future<Output = Result<S::Command, BoxError>> + Send + 'static,
+    {
+        self.effects.push(EffectsOf {
+            name: name.to_owned(),
+            state: TypeId::of::<S>(),
+            kind: EffectKind::new(pending, run),
+        });
+        self
+    }
+
     fn with(mut self, name: &str, opener: Box<dyn Opener>) -> Self {
         self.states.push((name.to_owned(), opener));
         self
@@ -77,6 +112,7 @@ impl<D: DataPlane> StateBuilder<D> {
         StateBuilder {
             cluster: self.cluster.data_plane(plane),
             states: self.states,
+            effects: self.effects,
         }
     }
 
@@ -92,9 +128,13 @@ impl<D: DataPlane> StateBuilder<D> {
     /// # Errors
     /// Like [`Cluster::start`], and [`StartError::InvalidState`].
     pub async fn start(self) -> Result<Cluster, StartError> {
-        let Self { cluster, states } = self;
-        check(&states).map_err(|message| StartError::InvalidState { message })?;
-        let names = states.iter().map(|(name, _)| name.clone()).collect();
+        let Self {
+            cluster,
+            states,
+            effects,
+        } = self;
+        let states = declare(states, effects).map_err(|message| StartError::InvalidState { message })?;
+        let names = states.iter().map(|state| state.name.clone()).collect();
         cluster
             .hosting(names, |node| Host::start(node, states))
             .start()
@@ -102,27 +142,40 @@ impl<D: DataPlane> StateBuilder<D> {
     }
 }
 
-fn check(states: &[(String, Box<dyn Opener>)]) -> Result<(), String> {
-    let mut names = BTreeSet::new();
+/// Checks the states, and gives each its effects.
+fn declare(states: Vec<(String, Box<dyn Opener>)>, effects: Vec<EffectsOf>) -> Result<Vec<Declared>, String> {
+    let mut declared: Vec<Declared> = Vec::new();
     for (name, opener) in states {
-        check_name(name).map_err(|rule| format!("state {name:?}: {rule}"))?;
-        if !names.insert(name) {
+        check_name(&name).map_err(|rule| format!("state {name:?}: {rule}"))?;
+        if declared.iter().any(|other| other.name == name) {
             return Err(format!(
                 "state {name} is added twice; give each state its own name"
             ));
         }
-        if opener.version() == 0 {
-            return Err(format!("state {name} has `VERSION` 0; begin with 1"));
-        }
-        opener
-            .check_types()
+        let program = opener
+            .program()
             .map_err(|cause| format!("state {name}: {cause}"))?;
+        declared.push(Declared {
+            name,
+            opener,
+            program,
+            effects: Vec::new(),
+        });
     }
-    match states.len() > StateChange::MAX_STATES {
-        true => Err(format!(
+    if declared.len() > StateChange::MAX_STATES {
+        return Err(format!(
             "a cluster has at most {} states; join some of them",
             StateChange::MAX_STATES
-        )),
-        false => Ok(()),
+        ));
     }
+    for EffectsOf { name, state, kind } in effects {
+        let is_meant = |found: &&mut Declared| found.name == name && found.program.type_id == state;
+        let Some(found) = declared.iter_mut().find(is_meant) else {
+            return Err(format!(
+                "`effects` names the state {name:?}, and no state has that name and the type of its function; correct it"
+            ));
+        };
+        found.effects.push(kind);
+    }
+    Ok(declared)
 }

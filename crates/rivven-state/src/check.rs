@@ -5,9 +5,9 @@ mod subject;
 
 use std::{fmt, marker::PhantomData, path::Path};
 
-use self::subject::{Sample, Subject};
+use self::subject::Samples;
 use crate::{
-    machine::{InMemory, OnDisk, Opener, round_trip},
+    machine::{EncodedCommand, InMemory, OnDisk, Opener, round_trip},
     state::{BoxError, DiskState, Messages, State},
 };
 
@@ -62,9 +62,9 @@ impl fmt::Debug for CheckError {
 /// ```
 #[must_use = "only `run` checks anything"]
 pub struct StateCheck<M> {
-    subject: Subject,
+    samples: Samples,
     /// The release before.
-    previous: Option<Subject>,
+    previous: Option<Samples>,
     messages: PhantomData<fn() -> M>,
 }
 
@@ -91,35 +91,35 @@ impl<S: DiskState + 'static> StateCheck<S> {
 impl<M: Messages> StateCheck<M> {
     fn of(opener: Box<dyn Opener>) -> Self {
         Self {
-            subject: Subject::new(opener),
+            samples: Samples {
+                opener,
+                commands: Vec::new(),
+                queries: Vec::new(),
+            },
             previous: None,
             messages: PhantomData,
         }
     }
 
-    /// Adds sample commands, which are applied in this order.
+    /// Adds sample commands, which are applied in this order. Their [`Context`](crate::Context) has the indexes from 1
+    /// on, times that are a minute apart, and no caller. Timers do not fire, so add their commands too.
     pub fn commands(mut self, commands: impl IntoIterator<Item = M::Command>) -> Self {
-        for command in commands {
-            let version = M::version_of(&command);
-            let encoded = round_trip::encode_command::<M>(version, &command);
-            self.subject.add(Sample::Command { version }, encoded);
-        }
+        let encode = |command| EncodedCommand::of::<M>(&command);
+        self.samples.commands.extend(commands.into_iter().map(encode));
         self
     }
 
     /// Adds sample queries, which are all asked after each command.
     pub fn queries(mut self, queries: impl IntoIterator<Item = M::Query>) -> Self {
-        for query in queries {
-            self.subject
-                .add(Sample::Query, round_trip::encode_query::<M>(&query));
-        }
+        let encode = |query| round_trip::encode_query::<M>(&query);
+        self.samples.queries.extend(queries.into_iter().map(encode));
         self
     }
 
     /// Also checks a rolling upgrade from the release before: for each of its commands, one replica changes to this
-    /// release at that command. They must all end with the same data.
+    /// release at that command. After the migrations, they must all have the same data.
     pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
-        self.previous = Some(previous.subject);
+        self.previous = Some(previous.samples);
         self
     }
 
@@ -128,6 +128,6 @@ impl<M: Messages> StateCheck<M> {
     /// # Errors
     /// The first difference or failure, with its likely cause.
     pub fn run(self) -> Result<(), CheckError> {
-        runs::all(&self.subject, self.previous.as_ref()).map_err(CheckError)
+        runs::all(self.samples, self.previous).map_err(CheckError)
     }
 }

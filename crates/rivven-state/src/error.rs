@@ -12,6 +12,9 @@ const ANSWER_LOST: &str = "answer-lost";
 
 pub(crate) const UNKNOWN: &str = "state-unknown";
 
+/// Code of the refusal by the setting `state-size`.
+pub(crate) const SIZE_QUOTA: &str = "state-size-quota";
+
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
@@ -44,6 +47,13 @@ impl StateError {
             message: format!("state {name}: {cause}"),
             may_have_acted: false,
         }
+    }
+
+    /// The message without the name of the state.
+    pub(crate) fn cause(&self) -> &str {
+        self.message
+            .split_once(": ")
+            .map_or(&self.message, |(_, cause)| cause)
     }
 
     pub(crate) fn unavailable(name: &str, cause: impl fmt::Display) -> Self {
@@ -81,9 +91,10 @@ impl StateError {
             CallError::Revoked { .. } | CallError::Incompatible { .. } => {
                 Self::new(error.code(), name, error)
             }
-            CallError::Rejected(_) if error.code() == "unknown-method" => {
-                Self::unavailable(name, "the program of the asked node runs no states")
-            }
+            CallError::Rejected(_) if error.code() == "unknown-method" => Self::unavailable(
+                name,
+                "the asked node runs no states, or a release without this call",
+            ),
             _ => Self::unavailable(name, error),
         };
         error_of_state.or_acted(error.outcome() == Outcome::Unknown)

@@ -24,7 +24,10 @@ use rivven_cluster_state::states::StateRecord;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::view::{Group, View};
+pub(crate) use self::{
+    log_dir::FOUNDING_FILE,
+    view::{Group, View},
+};
 use self::{log_dir::LogDir, view::JOIN_TIMEOUT};
 use crate::{
     local::IDLE_INTERVAL,

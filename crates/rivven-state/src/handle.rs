@@ -2,19 +2,30 @@
 
 mod batch_limit;
 mod batcher;
+mod json;
+mod receipt;
 mod route;
+mod type_check;
+mod watch;
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
-use rivven_cluster::{Client, Cluster, monitoring::StateCondition};
+use bytes::Bytes;
+use rivven_cluster::{Client, Cluster, calls::Requester, monitoring::StateCondition};
 use tokio::time::Instant;
 
-use self::{batcher::Batcher, route::Route};
+use self::{
+    batcher::{Batcher, Proposal},
+    route::{Route, Use},
+    type_check::{Half, TypeCheck},
+};
+pub use self::{json::JsonHandle, receipt::Receipt, watch::Watch};
 use crate::{
     error::StateError,
-    machine::round_trip,
+    machine::{EncodedCommand, round_trip},
+    pin::Shapes,
     state::{Messages, decode},
-    wire::{Freshness, MAX_REQUEST_BYTES, Query, check_name},
+    wire::{Freshness, KEY_TIME, Key, Query, Read, Reading, Replied, check_name, check_size, key_of},
 };
 
 /// Default time limit of a command or a query.
@@ -28,7 +39,7 @@ pub trait StateAccess {
     /// Handle of the state `name`. Keep it and share its clones: their commands are sent together.
     ///
     /// A client whose certificate is restricted needs the keys `rivven/states/NAME/`: to read them for queries, and to
-    /// write them for commands.
+    /// write them for commands. The first call of the handle checks that `M` has the types of the state.
     ///
     /// # Errors
     /// The name is not valid, or this node does not run the state.
@@ -45,25 +56,15 @@ impl StateAccess for Cluster {
             let cause = "this node does not run it; add it with `Cluster::builder(config).state(..)`";
             return Err(StateError::new("state-unknown", name, cause));
         }
-        Replicated::new(Route::new(name, self.into()))
+        Replicated::new(name, self.into())
     }
 }
 
 impl StateAccess for Client {
     fn state<M: Messages>(&self, name: &str) -> Result<Replicated<M>, StateError> {
         check_name(name).map_err(|rule| StateError::new("state-unknown", name, rule))?;
-        Replicated::new(Route::new(name, self.into()))
+        Replicated::new(name, self.into())
     }
-}
-
-/// Result of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Receipt<A> {
-    /// Position of the command among all commands of the state. It rises, also across restores, and may leave gaps.
-    pub index: u64,
-    /// Answer of `apply`.
-    pub answer: A,
 }
 
 /// Handle of a state, from [`StateAccess::state`]. Cheap to clone. It does not keep a node running.
@@ -91,7 +92,9 @@ impl<M> fmt::Debug for Replicated<M> {
 }
 
 impl<M: Messages> Replicated<M> {
-    fn new(route: Route) -> Result<Self, StateError> {
+    fn new(name: &str, requester: Requester) -> Result<Self, StateError> {
+        let types = TypeCheck::new(Shapes::of_messages::<M>());
+        let route = Route::new(name, requester, Some(types));
         Ok(Self {
             batcher: Arc::new(Batcher::new(route)?),
             timeout: DEFAULT_TIMEOUT,
@@ -119,16 +122,45 @@ impl<M: Messages> Replicated<M> {
         &self,
         command: M::Command,
     ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
+        self.send(&command, None, self.timeout)
+    }
+
+    /// Like [`Self::propose`], for a command that you may repeat after an unknown outcome, also from another process with
+    /// the same certificate name. Within 5 minutes of its first attempt, a command with the same `key` is not applied
+    /// again, and returns the first receipt. Needs feature level 8.
+    ///
+    /// # Errors
+    /// Like [`Self::propose`]. `answer-lost` means that the command was applied and the replica no longer has its answer.
+    /// `command-key-reused` means that the key belongs to another command.
+    pub fn propose_once(
+        &self,
+        key: &str,
+        command: M::Command,
+    ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
+        // The handle's own repeats must end while the key is remembered.
+        let timeout = self.timeout.min(KEY_TIME / 2);
+        self.send(&command, Some(key_of(key.as_bytes())), timeout)
+    }
+
+    fn send(
+        &self,
+        command: &M::Command,
+        key: Option<Key>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
         let batcher = Arc::clone(&self.batcher);
-        let timeout = self.timeout;
-        let version = M::version_of(&command);
-        let encoded = round_trip::encode_command::<M>(version, &command);
+        let encoded = EncodedCommand::of::<M>(command);
+        let frees_space = M::frees_space(command);
         async move {
             let name = &batcher.route.name;
-            let bytes = checked(name, "the command", encoded)?;
-            let (index, answer) = batcher
-                .propose(version, bytes.into(), Instant::now() + timeout)
-                .await?;
+            let command = encoded.map_err(|error| StateError::encoding(name, "the command", error))?;
+            check_size(name, "the command", &command.bytes)?;
+            let proposal = Proposal {
+                command,
+                key,
+                frees_space,
+            };
+            let (index, answer) = batcher.propose(proposal, Instant::now() + timeout).await?;
             let unread = |error| {
                 StateError::encoding(name, &format!("the answer to command {index}"), error).or_acted(true)
             };
@@ -152,22 +184,71 @@ impl<M: Messages> Replicated<M> {
         let batcher = Arc::clone(&self.batcher);
         let timeout = self.timeout;
         let freshness = freshness.into();
-        let bytes = round_trip::encode_query::<M>(&query);
+        let query = self.encode_query(&query);
         async move {
             let route = &batcher.route;
-            let name = &batcher.route.name;
-            let request = route.request((freshness, checked(name, "the query", bytes)?.into()));
-            let reply = Box::pin(route.call::<Query, _>(&request, Instant::now() + timeout, |_| ())).await;
-            decode(&reply.map_err(StateError::not_done)?.0)
-                .map_err(|error| StateError::encoding(name, "the reply", error))
+            let request = route.request((freshness, query?));
+            let call = route.call::<Query, _>(
+                &request,
+                Use::Typed(Half::Queries),
+                Instant::now() + timeout,
+                |_| (),
+            );
+            let (reply, _) = Box::pin(call).await.map_err(StateError::not_done)?;
+            decode(&reply).map_err(|error| StateError::encoding(&route.name, "the reply", error))
         }
     }
-}
 
-fn checked(name: &str, what: &str, encoded: Result<Vec<u8>, crate::BoxError>) -> Result<Vec<u8>, StateError> {
-    let bytes = encoded.map_err(|error| StateError::encoding(name, what, error))?;
-    match bytes.len() > MAX_REQUEST_BYTES {
-        true => Err(StateError::too_large(name, what, bytes.len(), MAX_REQUEST_BYTES)),
-        false => Ok(bytes),
+    /// Like [`Self::query`], and also returns the index of the last command that the reply shows. A later query with
+    /// [`Freshness::AtLeast`] that index sees no older data, on any node.
+    ///
+    /// # Errors
+    /// Like [`Self::query`].
+    pub fn query_with_index<F: Into<Freshness>>(
+        &self,
+        freshness: F,
+        query: M::Query,
+    ) -> impl Future<Output = Result<Receipt<M::Reply>, StateError>> + Send + use<M, F> {
+        let batcher = Arc::clone(&self.batcher);
+        let timeout = self.timeout;
+        let freshness = freshness.into();
+        let query = self.encode_query(&query);
+        async move {
+            let route = &batcher.route;
+            let request = route.request(Reading {
+                freshness,
+                query: query?,
+                known: None,
+                may_wait: false,
+            });
+            let call = route.call::<Read, _>(
+                &request,
+                Use::Typed(Half::Queries),
+                Instant::now() + timeout,
+                |_| (),
+            );
+            match Box::pin(call).await.map_err(StateError::not_done)?.0 {
+                Replied::New { index, reply, .. } => Receipt::of_reply(&route.name, index, &reply),
+                Replied::Unchanged => Err(StateError::unavailable(&route.name, "the node has sent no reply")),
+            }
+        }
+    }
+
+    /// Follows the reply to `query`. Nothing is sent before [`Watch::next`] or [`Watch::until`].
+    pub fn watch(&self, query: M::Query) -> Watch<M> {
+        Watch {
+            batcher: Arc::clone(&self.batcher),
+            timeout: self.timeout,
+            query: self.encode_query(&query),
+            known: None,
+            messages: PhantomData,
+        }
+    }
+
+    fn encode_query(&self, query: &M::Query) -> Result<Bytes, StateError> {
+        let name = &self.batcher.route.name;
+        let encoded = round_trip::encode_query::<M>(query);
+        let bytes = encoded.map_err(|error| StateError::encoding(name, "the query", error))?;
+        check_size(name, "the query", &bytes).map(|()| bytes.into())
     }
 }

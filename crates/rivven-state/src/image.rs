@@ -8,11 +8,16 @@ const PIECE_BYTES: usize = 256 << 10;
 /// Bytes before each piece: its length and its checksum.
 const HEAD_BYTES: usize = 8;
 
-/// First byte of a mark.
-const FORMAT: u8 = 1;
+/// First byte of a mark: without and with `migrated`. Release 0.1.3 reads only the first form.
+const SHORT_MARK: u8 = 1;
+const LONG_MARK: u8 = 2;
+
+/// Bytes of the trailer of an image: one that says that the sender still works, and one that precedes the sum.
+pub(crate) const TRAILER_PENDING: u8 = 0;
+pub(crate) const TRAILER_SUM: u8 = 1;
 
 /// Position of the data of a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     /// Id of the state.
     pub(crate) id: u64,
@@ -20,27 +25,43 @@ pub(crate) struct Mark {
     pub(crate) generation: u64,
     /// Index of the last applied command; 0 before the first of the generation.
     pub(crate) index: u64,
+    /// Version of the last migration that the data has or does not need; 0 if there is none.
+    pub(crate) migrated: u32,
 }
 
 impl Mark {
-    const BYTES: usize = 25;
-
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         let numbers = [self.id, self.generation, self.index].map(u64::to_le_bytes);
-        [&[FORMAT], numbers.as_flattened()].concat()
+        match self.migrated {
+            0 => [&[SHORT_MARK], numbers.as_flattened()].concat(),
+            migrated => [&[LONG_MARK], numbers.as_flattened(), &migrated.to_le_bytes()].concat(),
+        }
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (&[id, generation, index], []) = bytes.strip_prefix(&[FORMAT])?.as_chunks() else {
-            return None;
-        };
-        let [id, generation, index] = [id, generation, index].map(u64::from_le_bytes);
-        Some(Self {
-            id,
-            generation,
-            index,
+    pub(crate) fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
+        Self::read(&mut bytes).ok().filter(|_| bytes.is_empty())
+    }
+
+    fn read(input: &mut impl Read) -> io::Result<Self> {
+        let [form] = read_array(input)?;
+        if form != SHORT_MARK && form != LONG_MARK {
+            return Err(damaged("it has the format of a later release"));
+        }
+        Ok(Self {
+            id: u64::from_le_bytes(read_array(input)?),
+            generation: u64::from_le_bytes(read_array(input)?),
+            index: u64::from_le_bytes(read_array(input)?),
+            migrated: match form {
+                LONG_MARK => u32::from_le_bytes(read_array(input)?),
+                _ => 0,
+            },
         })
     }
+}
+
+fn read_array<const N: usize>(input: &mut (impl Read + ?Sized)) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    input.read_exact(&mut bytes).map(|()| bytes)
 }
 
 /// Writer of one image.
@@ -111,25 +132,27 @@ impl<'a> ImageReader<'a> {
     pub(crate) fn new(input: &'a mut dyn Read) -> io::Result<Self> {
         let mut reader = Self {
             version: 0,
-            mark: Mark {
-                id: 0,
-                generation: 0,
-                index: 0,
-            },
+            mark: Mark::default(),
             input,
             piece: io::Cursor::default(),
             crc: 0,
             has_ended: false,
             error: None,
         };
-        let mut mark = [0; Mark::BYTES];
-        let mut version = [0; 4];
-        reader.read_exact(&mut mark)?;
-        reader.read_exact(&mut version)?;
-        reader.mark =
-            Mark::from_bytes(&mark).ok_or_else(|| damaged("it has the format of a later release"))?;
-        reader.version = u32::from_le_bytes(version);
+        reader.mark = Mark::read(&mut reader)?;
+        reader.version = u32::from_le_bytes(read_array(&mut reader)?);
         Ok(reader)
+    }
+
+    /// Sum of the sender's comparable content, which may follow the image in a transfer. Call it at the end of the content.
+    pub(crate) fn trailer(&mut self) -> Option<[u8; 8]> {
+        loop {
+            match read_array(self.input).ok()? {
+                [TRAILER_PENDING] => {}
+                [TRAILER_SUM] => return read_array(self.input).ok(),
+                _ => return None,
+            }
+        }
     }
 
     /// Error of the input, if there was one.
@@ -182,7 +205,17 @@ mod tests {
         id: 7,
         generation: 2,
         index: 300,
+        migrated: 0,
     };
+
+    #[test]
+    fn a_mark_grows_only_with_a_migration() {
+        let migrated = Mark { migrated: 4, ..MARK };
+        let short = MARK.to_bytes();
+        assert_eq!(migrated.to_bytes(), [&[2], &short[1..], &[4, 0, 0, 0]].concat());
+        assert_eq!(Mark::from_bytes(&migrated.to_bytes()), Some(migrated));
+        assert_eq!(Mark::from_bytes(&[&short[..], &[0]].concat()), None);
+    }
 
     fn image(content: &[u8]) -> Vec<u8> {
         let mut writer = ImageWriter::new(Vec::new(), 3, MARK);

@@ -5,8 +5,10 @@
 //! | Replicate a type that fits into memory | [`State`], [`WithStates::state`] |
 //! | Replicate a database of your own | [`DiskState`], [`WithStates::disk_state`] |
 //! | Change and read it, on a node or in another program | [`StateAccess::state`], [`Replicated`] |
+//! | Use the time, and act at a time or on the world | [`Context`], [`State::next_timer`], [`StateBuilder::effects`] |
+//! | Wait for a change | [`Replicated::watch`] |
 //! | Find mistakes in it with a test | [`StateCheck`] |
-//! | Change its types from one release to the next | [`State::VERSION`], [`pin()`] |
+//! | Change its types from one release to the next | [`State::VERSION`], [`State::migrations`], [`pin()`] |
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 
@@ -29,9 +31,10 @@ mod wire;
 pub use builder::{StateBuilder, WithStates};
 pub use check::{CheckError, StateCheck};
 pub use error::StateError;
-pub use handle::{Receipt, Replicated, StateAccess};
+pub use handle::{JsonHandle, Receipt, Replicated, StateAccess, Watch};
 pub use pin::{PinError, pin, pin_messages};
-pub use state::{BoxError, DiskState, Encoded, Messages, State};
+pub use replica::{FileCheck, check_files};
+pub use state::{BoxError, Context, DiskState, EffectRun, Encoded, Messages, QueryView, State};
 pub use wire::Freshness;
 
 /// Items that most programs need: `use rivven_state::prelude::*`.

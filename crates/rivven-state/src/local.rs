@@ -1,10 +1,12 @@
 //! [`Local`]: what the Raft group and the replica of one state share on a node.
 
 mod acknowledged;
+mod clock;
 mod free_space;
+mod level;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     io,
     path::{Path, PathBuf},
@@ -12,17 +14,21 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rivven_cluster::{NodeId, disk, raft::internal::GroupControl as _, transport::CallCtx};
 use rivven_cluster_runtime::bootstrap::HostParts;
 use rivven_cluster_state::states::StateRecord;
 use tokio::{sync::watch, time::Instant};
 
 use self::{acknowledged::Acknowledged, free_space::FreeSpace};
+pub(crate) use self::{clock::Clock, level::Level};
 use crate::{
     queue::Queue,
-    wire::{AskReport, Report},
+    wire::{AskOrigin, AskReport, DataOrigin, Report},
 };
+
+/// Directory in the data directory that has one for each state.
+pub(crate) const STATES_DIR: &str = "states";
 
 /// Time for which a command may wait for a replica before that counts as behind.
 pub(crate) const MAX_DELAY: Duration = Duration::from_secs(3);
@@ -64,12 +70,24 @@ pub(crate) struct Progress {
     pub(crate) index: u64,
 }
 
+/// Parts that all states of a node share.
+#[derive(Clone)]
+pub(crate) struct Common {
+    pub(crate) node: Arc<HostParts>,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) level: Arc<Level>,
+    /// Number of states on the node.
+    pub(crate) states: usize,
+}
+
 pub(crate) struct Local {
     pub(crate) name: String,
     pub(crate) dir: PathBuf,
     /// Version of the program.
     pub(crate) version: u32,
     pub(crate) node: Arc<HostParts>,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
     /// Generation that this process has claimed, and so begins; 0 if none.
@@ -81,9 +99,14 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Creates the parts of one of the node's `states` states.
-    pub(crate) fn new(name: String, version: u32, node: &Arc<HostParts>, states: usize) -> Self {
-        let dir = node.context.config.data_dir.join("states").join(&name);
+    pub(crate) fn new(name: String, version: u32, common: Common) -> Self {
+        let Common {
+            node,
+            clock,
+            level,
+            states,
+        } = common;
+        let dir = node.context.config.data_dir.join(STATES_DIR).join(&name);
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
             free_space: FreeSpace::new(&node.context.config.data_dir, node.context.disk_reserve()),
@@ -91,8 +114,10 @@ impl Local {
             dir,
             name,
             version,
-            node: Arc::clone(node),
+            clock,
+            level,
             queue: Arc::new(Queue::new(node.router.admission().clone(), states)),
+            node,
             progress: watch::Sender::default(),
             claimed: watch::Sender::default(),
         }
@@ -156,16 +181,62 @@ impl Local {
         Some((node, report.ok()??))
     }
 
+    /// Origin of the data of `node`. A node of release 0.1.3 does not tell, and aligns itself with no other.
+    pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
+        let context = &self.node.context;
+        let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
+        match context.transport.call::<AskOrigin>(node, &self.name, ctx).await {
+            Err(error) if error.code() == "unknown-method" => Some(DataOrigin {
+                copied_from: None,
+                is_aligned: true,
+            }),
+            origin => origin.ok().flatten(),
+        }
+    }
+
+    /// Whether this program has a version that is not in use yet.
+    pub(crate) fn is_upgrading(&self) -> bool {
+        self.record().is_some_and(|record| record.version < self.version)
+    }
+
+    /// Members whose data must be equal before the version of this program comes into use: all that have not stopped.
+    /// `None` while a member is silent or has another version.
+    pub(crate) fn upgrading_members(&self, reports: &Reports) -> Option<BTreeSet<NodeId>> {
+        let mut members = self.members();
+        let has_version = |node| {
+            reports
+                .get(node)
+                .is_some_and(|report| report.version == self.version)
+        };
+        if !members.iter().all(has_version) {
+            return None;
+        }
+        members.retain(|node| reports.get(node).is_some_and(|report| !report.is_stopped));
+        Some(members)
+    }
+
+    /// Whether `members` have the same data, as far as an upgrade needs that.
+    pub(crate) async fn are_aligned(&self, members: &BTreeSet<NodeId>) -> bool {
+        if members.len() <= 1 {
+            return true;
+        }
+        let origins = join_all(members.iter().map(|node| self.ask_origin(*node))).await;
+        origins
+            .iter()
+            .all(|origin| origin.is_some_and(|origin| origin.is_aligned))
+    }
+
+    /// Members of the cluster.
+    pub(crate) fn members(&self) -> BTreeSet<NodeId> {
+        let members = self.node.raft.get().map(|raft| raft.members().nodes);
+        members.unwrap_or_default().into_keys().collect()
+    }
+
     /// Reports of all members of the cluster that gossip has not given up, and of this node.
     pub(crate) async fn ask_all(&self) -> Reports {
-        let members = self
-            .node
-            .raft
-            .get()
-            .map(|raft| raft.members().nodes)
-            .unwrap_or_default();
-        let asked = members
-            .into_keys()
+        let asked = self
+            .members()
+            .into_iter()
             .filter(|node| !self.is_down(*node))
             .map(|node| self.ask(node, false));
         FuturesUnordered::from_iter(asked)

@@ -2,14 +2,24 @@
 
 mod byte_sum;
 mod disk;
+mod effects;
+mod failure;
 mod hash;
 mod interface;
+mod json;
 mod memory;
+mod migrations;
+mod program;
 pub(crate) mod round_trip;
 
 pub(crate) use self::{
     byte_sum::ByteSum,
     disk::OnDisk,
-    interface::{Answer, Content, Failure, Machine, Open, Opener},
-    memory::InMemory,
+    effects::{Effect, EffectKind},
+    failure::Failure,
+    interface::{Answer, Content, Hashing, Machine, Open, Opener, Reply, Timer},
+    json::JsonCodec,
+    memory::{IMAGE_FILE, InMemory},
+    program::Program,
+    round_trip::EncodedCommand,
 };

@@ -2,11 +2,12 @@
 
 mod describe;
 mod sample;
+mod shape;
 
 use std::{collections::BTreeSet, fmt, fs, io, path::Path};
 
 use self::describe::describe;
-pub(crate) use self::describe::parts;
+pub(crate) use self::{describe::parts, shape::Shapes};
 use crate::state::{Messages, State};
 
 /// Types that have no version of their own, so that they may only get further variants.
@@ -48,7 +49,12 @@ pub fn pin_messages<M: Messages>(dir: impl AsRef<Path>) -> Result<(), PinError> 
 
 fn messages<M: Messages>() -> Vec<String> {
     let [answer, query, reply] = UNVERSIONED;
+    // Both change the effect of the log, and so need a new version like a changed type.
+    let context = M::USES_CONTEXT.then(|| "Context: used".to_owned());
+    let migrations = M::migrations().into_iter();
+    let migrations = migrations.map(|(version, _)| format!("Migration: to version {version}"));
     [
+        context.into_iter().chain(migrations).collect(),
         describe::<M::Command>("Command"),
         describe::<M::Answer>(answer),
         describe::<M::Query>(query),

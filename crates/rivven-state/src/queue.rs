@@ -17,6 +17,8 @@ use tokio::{
     time::Instant,
 };
 
+use crate::state::{Context, Stamp};
+
 /// Size in bytes from which on the queue is full, on a node with enough memory.
 const MAX_BYTES: usize = 16 << 20;
 
@@ -35,6 +37,8 @@ pub(crate) enum Work {
         first: u64,
         version: u32,
         commands: Vec<Bytes>,
+        kind: Kind,
+        stamp: Stamp,
     },
     /// Comparison at this log index.
     Compare(u64),
@@ -48,10 +52,48 @@ pub(crate) struct SyncRequest {
     pub(crate) done: oneshot::Sender<bool>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Command {
-    pub(crate) index: u64,
+    pub(crate) context: Context,
     pub(crate) version: u32,
     pub(crate) bytes: Bytes,
+    pub(crate) kind: Kind,
+}
+
+impl Command {
+    pub(crate) const fn index(&self) -> u64 {
+        self.context.index
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Plain,
+    /// Its caller may repeat it for minutes, and then needs the answer.
+    Keyed,
+    /// Has no bytes. It only makes the replicas apply the migrations up to its version.
+    NewVersion,
+    /// The same after an operator has skipped it: the replicas give these migrations up.
+    SkippedVersion,
+    /// The replica has inserted it, so no caller waits for its answer.
+    Migration,
+}
+
+/// Latest time in the log, and when this node has learned it.
+#[derive(Clone, Copy)]
+struct LogTime {
+    time_ms: u64,
+    seen: Instant,
+}
+
+impl LogTime {
+    /// That time, advanced a little slower than real time. After clocks that were ahead, timers thus go on, and the right
+    /// clocks catch up in the end.
+    fn advanced_ms(self) -> u64 {
+        let elapsed = self.seen.elapsed();
+        let advance = u64::try_from((elapsed - elapsed / 16).as_millis()).unwrap_or(0);
+        self.time_ms.saturating_add(advance)
+    }
 }
 
 /// Next step of a replica.
@@ -99,6 +141,7 @@ struct Items {
     end: u64,
     /// Whether items have left the queue that a replay of the log would bring again.
     has_dropped: bool,
+    time: Option<LogTime>,
 }
 
 pub(crate) struct Queue {
@@ -114,7 +157,14 @@ impl Items {
     fn push(&mut self, work: Work) {
         let previous = self.end;
         let mut bytes = OVERHEAD;
-        if let Work::Commands { first, commands, .. } = &work {
+        if let Work::Commands {
+            first,
+            commands,
+            stamp,
+            ..
+        } = &work
+        {
+            self.note_time(stamp.time_ms);
             self.end = first + commands.len() as u64 - 1;
             bytes += commands
                 .iter()
@@ -133,6 +183,13 @@ impl Items {
             bytes,
             work,
         });
+    }
+
+    fn note_time(&mut self, time_ms: u64) {
+        if time_ms > self.time.map_or(0, LogTime::advanced_ms) {
+            let seen = Instant::now();
+            self.time = Some(LogTime { time_ms, seen });
+        }
     }
 
     fn pop(&mut self) -> Option<Work> {
@@ -183,15 +240,21 @@ impl Items {
                 first,
                 version,
                 commands,
+                kind,
+                stamp,
             } = &item.work
             else {
                 break;
             };
             let numbered = (*first..).zip(commands).filter(|(index, _)| *index > applied);
             let commands = numbered.take(most - run.len()).map(|(index, bytes)| Command {
-                index,
+                context: Context {
+                    index,
+                    stamp: stamp.clone(),
+                },
                 version: *version,
                 bytes: bytes.clone(),
+                kind: *kind,
             });
             run.extend(commands);
             bytes += item.bytes;
@@ -219,6 +282,7 @@ impl Queue {
     pub(crate) fn feed(self: &Arc<Self>, generation: u64) -> Feed {
         let run = self.change(|items| {
             items.restart_at(0);
+            items.time = None;
             (items.run, items.generation) = (items.run + 1, generation);
             items.run
         });
@@ -270,6 +334,11 @@ impl Queue {
         lock(&self.items).end
     }
 
+    /// Lowest time in milliseconds since 1970 for a new command.
+    pub(crate) fn earliest_time_ms(&self) -> u64 {
+        lock(&self.items).time.map_or(0, LogTime::advanced_ms)
+    }
+
     /// Time for which the first item has waited.
     pub(crate) fn delay(&self) -> Duration {
         lock(&self.items)
@@ -306,8 +375,12 @@ impl Queue {
 
     /// Size in bytes from which on the queue is full. An empty one never is.
     fn max_bytes(&self) -> usize {
-        let share = self.admission.memory_limit() / BUDGET_SHARES / self.states.max(1);
-        share.clamp(1, MAX_BYTES)
+        self.memory_share().clamp(1, MAX_BYTES)
+    }
+
+    /// Part of the node's memory budget in bytes that this state may use for its queue, and again for its answers.
+    pub(crate) fn memory_share(&self) -> usize {
+        self.admission.memory_limit() / BUDGET_SHARES / self.states.max(1)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Items) -> T) -> T {
@@ -330,9 +403,12 @@ impl Feed {
         self.change(|items| items.push(work));
     }
 
-    /// Continues after a snapshot that ends at the index `end`.
-    pub(crate) fn jump_to(&self, end: u64) {
-        self.change(|items| items.restart_at(end));
+    /// Continues after a snapshot that ends at the index `end` and at `time_ms`.
+    pub(crate) fn jump_to(&self, end: u64, time_ms: u64) {
+        self.change(|items| {
+            items.restart_at(end);
+            items.note_time(time_ms);
+        });
     }
 
     fn change(&self, change: impl FnOnce(&mut Items)) {
@@ -366,80 +442,4 @@ impl Consumer for Feed {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn commands(first: u64, count: usize, len: usize) -> Work {
-        let commands = vec![vec![0; len].into(); count];
-        Work::Commands {
-            first,
-            version: 1,
-            commands,
-        }
-    }
-
-    fn next(queue: &Queue, applied: u64, most: usize) -> String {
-        match queue.next(1, applied, most) {
-            Next::Apply(run) => format!("{:?}", Vec::from_iter(run.iter().map(|command| command.index))),
-            Next::Compare(id) => format!("compare {id}"),
-            Next::Sync(_) => "sync".into(),
-            Next::Gap { is_in_log } => format!("gap {is_in_log}"),
-            Next::Wait => "wait".into(),
-        }
-    }
-
-    #[test]
-    fn a_replica_resumes_at_its_index_and_notices_a_gap() {
-        let queue = Arc::new(Queue::new(Admission::default(), 1));
-        let feed = queue.feed(1);
-        for work in [
-            commands(1, 2, 1),
-            Work::Compare(7),
-            commands(3, 2, 1),
-            commands(100, 1, 1),
-            Work::Compare(9),
-        ] {
-            feed.push(work);
-        }
-        assert_eq!(queue.waiting(3), 2);
-        for (applied, most, expected) in [
-            (0, 9, "[1, 2]"),
-            (0, 1, "[1]"),
-            (3, 9, "[4, 100]"),
-            (1, 9, "gap true"),
-            (100, 9, "compare 9"),
-            (100, 9, "wait"),
-        ] {
-            assert_eq!(next(&queue, applied, most), expected);
-        }
-        feed.jump_to(200);
-        assert_eq!(next(&queue, 100, 9), "gap false");
-    }
-
-    #[test]
-    fn the_queues_of_all_states_share_a_quarter_of_the_memory_budget() {
-        let admission = Admission::default();
-        let feed = Arc::new(Queue::new(admission.clone(), 8)).feed(1);
-        feed.push(commands(1, 1, 2 << 20));
-        assert!(feed.has_room().now_or_never().is_some());
-        admission.set_memory_limit(64 << 20);
-        assert!(feed.has_room().now_or_never().is_none());
-    }
-
-    #[tokio::test]
-    async fn a_full_queue_holds_the_log_back_and_the_log_keeps_what_the_replica_needs() {
-        let queue = Arc::new(Queue::new(Admission::default(), 1));
-        let feed = queue.feed(1);
-        feed.push(commands(1, 1, MAX_BYTES));
-        let mut room = feed.has_room();
-        assert!((&mut room).now_or_never().is_none() && !feed.secure().await);
-        for may_forget in [false, true] {
-            queue.set_mode(Mode::Discarding { may_forget });
-            assert_eq!(feed.secure().await, may_forget);
-        }
-        room.await;
-        queue.feed(1);
-        feed.push(commands(2, 1, 1));
-        assert_eq!((queue.end(), feed.secure().await), (0, false));
-    }
-}
+mod tests;

@@ -4,29 +4,48 @@ mod answers;
 mod apply;
 mod compare;
 mod data;
+mod effects;
 mod files;
 mod history;
+mod json;
+mod lead;
 mod mend;
+mod offline;
 mod pace;
+mod query;
 mod readers;
 mod serve;
+mod size;
 mod status;
+mod submit;
+mod timers;
 mod transfer;
+mod types;
+mod verdict;
 
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-pub(crate) use self::{data::Replica, pace::Pace};
-use crate::{group::founding, local::Local, machine::Opener};
+pub use self::offline::{FileCheck, check_files};
+pub(crate) use self::{
+    data::{Declared, Replica},
+    pace::Pace,
+};
+use crate::{
+    group::founding,
+    local::{Common, Local},
+};
 
 impl Replica {
-    pub(crate) fn start(local: Local, opener: Box<dyn Opener>, pace: &Arc<Pace>) -> Arc<Self> {
-        let replica = Arc::new(Self::new(local, opener, pace));
+    pub(crate) fn start(state: Declared, common: Common, pace: &Arc<Pace>) -> Arc<Self> {
+        let local = Local::new(state.name, state.program.version, common);
+        let replica = Arc::new(Self::new(local, state.opener, state.program, pace));
         let tasks = &replica.local.node.tasks;
         let (compare, comparisons) = mpsc::channel(1);
         tasks.spawn(apply::run(Arc::clone(&replica), compare));
         tasks.spawn(compare::run(Arc::clone(&replica), comparisons));
+        tasks.spawn(lead::run(Arc::clone(&replica), state.effects));
         let this = Arc::clone(&replica);
         tasks.spawn(async move {
             tokio::join!(

@@ -1,25 +1,30 @@
 //! [`Sequencer`]: the state machine of a state's Raft group. It numbers the commands, drops repeated ones, and passes the
 //! others on. No code of the program runs here, so the group works whatever that code does.
 
+mod keys;
+
 use std::{
     collections::BTreeMap,
     io::{self, Read, Write},
 };
 
+use bytes::Bytes;
 use rivven_cluster::{StateMachine, raft::ApplyCtx};
 use serde::{Deserialize, Serialize};
 
+use self::keys::Keys;
+pub(crate) use self::keys::{MAX_KEYS, Placement};
 use crate::{
-    queue::{Feed, Work},
-    state::{decode, encode},
-    wire::Batch,
+    queue::{Feed, Kind, Work},
+    state::{Stamp, decode, encode},
+    wire::{Batch, Commands, Submission},
 };
 
 /// Number of handles whose last batch is remembered at least. Up to twice as many are.
 const PROPOSERS: usize = 8_192;
 
 /// Maximum size of a snapshot in bytes.
-const MAX_SNAPSHOT_BYTES: u64 = 1 << 20;
+const MAX_SNAPSHOT_BYTES: u64 = 32 << 20;
 
 /// Entry of the log. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,19 +33,43 @@ pub(crate) enum Entry {
     Commands(Batch, u64),
     /// Every replica hashes its state here.
     Compare,
+    /// Commands with their caller and their time. Needs feature level 8.
+    Stamped {
+        submission: Submission,
+        lowest: u64,
+        time_ms: u64,
+    },
+    /// Takes an index, at which the replicas apply their migrations up to `version`. Needs feature level 8.
+    NewVersion { version: u32, lowest: u64, time_ms: u64 },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Sequenced {
     /// The batch has the indexes from this one on, by this attempt or an earlier one.
     At(u64),
     /// Not applied: its handle has gone on, or an earlier attempt may be forgotten. Has the last index.
     Expired(u64),
+    /// Result for each command that has a key.
+    Each(Vec<Placement>),
 }
 
 /// Replicated part of the [`Sequencer`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshot {
+    numbering: Numbering,
+    /// Encoded behind the numbering, and only once an entry has had a time, so that release 0.1.3 reads all others.
+    timed: Timed,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Numbering {
+struct Timed {
+    /// Time of the last command, in milliseconds since 1970.
+    time_ms: u64,
+    keys: Keys,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Numbering {
     /// Index of the last command.
     last: u64,
     /// Highest index of a batch that is no longer in `proposers`.
@@ -57,8 +86,7 @@ impl Numbering {
             None if batch.since < self.forgotten => return Sequenced::Expired(self.last),
             _ => {}
         }
-        let first = lowest.max(self.last + 1);
-        self.last = first + batch.commands.len() as u64 - 1;
+        let first = self.take(batch.commands.len(), lowest);
         self.proposers.insert(batch.proposer, (batch.number, first));
         if self.proposers.len() >= 2 * PROPOSERS {
             let mut firsts: Vec<u64> = self.proposers.values().map(|(_, first)| *first).collect();
@@ -67,75 +95,181 @@ impl Numbering {
         }
         Sequenced::At(first)
     }
+
+    fn next(&self, lowest: u64) -> u64 {
+        lowest.max(self.last + 1)
+    }
+
+    /// Uses `count` indexes, at least one, and returns the first.
+    fn take(&mut self, count: usize, lowest: u64) -> u64 {
+        let first = self.next(lowest);
+        self.last = first + count as u64 - 1;
+        first
+    }
 }
 
 pub(crate) struct Sequencer {
     numbering: Numbering,
+    timed: Timed,
     feed: Feed,
 }
 
 impl Sequencer {
     pub(crate) fn new(feed: Feed) -> Self {
-        let numbering = Numbering::default();
-        Self { numbering, feed }
+        Self {
+            numbering: Numbering::default(),
+            timed: Timed::default(),
+            feed,
+        }
     }
 
     /// Index of the last command.
     pub(crate) const fn last(&self) -> u64 {
         self.numbering.last
     }
+
+    /// Raises the time to `time_ms`; it never goes back.
+    fn advance(&mut self, time_ms: u64) {
+        self.timed.time_ms = self.timed.time_ms.max(time_ms);
+        self.timed.keys.expire(self.timed.time_ms);
+    }
+
+    fn submit(&mut self, submission: Submission, lowest: u64) -> Sequenced {
+        let Submission { caller, commands } = submission;
+        let caller = caller.as_deref();
+        match commands {
+            Commands::Batch(batch) => {
+                let previous = self.numbering.last;
+                let sequenced = self.numbering.number(&batch, lowest);
+                if self.numbering.last > previous {
+                    self.pass_on(Kind::Plain, batch.version, batch.commands, caller);
+                }
+                sequenced
+            }
+            Commands::Keyed { version, commands } => {
+                let mut placements = Vec::new();
+                let mut new = Vec::new();
+                for (key, command) in commands {
+                    let index = self.numbering.next(lowest);
+                    let placement = self
+                        .timed
+                        .keys
+                        .place(caller, key, &command, index, self.timed.time_ms);
+                    if placement == Placement::At(index) {
+                        self.numbering.take(1, lowest);
+                        new.push(command);
+                    }
+                    placements.push(placement);
+                }
+                if !new.is_empty() {
+                    self.pass_on(Kind::Keyed, version, new, caller);
+                }
+                Sequenced::Each(placements)
+            }
+            Commands::Single { version, command } => {
+                let index = self.numbering.take(1, lowest);
+                self.pass_on(Kind::Plain, version, vec![command], caller);
+                Sequenced::At(index)
+            }
+        }
+    }
+
+    /// Queues the commands that have just got the last indexes.
+    fn pass_on(&self, kind: Kind, version: u32, commands: Vec<Bytes>, caller: Option<&str>) {
+        self.feed.push(Work::Commands {
+            first: self.numbering.last + 1 - commands.len() as u64,
+            version,
+            commands,
+            kind,
+            stamp: Stamp {
+                time_ms: self.timed.time_ms,
+                caller: caller.map(Into::into),
+            },
+        });
+    }
 }
 
 impl StateMachine for Sequencer {
     type Command = Entry;
     type Response = Sequenced;
-    type Snapshot = Numbering;
+    type Snapshot = Snapshot;
 
     fn apply(&mut self, ctx: &ApplyCtx, entry: Entry) -> Sequenced {
-        let previous = self.numbering.last;
-        let Entry::Commands(batch, lowest) = entry else {
-            self.feed.push(Work::Compare(ctx.log_index));
-            return Sequenced::At(previous);
-        };
-        let sequenced = self.numbering.number(&batch, lowest);
-        if let Sequenced::At(first) = sequenced
-            && self.numbering.last > previous
-        {
-            let Batch {
-                version, commands, ..
-            } = batch;
-            self.feed.push(Work::Commands {
-                first,
+        match entry {
+            Entry::Commands(batch, lowest) => {
+                let submission = Submission {
+                    caller: None,
+                    commands: Commands::Batch(batch),
+                };
+                self.submit(submission, lowest)
+            }
+            Entry::Compare => {
+                self.feed.push(Work::Compare(ctx.log_index));
+                Sequenced::At(self.numbering.last)
+            }
+            Entry::Stamped {
+                submission,
+                lowest,
+                time_ms,
+            } => {
+                self.advance(time_ms);
+                self.submit(submission, lowest)
+            }
+            Entry::NewVersion {
                 version,
-                commands,
-            });
+                lowest,
+                time_ms,
+            } => {
+                self.advance(time_ms);
+                let index = self.numbering.take(1, lowest);
+                self.pass_on(Kind::NewVersion, version, vec![Bytes::new()], None);
+                Sequenced::At(index)
+            }
         }
-        sequenced
     }
 
-    fn snapshot(&self) -> Numbering {
-        self.numbering.clone()
+    fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            numbering: self.numbering.clone(),
+            timed: self.timed.clone(),
+        }
     }
 
-    fn encode_snapshot(numbering: &Numbering, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(&encode(numbering).map_err(io::Error::other)?)
+    fn encode_snapshot(snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&encode(&snapshot.numbering).map_err(io::Error::other)?)?;
+        if snapshot.timed.time_ms > 0 {
+            out.write_all(&encode(&snapshot.timed).map_err(io::Error::other)?)?;
+        }
+        Ok(())
     }
 
-    fn decode_snapshot(input: &mut dyn Read) -> io::Result<Numbering> {
+    fn decode_snapshot(input: &mut dyn Read) -> io::Result<Snapshot> {
         let mut bytes = Vec::new();
         input.take(MAX_SNAPSHOT_BYTES).read_to_end(&mut bytes)?;
-        decode(&bytes).map_err(io::Error::other)
+        let (numbering, rest) =
+            postcard::take_from_bytes(&bytes).map_err(|error| io::Error::other(error.to_string()))?;
+        let timed = match rest {
+            [] => Timed::default(),
+            rest => decode(rest).map_err(io::Error::other)?,
+        };
+        Ok(Snapshot { numbering, timed })
     }
 
-    fn restore(&mut self, numbering: Numbering) {
-        self.feed.jump_to(numbering.last);
-        self.numbering = numbering;
+    fn restore(&mut self, snapshot: Snapshot) {
+        self.feed.jump_to(snapshot.numbering.last, snapshot.timed.time_ms);
+        self.numbering = snapshot.numbering;
+        self.timed = snapshot.timed;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use rivven_cluster::transport::admission::Admission;
+
     use super::{Sequenced::*, *};
+    use crate::queue::{Next, Queue};
 
     fn batch(proposer: usize, number: u64, since: u64) -> Batch {
         Batch {
@@ -177,7 +311,57 @@ mod tests {
             assert!(again == At(batch.since + 1) || (again == Expired(last) && age >= PROPOSERS));
         }
         assert_eq!(numbering.last, last);
-        assert!(2 * encode(&numbering).unwrap().len() < usize::try_from(MAX_SNAPSHOT_BYTES).unwrap());
+        // Release 0.1.3 reads at most 1 MiB.
+        assert!(2 * encode(&numbering).unwrap().len() < 1 << 20);
+    }
+
+    fn keyed(keys: &[u8], time_ms: u64) -> Entry {
+        let commands = keys.iter().map(|key| ([*key; 16], Bytes::from("a"))).collect();
+        let submission = Submission {
+            caller: Some("c".into()),
+            commands: Commands::Keyed { version: 1, commands },
+        };
+        Entry::Stamped {
+            submission,
+            lowest: 0,
+            time_ms,
+        }
+    }
+
+    #[test]
+    fn keys_and_the_time_survive_a_snapshot_and_the_time_never_goes_back() {
+        let queue = Arc::new(Queue::new(Admission::default(), 1));
+        let ctx = ApplyCtx::new(1, 1);
+        let each = |indexes: &[u64]| Each(indexes.iter().copied().map(Placement::At).collect());
+        let mut first = Sequencer::new(queue.feed(1));
+        assert_eq!(first.apply(&ctx, keyed(&[1, 2, 1], 500)), each(&[1, 2, 1]));
+        let mut bytes = Vec::new();
+        Sequencer::encode_snapshot(&first.snapshot(), &mut bytes).unwrap();
+
+        let mut second = Sequencer::new(queue.feed(1));
+        second.restore(Sequencer::decode_snapshot(&mut &bytes[..]).unwrap());
+        assert_eq!(second.apply(&ctx, keyed(&[2, 3], 400)), each(&[2, 3]));
+        let Next::Apply(commands) = queue.next(1, 2, 9) else {
+            panic!("no command")
+        };
+        let contexts = Vec::from_iter(commands.into_iter().map(|command| command.context));
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(500);
+        assert_eq!(contexts, [crate::Context::new(3, time).with_caller("c")]);
+    }
+
+    #[test]
+    fn the_encoding_of_level_8_is_pinned() {
+        let bytes = [&b"\x02\x01\x01c\x01\x01\x01"[..], &[7; 16], b"\x01a\x00\x09"].concat();
+        assert_eq!(encode(&keyed(&[7], 9)).unwrap(), bytes);
+        let new_version = Entry::NewVersion {
+            version: 2,
+            lowest: 4,
+            time_ms: 9,
+        };
+        assert_eq!(encode(&new_version).unwrap(), [3, 2, 4, 9]);
+        let mut bytes = Vec::new();
+        Sequencer::encode_snapshot(&Snapshot::default(), &mut bytes).unwrap();
+        assert_eq!(bytes, [0, 0, 0]);
     }
 
     #[test]

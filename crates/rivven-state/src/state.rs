@@ -1,14 +1,28 @@
 //! The traits that a program implements for its state.
 
+mod context;
+mod effect_run;
+
 use std::{
     error::Error,
     io::{Read, Write},
+    time::SystemTime,
 };
 
 use serde::{Serialize, de::DeserializeOwned};
 
+pub(crate) use self::context::{Stamp, unix_ms_of};
+pub use self::{context::Context, effect_run::EffectRun};
+
 /// Error of a method of your state.
 pub type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Errors of the compiler for a state that lacks its method.
+const NEEDS_APPLY: &str = "implement `apply`, or set `USES_CONTEXT` and implement `apply_with`";
+const NEEDS_APPLY_WITH: &str = "a state that sets `USES_CONTEXT` must implement `apply_with`";
+
+/// Function that answers one query from the data as it was when the function was made. See [`DiskState::query_view`].
+pub type QueryView<M> = Box<dyn FnOnce(<M as Messages>::Query) -> Result<<M as Messages>::Reply, BoxError>>;
 
 /// State in memory. Every replica applies the same commands in the same order.
 ///
@@ -30,12 +44,77 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// [`pin`](crate::pin()) reminds you.
     const VERSION: u32 = 1;
 
+    /// Set it to implement [`Self::apply_with`] in place of [`Self::apply`]. Commands of such a version need feature
+    /// level 8.
+    const USES_CONTEXT: bool = false;
+
+    /// Set it to let operators and other languages send queries and commands as JSON, through the admin API and
+    /// `rivven-node state`. They need the same rights as any client.
+    const SERVES_JSON: bool = false;
+
     /// Applies a command. The result may depend on the state and the command alone: no clock, no randomness, no order of
     /// a `HashMap`. Refuse a command by its answer; a panic stops the state until an operator acts.
-    fn apply(&mut self, command: Self::Command) -> Self::Answer;
+    ///
+    /// Required unless [`Self::USES_CONTEXT`] is set:
+    ///
+    /// ```compile_fail,E0080
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Forgetful;
+    ///
+    /// impl rivven_state::State for Forgetful {
+    ///     type Command = ();
+    ///     type Answer = ();
+    ///     type Query = ();
+    ///     type Reply = ();
+    ///
+    ///     fn query(&self, (): ()) {}
+    /// }
+    ///
+    /// let check = rivven_state::StateCheck::in_memory(Forgetful);
+    /// ```
+    fn apply(&mut self, command: Self::Command) -> Self::Answer {
+        const { assert!(<Self as State>::USES_CONTEXT, "{}", NEEDS_APPLY) };
+        self.apply_with(&Context::default(), command)
+    }
+
+    /// Like [`Self::apply`], with the index, the time and the caller of the command. Called only if
+    /// [`Self::USES_CONTEXT`] is set.
+    fn apply_with(&mut self, _context: &Context, command: Self::Command) -> Self::Answer {
+        const { assert!(!<Self as State>::USES_CONTEXT, "{}", NEEDS_APPLY_WITH) };
+        self.apply(command)
+    }
 
     /// Answers a query. No command is applied meanwhile. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Reply;
+
+    /// Copy of the state for one query, which then delays neither commands nor other queries. Offer it only if a copy is
+    /// cheap, as with an `Arc` or a persistent map. Default: `None`, which asks the state itself.
+    fn query_view(&self) -> Option<Self> {
+        None
+    }
+
+    /// Earliest time at which the state has something to do, and the command that does it. The leader asks after
+    /// commands, and proposes this one at that time; its [`Context::time`] is not earlier. Default: `None`.
+    ///
+    /// The command may arrive twice, or after another command has done its work. So let it change nothing then.
+    fn next_timer(&self) -> Option<(SystemTime, Self::Command)> {
+        None
+    }
+
+    /// Commands that change the data for a new version, each with that version. Every replica applies such a command
+    /// once, at the entry of the log where the version comes into use, and before any other command of that version. A
+    /// state that begins with that version or a later one never applies it. Default: none.
+    ///
+    /// Keep an entry for as long as a cluster or a backup may have an earlier version.
+    fn migrations() -> Vec<(u32, Self::Command)> {
+        Vec::new()
+    }
+
+    /// Whether `command` adds nothing to the state, so that clients may send it beyond the setting `state-size`.
+    /// Default: `false`.
+    fn frees_space(_command: &Self::Command) -> bool {
+        false
+    }
 
     /// Rebuilds derived data, such as an index in a field that serde skips. Runs whenever the state was decoded, also
     /// for the initial value and after [`Self::upgrade`], before any command or query.
@@ -64,6 +143,9 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Decodes the state of an earlier version. The default suits a type that has not changed.
     ///
+    /// Each node calls it at another command, so derive data in [`Self::migrations`]. If the replicas differ all the
+    /// same, they copy one of them before the version comes into use.
+    ///
     /// # Errors
     /// The state cannot be decoded. Its file stays.
     fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
@@ -86,6 +168,22 @@ pub trait Messages: 'static {
     /// Version of the encodings of [`Self::Command`] and of the image.
     const VERSION: u32 = 1;
 
+    /// See [`State::USES_CONTEXT`].
+    const USES_CONTEXT: bool = false;
+
+    /// See [`State::SERVES_JSON`].
+    const SERVES_JSON: bool = false;
+
+    /// See [`State::migrations`].
+    fn migrations() -> Vec<(u32, Self::Command)> {
+        Vec::new()
+    }
+
+    /// See [`State::frees_space`].
+    fn frees_space(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// See [`State::version_of`].
     fn version_of(_command: &Self::Command) -> u32 {
         Self::VERSION
@@ -107,6 +205,16 @@ impl<S: State> Messages for S {
     type Reply = S::Reply;
 
     const VERSION: u32 = <S as State>::VERSION;
+    const USES_CONTEXT: bool = <S as State>::USES_CONTEXT;
+    const SERVES_JSON: bool = <S as State>::SERVES_JSON;
+
+    fn migrations() -> Vec<(u32, S::Command)> {
+        <S as State>::migrations()
+    }
+
+    fn frees_space(command: &S::Command) -> bool {
+        <S as State>::frees_space(command)
+    }
 
     fn version_of(command: &S::Command) -> u32 {
         <S as State>::version_of(command)
@@ -131,11 +239,29 @@ pub trait DiskState: Messages + Send + Sync {
     fn mark(&self) -> Result<Option<Vec<u8>>, BoxError>;
 
     /// Applies `commands`, which may be none, and stores `mark`, in one transaction. It need not be durable yet. Returns
-    /// an answer for each command; the rules of [`State::apply`] hold.
+    /// an answer for each command; the rules of [`State::apply`] hold. Required unless [`Messages::USES_CONTEXT`] is set.
     ///
     /// # Errors
     /// The state is dropped and opened again. If the error stays, the replica stops at that command.
-    fn apply(&mut self, commands: Vec<Self::Command>, mark: &[u8]) -> Result<Vec<Self::Answer>, BoxError>;
+    fn apply(&mut self, commands: Vec<Self::Command>, mark: &[u8]) -> Result<Vec<Self::Answer>, BoxError> {
+        const { assert!(Self::USES_CONTEXT, "{}", NEEDS_APPLY) };
+        let commands = commands.into_iter().map(|command| (Context::default(), command));
+        self.apply_with(commands.collect(), mark)
+    }
+
+    /// Like [`Self::apply`], with the index, the time and the caller of each command. Called only if
+    /// [`Messages::USES_CONTEXT`] is set.
+    ///
+    /// # Errors
+    /// Like [`Self::apply`].
+    fn apply_with(
+        &mut self,
+        commands: Vec<(Context, Self::Command)>,
+        mark: &[u8],
+    ) -> Result<Vec<Self::Answer>, BoxError> {
+        const { assert!(!Self::USES_CONTEXT, "{}", NEEDS_APPLY_WITH) };
+        self.apply(commands.into_iter().map(|(_, command)| command).collect(), mark)
+    }
 
     /// Makes all transactions durable. Called once a second while commands arrive, and at shutdown.
     ///
@@ -148,6 +274,23 @@ pub trait DiskState: Messages + Send + Sync {
     /// # Errors
     /// Only this query fails.
     fn query(&self, query: Self::Query) -> Result<Self::Reply, BoxError>;
+
+    /// View of the current data for one query, such as a closure that owns a read transaction. That query then delays
+    /// neither commands nor other queries. Must be quick. Default: `None`, which calls [`Self::query`].
+    ///
+    /// # Errors
+    /// Only this query fails.
+    fn query_view(&self) -> Result<Option<QueryView<Self>>, BoxError> {
+        Ok(None)
+    }
+
+    /// See [`State::next_timer`].
+    ///
+    /// # Errors
+    /// The node reports `state-work-failed`, and asks again.
+    fn next_timer(&self) -> Result<Option<(SystemTime, Self::Command)>, BoxError> {
+        Ok(None)
+    }
 
     /// Image of the current data. Must be quick, because no command is applied meanwhile.
     ///

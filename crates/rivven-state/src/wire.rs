@@ -1,6 +1,6 @@
 //! Methods that handles and other nodes call. `docs/formats/state.md` describes them.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use rivven_cluster::{
@@ -14,7 +14,7 @@ use rivven_cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::error::StateError;
+use crate::{error::StateError, pin::Shapes};
 
 /// Maximum size in bytes of a command, of the commands of one batch, and of a query.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -24,6 +24,12 @@ pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
 
 /// Maximum number of commands in one batch.
 pub(crate) const MAX_BATCH: usize = 1_024;
+
+/// Time for which the group remembers the key of a command.
+pub(crate) const KEY_TIME: Duration = Duration::from_secs(300);
+
+/// Longest time for which a node holds a [`Read`] whose reply has not changed.
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 64;
@@ -36,17 +42,13 @@ methods! {
     pub(crate) Propose = 0x0700, "state.propose", Client, REQUEST => REPLY,
         Request<Batch> => Result<Proposed, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
-            Declaration::writes(Request::keys, |request, _| Ok(Err(request.not_granted("write"))), Cost::WRITE);
+            Request::writes(Cost::WRITE);
     };
     /// Answers a query.
     pub(crate) Query = 0x0701, "state.query", Client, REQUEST => REPLY,
         Request<(Freshness, Bytes)> => Result<Bytes, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
-            Declaration::reads(Request::keys, |request, _| Ok(Err(request.not_granted("read"))), Cost::READ);
-    };
-    /// Id of the node that answers.
-    pub(crate) Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
-        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+            Request::reads(Cost::READ);
     };
     /// Report about a state; `None` if the node does not run it. The flag asks the node to check its leader.
     pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, (String, bool) => Option<Report>;
@@ -60,11 +62,65 @@ methods! {
     pub(crate) FetchAnswers = 0x0707, "state.answers", Client, 256 => REPLY,
         Request<Range<u64>> => Result<Vec<Result<Bytes, StateError>>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
-            Declaration::writes(Request::keys, |request, _| Ok(Err(request.not_granted("write"))), Cost::READ);
+            Request::writes(Cost::READ);
     };
+    /// Applies commands of any form. Needs feature level 8.
+    pub(crate) Submit = 0x0708, "state.submit", Client, REQUEST => REPLY,
+        Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
+    };
+    /// Answers a query with its index, at once or when its reply has changed.
+    pub(crate) Read = 0x0709, "state.read", Client, REQUEST => REPLY,
+        Request<Reading> => Result<Replied, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
+
+        fn without_wait(request: &Self::Request) -> Option<Self::Request> {
+            let mut at_once = request.body.may_wait.then(|| request.clone())?;
+            at_once.body.may_wait = false;
+            Some(at_once)
+        }
+    };
+    /// Shapes of the types of the state; `None` if their messages have the given hash.
+    pub(crate) Describe = 0x070a, "state.describe", Client, 256 => 256 << 10,
+        Request<Option<u64>> => Result<Option<Shapes>, StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
+    };
+    /// Answers a query that is given as JSON. Returns the index and the reply.
+    pub(crate) QueryJson = 0x070b, "state.query-json", Client, REQUEST => REPLY,
+        Request<(Freshness, Bytes)> => Result<(u64, String), StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
+    };
+    /// Applies a command that is given as JSON. Returns its index and its answer.
+    pub(crate) ProposeJson = 0x070c, "state.propose-json", Client, REQUEST => REPLY,
+        Request<JsonCommand> => Result<(u64, String), StateError>, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
+    };
+    /// Origin of the data of a replica; `None` if the node does not run the state.
+    pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 32, String => Option<DataOrigin>;
+    /// Clock of the node, in milliseconds since 1970.
+    pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
 }
 
+/// Guards of a method with the request body `B` and the result `R`.
+type Guards<B, R> = Option<Declaration<Request<B>, Result<R, StateError>>>;
+
 impl<B> Request<B> {
+    const fn reads<R>(cost: Cost) -> Guards<B, R> {
+        Declaration::reads(
+            Self::keys,
+            |request, _| Ok(Err(request.not_granted("read"))),
+            cost,
+        )
+    }
+
+    const fn writes<R>(cost: Cost) -> Guards<B, R> {
+        Declaration::writes(
+            Self::keys,
+            |request, _| Ok(Err(request.not_granted("write"))),
+            cost,
+        )
+    }
+
     /// Prefix of the keys whose grant a client needs for this state.
     fn keys(&self) -> String {
         format!("rivven/states/{}/", self.name)
@@ -147,6 +203,120 @@ pub(crate) enum Proposed {
     Expired(u64),
 }
 
+/// Hash of the key with which a caller marks the repeats of a command.
+pub(crate) type Key = [u8; 16];
+
+/// Commands with the name of their caller.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Submission {
+    /// `None` for the program of a node. Only another node is believed; a client has the name in its certificate.
+    pub(crate) caller: Option<String>,
+    pub(crate) commands: Commands,
+}
+
+/// Commands of one version. Also part of the log: variants are appended, never reordered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Commands {
+    /// Applied once, however often their handle sends them.
+    Batch(Batch),
+    /// Each is applied unless its caller has used its key within [`KEY_TIME`].
+    Keyed {
+        version: u32,
+        commands: Vec<(Key, Bytes)>,
+    },
+    /// Applied as often as it arrives, so it is sent only once.
+    Single { version: u32, command: Bytes },
+}
+
+impl Commands {
+    pub(crate) const fn version(&self) -> u32 {
+        match self {
+            Self::Batch(Batch { version, .. })
+            | Self::Keyed { version, .. }
+            | Self::Single { version, .. } => *version,
+        }
+    }
+
+    /// The encoded commands.
+    pub(crate) fn each(&self) -> Vec<&Bytes> {
+        match self {
+            Self::Batch(batch) => batch.commands.iter().collect(),
+            Self::Keyed { commands, .. } => commands.iter().map(|(_, command)| command).collect(),
+            Self::Single { command, .. } => vec![command],
+        }
+    }
+
+    /// Whether they may be sent again after an unknown outcome.
+    pub(crate) const fn may_repeat(&self) -> bool {
+        !matches!(self, Self::Single { .. })
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Submitted {
+    /// Result of each command.
+    Done(Vec<Answered>),
+    /// See [`Proposed::Expired`].
+    Expired(u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Answered {
+    /// 0 for a command that was refused.
+    pub(crate) index: u64,
+    pub(crate) answer: Result<Bytes, StateError>,
+}
+
+impl From<Submitted> for Proposed {
+    fn from(submitted: Submitted) -> Self {
+        match submitted {
+            Submitted::Done(results) => {
+                let first = results.first().map_or(0, |result| result.index);
+                Self::Applied(first, results.into_iter().map(|result| result.answer).collect())
+            }
+            Submitted::Expired(last) => Self::Expired(last),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Reading {
+    pub(crate) freshness: Freshness,
+    pub(crate) query: Bytes,
+    /// Hash of a reply that the caller has.
+    pub(crate) known: Option<u64>,
+    /// Whether the node waits for another reply than that, for up to [`MAX_WAIT`].
+    pub(crate) may_wait: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Replied {
+    /// Reply of the data at this index.
+    New {
+        index: u64,
+        hash: u64,
+        reply: Bytes,
+    },
+    Unchanged,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct JsonCommand {
+    /// See [`Submission::caller`].
+    pub(crate) caller: Option<String>,
+    pub(crate) key: Option<Key>,
+    pub(crate) json: Bytes,
+}
+
+/// Origin of the data of a replica, which decides what it counts for in a comparison.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DataOrigin {
+    /// Node whose data it is a copy of, until a comparison has confirmed it.
+    pub(crate) copied_from: Option<NodeId>,
+    /// Whether it has the data with which all replicas enter the version of its program.
+    pub(crate) is_aligned: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageRequest {
     pub(crate) name: String,
@@ -193,6 +363,18 @@ pub(crate) struct Digest {
     pub(crate) state: u64,
     /// Of the answers since the comparison before, if the replica has given them all.
     pub(crate) answers: Option<u64>,
+}
+
+/// Refuses `what`, a command or a query for the state `name`, if it is too large.
+pub(crate) fn check_size(name: &str, what: &str, bytes: &[u8]) -> Result<(), StateError> {
+    match bytes.len() > MAX_REQUEST_BYTES {
+        true => Err(StateError::too_large(name, what, bytes.len(), MAX_REQUEST_BYTES)),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn key_of(key: &[u8]) -> Key {
+    xxhash_rust::xxh3::xxh3_128(key).to_le_bytes()
 }
 
 /// Checks the name of a state, which also names its directory.

@@ -161,7 +161,7 @@ fn a_node_that_is_behind_the_log_is_refilled_and_the_logs_stay_short() {
         let names = rivven_disk::names(&dir).unwrap();
         assert_eq!(
             Vec::from_iter(names.iter().filter(|name| name.starts_with("data"))),
-            ["data-2"]
+            ["data-2", "data-2.source"]
         );
     });
 }

@@ -7,8 +7,11 @@
     reason = "helpers of tests fail by panicking"
 )]
 
+mod alarms;
+mod applications;
 mod bugs;
 mod faults;
+mod migrations;
 mod old_copies;
 mod operations;
 mod replays;

@@ -78,11 +78,7 @@ fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
     rivven_sim::run(seeds(0), |world| async move {
         let rig = Rig::start(&world, 3, Program::of(&world)).await;
         rig.add(1, 7).await;
-        let mut backup = rig.node(2).backup(secs(10)).await.unwrap();
-        let mut bytes = Vec::new();
-        while let Some(chunk) = backup.next().await.unwrap() {
-            bytes.extend(chunk);
-        }
+        let backup = rig.backup(2).await;
         let lost = rig.handle(1).propose(Command::Add(100)).await.unwrap();
         // Node 1 keeps the volume of its states, with the only copy of the last command.
         rig.host(1).kill().await;
@@ -99,21 +95,13 @@ fn a_restore_has_the_state_of_its_backup_and_higher_indexes() {
             }
         };
         rig.host(1).offline(Volume::DataDir, keep_states).await;
-        let kept = rivven_disk::names(&states).unwrap();
+        let mut kept = rivven_disk::names(&states).unwrap();
+        kept.retain(|name| name != "types");
         for host in world.hosts::<Cluster>().into_iter().skip(1) {
             host.kill().await;
             host.replace(Volume::DataDir, &Image::default()).await;
         }
-        world.new_authority().await;
-        let mut config = rig.host(3).config();
-        let restore = |dir: std::path::PathBuf| async move {
-            let file = dir.with_extension("backup");
-            std::fs::write(&file, bytes).unwrap();
-            config.data_dir = Some(dir);
-            offline::restore(config, &file).await
-        };
-        rig.host(3).offline(Volume::DataDir, restore).await.unwrap();
-        world.settle().await;
+        rig.restore(3, backup).await;
         rig.assert_all_have(7).await;
         assert!(
             kept.len() == 2 && kept.iter().all(|name| rivven_disk::is_dir(&states.join(name))),

@@ -11,10 +11,13 @@ use rivven_cluster::{
     monitoring::{StateCondition, StateStatus},
 };
 use rivven_sim::{Host, Node, Volume, World};
-use rivven_state::{Replicated, prelude::*};
+use rivven_state::{Replicated, StateBuilder, prelude::*};
 use tokio::time::{Instant, sleep};
 
-use crate::states::{Command, FIRST, FIXED, Knobs, ODD, Query, SECOND, Stored, Sum};
+use crate::{
+    alarms::{self, Alarms, COUNTS_IN_MIGRATION, COUNTS_IN_UPGRADE, MailServer, PLAIN},
+    states::{Command, FIRST, FIXED, Knobs, ODD, Query, SECOND, Signed, Stored, Sum},
+};
 
 pub(crate) const NAME: &str = "sum";
 
@@ -35,6 +38,11 @@ pub(crate) enum Program {
     Disk,
     /// Ten states.
     Many,
+    /// The first release with another type of its total, and the same version.
+    Signed,
+    Alarms,
+    AlarmsCountingInUpgrade,
+    AlarmsCountingInMigration,
 }
 
 impl Program {
@@ -58,7 +66,19 @@ pub(crate) fn seeds(seed: u64) -> std::ops::Range<u64> {
 
 type Plans = Arc<Mutex<BTreeMap<NodeId, (Program, Arc<Mutex<Knobs>>)>>>;
 
-async fn start(node: Node, program: Program, knobs: Arc<Mutex<Knobs>>) -> Result<Cluster, StartError> {
+fn with_alarms<const RELEASE: u8>(builder: StateBuilder, server: Arc<Mutex<MailServer>>) -> StateBuilder {
+    let send = move |(), run| std::future::ready(alarms::send(&server, run));
+    builder
+        .state(NAME, Alarms::<RELEASE>::default())
+        .effects(NAME, Alarms::<RELEASE>::mails, send)
+}
+
+async fn start(
+    node: Node,
+    program: Program,
+    knobs: Arc<Mutex<Knobs>>,
+    server: Arc<Mutex<MailServer>>,
+) -> Result<Cluster, StartError> {
     let builder = Cluster::builder(node.config());
     let builder = match program {
         Program::Without => return builder.start().await,
@@ -69,6 +89,10 @@ async fn start(node: Node, program: Program, knobs: Arc<Mutex<Knobs>>) -> Result
         Program::Many => (1..10).fold(builder.state(NAME, Sum::<FIRST>::default()), |builder, number| {
             builder.state(&format!("sum-{number}"), Sum::<FIRST>::default())
         }),
+        Program::Signed => builder.state(NAME, Signed::default()),
+        Program::Alarms => with_alarms::<PLAIN>(builder.into(), server),
+        Program::AlarmsCountingInUpgrade => with_alarms::<COUNTS_IN_UPGRADE>(builder.into(), server),
+        Program::AlarmsCountingInMigration => with_alarms::<COUNTS_IN_MIGRATION>(builder.into(), server),
         Program::Disk => builder.disk_state(NAME, move |dir| Stored::open(dir, &knobs)),
     };
     builder.start().await
@@ -76,6 +100,7 @@ async fn start(node: Node, program: Program, knobs: Arc<Mutex<Knobs>>) -> Result
 
 pub(crate) struct Rig {
     pub(crate) world: World,
+    pub(crate) mail_server: Arc<Mutex<MailServer>>,
     plans: Plans,
 }
 
@@ -83,6 +108,8 @@ impl Rig {
     pub(crate) async fn start(world: &World, count: u64, program: Program) -> Self {
         let plans = Plans::default();
         let shared = Arc::clone(&plans);
+        let mail_server = Arc::default();
+        let server = Arc::clone(&mail_server);
         let start = move |node: Node| {
             let (program, knobs) = shared
                 .lock()
@@ -90,11 +117,12 @@ impl Rig {
                 .entry(node.id())
                 .or_insert((program, Arc::default()))
                 .clone();
-            start(node, program, knobs)
+            start(node, program, knobs, Arc::clone(&server))
         };
         world.cluster(count, start).await;
         Self {
             world: world.clone(),
+            mail_server,
             plans,
         }
     }
@@ -113,6 +141,44 @@ impl Rig {
 
     pub(crate) fn handle(&self, node: NodeId) -> Handle {
         self.node(node).state(NAME).unwrap()
+    }
+
+    /// Handle for every release of the alarms.
+    pub(crate) fn alarms(&self, node: NodeId) -> Replicated<Alarms<PLAIN>> {
+        self.node(node).state(NAME).unwrap().with_timeout(secs(20))
+    }
+
+    /// Waits until all replicas use `version`.
+    pub(crate) async fn await_version(&self, version: u32) {
+        self.verdict(|health| {
+            let mut states = health.nodes.iter().flat_map(|node| &node.states);
+            health.state == HealthState::Healthy && states.all(|state| state.cluster_version == version)
+        })
+        .await;
+    }
+
+    /// Backup through `node`.
+    pub(crate) async fn backup(&self, node: NodeId) -> Vec<u8> {
+        let mut backup = self.node(node).backup(secs(10)).await.unwrap();
+        let mut bytes = Vec::new();
+        while let Some(chunk) = backup.next().await.unwrap() {
+            bytes.extend(chunk);
+        }
+        bytes
+    }
+
+    /// Restores `backup` as a new cluster on the stopped `node`, whose data directory must be empty.
+    pub(crate) async fn restore(&self, node: NodeId, backup: Vec<u8>) {
+        self.world.new_authority().await;
+        let mut config = self.host(node).config();
+        let restore = |dir: std::path::PathBuf| async move {
+            let file = dir.with_extension("backup");
+            std::fs::write(&file, backup).unwrap();
+            config.data_dir = Some(dir);
+            rivven_cluster::offline::restore(config, &file).await
+        };
+        self.host(node).offline(Volume::DataDir, restore).await.unwrap();
+        self.world.settle().await;
     }
 
     pub(crate) fn knobs(&self, node: NodeId) -> Arc<Mutex<Knobs>> {

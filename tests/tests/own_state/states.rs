@@ -77,6 +77,28 @@ impl<const RELEASE: u8> State for Sum<RELEASE> {
     }
 }
 
+/// Would read the total 5 of a [`Sum`] as -3.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Signed {
+    total: i64,
+    history: HashMap<u64, u64>,
+}
+
+impl State for Signed {
+    type Command = Command;
+    type Answer = u64;
+    type Query = Query;
+    type Reply = u64;
+
+    fn apply(&mut self, _: Command) -> u64 {
+        self.total.unsigned_abs()
+    }
+
+    fn query(&self, _: Query) -> u64 {
+        self.total.unsigned_abs()
+    }
+}
+
 /// Control of the [`Stored`] of one node, across its starts.
 #[derive(Debug, Default)]
 pub(crate) struct Knobs {

@@ -99,3 +99,20 @@ fn a_rolling_deployment_adds_a_state_and_only_an_operator_deletes_it() {
         assert!([1, 2, 3].iter().all(|node| rig.status(*node).set_aside.is_some()));
     });
 }
+
+#[test]
+fn a_client_finds_a_state_although_the_leader_of_the_cluster_runs_none() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::Without).await;
+        let leader = rig.node(1).status().controller.unwrap();
+        for node in (1..=3).filter(|node| *node != leader) {
+            rig.deploy(node, Program::First).await;
+            rig.node(node).wait_ready(secs(20)).await.unwrap();
+        }
+        let client = world.client().await;
+        client.kv().put("finds", "the leader").await.unwrap();
+        assert_eq!(client.leader(), Some(leader));
+        let sum: Handle = client.state(NAME).unwrap().with_timeout(secs(20));
+        assert_eq!(sum.propose(Command::Add(1)).await.unwrap().answer, 1);
+    });
+}

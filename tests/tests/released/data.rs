@@ -173,3 +173,26 @@ async fn keys_records_groups_and_states_of_release_0_1_3_open_whole() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_of_release_0_1_3_takes_keys_only_once_level_8_is_finalised() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(include_str!("../../golden/3f11df17-stopped.rows"), dir.path());
+    let store = SegmentStore::open(dir.path().join("records")).unwrap();
+    let log = Log::open(store, LogOptions::default()).unwrap();
+    let builder = Cluster::builder(config(dir.path())).data_plane(log);
+    let node = builder.state("words", Words::default()).start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    let words = node.state::<Words>("words").unwrap();
+    words.propose("plain".into()).await.unwrap();
+    let refused = words.propose_once("k", "keyed".into()).await.unwrap_err();
+    assert!(
+        refused.to_string().contains("feature finalize rivven 8"),
+        "{refused}"
+    );
+    node.finalize_feature(RIVVEN_FEATURE, 8).await.unwrap();
+    words.propose_once("k", "keyed".into()).await.unwrap();
+    let all = words.query(Linearizable, ()).await.unwrap();
+    assert_eq!(all, ["word 0", "word 1", "plain", "keyed"]);
+    node.shutdown().await;
+}

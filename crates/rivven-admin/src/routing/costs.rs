@@ -23,3 +23,11 @@ pub(super) const GROUP_READ: Cost = Cost::READ.building(4 << 20);
 /// Changes a group, or deletes records.
 #[cfg(feature = "streams")]
 pub(super) const SERVICE_WRITE: Cost = Cost::WRITE;
+
+/// Asks a state. Its reply is usually small, and a large one waits for its memory afterwards.
+#[cfg(feature = "states")]
+pub(super) const STATE_READ: Cost = Cost::READ;
+
+/// Applies a command to a state. It is held as JSON, decoded, and encoded for the log.
+#[cfg(feature = "states")]
+pub(super) const STATE_WRITE: Cost = Cost::WRITE.expanding(16);

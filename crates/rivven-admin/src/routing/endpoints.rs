@@ -6,6 +6,8 @@ use rivven_cluster::{RebalanceAction, TrustChange, monitoring::DebugInfo};
 use serde_json::Value;
 
 use super::{costs, endpoint::Endpoint, route::Route, schema::Described as _};
+#[cfg(feature = "states")]
+use crate::handlers::state_json;
 #[cfg(feature = "streams")]
 use crate::handlers::{groups, records};
 use crate::{
@@ -232,10 +234,18 @@ endpoints! {
 
     // States of the program.
     /// Make all replicas of a state leave out the command at which they have stopped.
-    SKIP_COMMAND: POST "/v1/states/{*name}", Administer, CORE_WRITE, () => ChangedStateBody, states::skip, "state.skip";
+    SKIP_COMMAND: POST "/v1/states/{name}", Administer, CORE_WRITE, () => ChangedStateBody, states::skip, "state.skip";
     /// Forget a state that no node runs any more.
     DELETE_STATE: DELETE "/v1/states/{*name}", Administer, CORE_WRITE,
         () => ChangedStateBody, states::delete, "state.delete";
+    /// Answer a query of a state that serves JSON.
+    #[cfg(feature = "states")]
+    QUERY_STATE: GET "/v1/states/{name}/query", ReadKeys, STATE_READ, () => StateAnswerBody,
+        state_json::query, "key.read";
+    /// Apply a command to a state that serves JSON.
+    #[cfg(feature = "states")]
+    PROPOSE_COMMAND: POST "/v1/states/{name}/commands", ChangeKeys, STATE_WRITE, Value => StateAnswerBody,
+        state_json::propose, "key.state-command";
 
     // Records and consumer groups.
     /// Append records to a topic, each to the partition of its key.

@@ -3,9 +3,22 @@
 use std::sync::Arc;
 
 use rivven_cluster_state::published::Published;
-use rivven_transport::{Router, TaskGroup};
+use rivven_transport::{
+    Router, TaskGroup,
+    admission::{Cost, Declaration},
+    identity::Roles,
+    methods,
+};
+use rivven_types::NodeId;
 
 use crate::{Service, context::Context, raft_handle::RaftHandle};
+
+methods! {
+    /// Id of a node that runs such a service: the asked one if it does.
+    pub Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+    };
+}
 
 /// Parts of a node that such a service uses.
 #[derive(Debug)]

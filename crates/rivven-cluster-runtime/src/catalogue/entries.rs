@@ -581,6 +581,11 @@ catalogue! {
         remedy: "mend the method or the disk that the message names; the log of a state in memory grows until then",
         command: Anywhere(WATCH),
     }
+    /// A timer or an effect of a state fails again and again on the node that leads the state. Commands and queries go on.
+    StateWorkFailed("state-work-failed", Degraded, "a timer or an effect of a state fails") {
+        remedy: "mend the method, or the system that it calls; the node tries again",
+        command: Anywhere(WATCH),
+    }
     /// The node's replica of a state was damaged, had failed, differed or was another state's, and was replaced. Its earlier data is kept.
     StateRefilled("state-refilled", Healthy, "its replica of a state was refilled") {
         remedy: "once you are sure that the state lacks nothing of the earlier data, delete that directory",

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, future::ready, sync::Arc};
 
-use rivven_cluster_state::published::Published;
+use rivven_cluster_runtime::bootstrap::HostParts;
 
 use crate::{
     Check, NodeId, ProblemKind, StateCondition, StateStatus,
@@ -16,7 +16,7 @@ pub(super) type Replicas<'a> = BTreeMap<NodeId, &'a StateStatus>;
 
 /// Reports the states that the program of this node lacks, and judges the replicas of all states.
 pub(super) struct StateList {
-    pub(super) published: Arc<Published>,
+    pub(super) node: Arc<HostParts>,
     /// Names of the states that the program runs.
     pub(super) hosted: Vec<String>,
 }
@@ -35,7 +35,7 @@ impl Service for StateList {
     fn report(&self) -> ServiceReport {
         let mut report = ServiceReport::default();
         let mut messages = Vec::new();
-        let list = self.published.states();
+        let list = self.node.published.states();
         for (name, record) in list
             .records
             .iter()
@@ -90,7 +90,7 @@ impl Service for StateList {
     }
 
     fn backup(&self, _is_stale: bool) -> ServiceFuture<'_, Result<Vec<BackupPart>, String>> {
-        let list = self.published.states();
+        let list = self.node.published.states();
         let mut records = list.records.iter();
         let lacking = records.find(|(name, record)| record.has_data && !self.hosted.contains(name));
         Box::pin(ready(match lacking {

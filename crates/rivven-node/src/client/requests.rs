@@ -9,7 +9,8 @@ use rivven_admin::{
     CreateTopicBody, CreatedTopicBody, DiagnosisBody, DrainBody, FeaturesBody, FinalizedBody, GossipKeysBody,
     HealthBody, JoinTokenBody, MakeJoinTokenBody, MemberChangedBody, MemberPlanBody, MembersBody,
     MembershipBody, NodesBody, PlanBody, QuotasBody, REVISION_HEADER, RebalanceBody, RefoundingsBody,
-    ResumedBody, RingBody, SettingsBody, StatusBody, TopicsBody, TransferBody, internal::endpoints,
+    ResumedBody, RingBody, SettingsBody, StateAnswerBody, StatusBody, TopicsBody, TransferBody,
+    internal::endpoints,
 };
 use rivven_cluster::{NodeId, monitoring::DebugInfo};
 
@@ -82,6 +83,31 @@ impl AdminClient {
         let endpoint = endpoints::SKIP_COMMAND.at(percent_encoded(name));
         self.call(endpoint.query(format!("skip={index}&lose_acknowledged=true")))
             .await
+    }
+
+    /// Answers `query`, which is JSON, from the state `name`. With `is_local`, the asked node needs no quorum.
+    pub(crate) async fn query_state(
+        &mut self,
+        name: &str,
+        query: &str,
+        is_local: bool,
+    ) -> Result<StateAnswerBody, ClientError> {
+        let endpoint = endpoints::QUERY_STATE.at(percent_encoded(name));
+        let parameters = format!("json={}&local={is_local}", percent_encoded(query));
+        self.call(endpoint.query(parameters)).await
+    }
+
+    /// Applies `command`, which is JSON, to the state `name`. A repeat with the same `key` is not applied again.
+    pub(crate) async fn propose_command(
+        &mut self,
+        name: &str,
+        command: String,
+        key: &str,
+    ) -> Result<StateAnswerBody, ClientError> {
+        let endpoint = endpoints::PROPOSE_COMMAND.at(percent_encoded(name));
+        let endpoint = endpoint.query(format!("key={}", percent_encoded(key)));
+        let answer = self.request(endpoint, command.into()).await?;
+        self.decode(&answer)
     }
 
     /// Forgets the state `name`, which no node runs any more.

@@ -39,6 +39,7 @@ mod security;
 mod services;
 mod sick_servers;
 mod signals;
+mod states;
 mod streams;
 mod support;
 mod systemd;

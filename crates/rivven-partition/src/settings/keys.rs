@@ -68,6 +68,7 @@ pub(super) const TOTAL_BYTES: &str = "total-bytes";
 pub(super) const RETENTION_TIME: &str = "retention-time";
 pub(super) const RETENTION_SIZE: &str = "retention-size";
 pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
+pub(super) const STATE_SIZE: &str = "state-size";
 
 /// Largest quota of keys.
 const MAX_KEYS: u64 = 1_000_000_000;
@@ -248,6 +249,15 @@ const TABLE: &[Key] = &[
         scope: Scope::Cluster,
         values: "unlimited, or a number with kB, MB, GB, KiB, MiB or GiB, such as 10MiB: size of the records that one \
              client may append at one node in a second",
+        default: "unlimited",
+        check: |text| units::bytes(text).is_some(),
+    },
+    Key {
+        name: STATE_SIZE,
+        level: 8,
+        scope: Scope::Cluster,
+        values: "unlimited, or a number with kB, MB, GB, TB, KiB, MiB, GiB or TiB, such as 1GiB: size of a state of the \
+             program from which on clients can add nothing to it",
         default: "unlimited",
         check: |text| units::bytes(text).is_some(),
     },

@@ -2,7 +2,7 @@
 
 use std::{slice, time::Duration};
 
-use super::subject::{Replica, Subject, View};
+use super::subject::{Replica, Samples, Subject, View};
 use crate::machine::{Answer, ByteSum, Failure};
 
 /// Pause after the first run, so that a clock with a resolution of seconds has moved on.
@@ -32,8 +32,8 @@ impl Event {
     const fn likely_cause(self, is_in_memory: bool) -> &'static str {
         match (self, is_in_memory) {
             (Self::Nothing, _) => {
-                "the state depends on a clock, on randomness, on a global or on the order of a `HashMap`; put times and \
-                 random numbers into the command"
+                "the state depends on a clock, on randomness, on a global or on the order of a `HashMap`; take the time \
+                 from the `Context`, and put random numbers into the command"
             }
             (_, true) => "serde skips a field; encode it, or rebuild it in `after_load`",
             (Self::Restart, false) => {
@@ -54,8 +54,8 @@ struct Step {
 }
 
 /// Runs all checks. The order matters: a cause is only likely once the runs before have passed.
-pub(super) fn all(subject: &Subject, previous: Option<&Subject>) -> Result<(), String> {
-    subject.check()?;
+pub(super) fn all(samples: Samples, previous: Option<Samples>) -> Result<(), String> {
+    let subject = &Subject::new(samples)?;
     let expected = run(subject, Event::Nothing)?;
     #[expect(
         clippy::disallowed_methods,
@@ -88,7 +88,7 @@ fn run(subject: &Subject, event: Event) -> Result<Vec<Step>, String> {
     let mut replica = Replica::new(subject).map_err(|failure| format!("at the start, {failure}"))?;
     let mut steps = Vec::new();
     for command in &subject.commands {
-        let index = command.index;
+        let index = command.index();
         let answers = replica.apply(slice::from_ref(command));
         let answer = answers
             .map_err(|failure| format!("at command {index}, {failure}"))?
@@ -103,14 +103,14 @@ fn run(subject: &Subject, event: Event) -> Result<Vec<Step>, String> {
 
 /// Returns the replica after `event`, at the same command.
 fn disturb<'a>(subject: &'a Subject, replica: Replica<'a>, event: Event) -> Result<Replica<'a>, Failure> {
-    let index = replica.index;
+    let index = replica.mark.index;
     match event {
         Event::Nothing => Ok(replica),
         Event::Refill => replica.refilled(),
         Event::Restart => {
             replica.sync()?;
             let replica = replica.reopen(subject)?;
-            match replica.index == index {
+            match replica.mark.index == index {
                 true => Ok(replica),
                 false => Err(Failure::new(
                     "`mark` is not the one that `apply` got before `sync`",
@@ -119,9 +119,9 @@ fn disturb<'a>(subject: &'a Subject, replica: Replica<'a>, event: Event) -> Resu
         }
         Event::Crash => {
             let mut replica = replica.reopen(subject)?;
-            let durable = replica.index;
+            let durable = replica.mark.index;
             let commands = subject.commands.iter();
-            for command in commands.filter(|command| (durable + 1..=index).contains(&command.index)) {
+            for command in commands.filter(|command| (durable + 1..=index).contains(&command.index())) {
                 replica.apply(slice::from_ref(command))?;
             }
             Ok(replica)
@@ -145,10 +145,8 @@ fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
     })
 }
 
-fn check_upgrades(subject: &Subject, previous: &Subject) -> Result<(), String> {
-    previous
-        .check()
-        .map_err(|cause| format!("in the release before, {cause}"))?;
+fn check_upgrades(subject: &Subject, previous: Samples) -> Result<(), String> {
+    let previous = &Subject::new(previous).map_err(|cause| format!("in the release before, {cause}"))?;
     let upgraded_after = |count: usize| {
         let (before, after) = previous.commands.split_at(count);
         let view = || {
@@ -157,6 +155,7 @@ fn check_upgrades(subject: &Subject, previous: &Subject) -> Result<(), String> {
             replica.sync()?;
             let mut replica = replica.reopen(subject)?;
             replica.apply(after)?;
+            replica.apply(&[subject.new_version(replica.mark.index + 1)])?;
             replica.view()
         };
         view().map_err(|failure: Failure| format!("in an upgrade after {count} commands, {failure}"))
@@ -167,7 +166,7 @@ fn check_upgrades(subject: &Subject, previous: &Subject) -> Result<(), String> {
             return Err(format!(
                 "a replica that is upgraded after command {count} {difference} than one that is upgraded before it. \
                  Likely cause: the upgrade derives data that later commands change, or an old command has another effect. \
-                 Each node is upgraded at another command, so derive such data in a command of the new version"
+                 Each node is upgraded at another command, so derive such data in `migrations`"
             ));
         }
     }
@@ -186,6 +185,7 @@ fn view_difference(expected: &View, found: &View) -> Option<String> {
     let mut replies = expected.replies.iter().zip(&found.replies);
     match replies.position(|(expected, found)| expected != found) {
         Some(at) => Some(format!("gives another reply to query {}", at + 1)),
+        None if expected.timer != found.timer => Some("has another timer".to_owned()),
         None => (expected.data != found.data).then(|| "has other data".to_owned()),
     }
 }

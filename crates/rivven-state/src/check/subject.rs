@@ -1,6 +1,9 @@
 //! A state under test with its samples, and its replicas outside of a cluster.
 
-use std::path::PathBuf;
+use std::{
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use rivven_cluster::{disk, transport::random_bytes};
@@ -9,66 +12,72 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     image::{ImageReader, ImageWriter, Mark},
     local::remove_tree,
-    machine::{Answer, ByteSum, Failure, Machine, Opener},
-    queue::Command,
-    state::BoxError,
+    machine::{Answer, ByteSum, EncodedCommand, Failure, Hashing, Machine, Opener, Program},
+    queue::{Command, Kind},
+    state::{BoxError, Context},
 };
 
-#[derive(Clone, Copy)]
-pub(super) enum Sample {
-    Command { version: u32 },
-    Query,
+/// Time of the first sample since 1970, and the time between two samples, which lets short timeouts of the state pass.
+const START: Duration = Duration::from_secs(1_800_000_000);
+const STEP_SECONDS: u64 = 60;
+
+/// State with its samples, as the program has given them.
+pub(super) struct Samples {
+    pub(super) opener: Box<dyn Opener>,
+    pub(super) commands: Vec<Result<EncodedCommand, BoxError>>,
+    pub(super) queries: Vec<Result<Vec<u8>, BoxError>>,
 }
 
-/// State with its encoded samples.
+/// State whose types and samples survive their encoding.
 pub(super) struct Subject {
     pub(super) opener: Box<dyn Opener>,
+    pub(super) program: Program,
     /// Their indexes begin with 1.
     pub(super) commands: Vec<Command>,
     queries: Vec<Vec<u8>>,
-    /// First sample that does not survive its encoding.
-    refusal: Option<String>,
 }
 
 impl Subject {
-    pub(super) const fn new(opener: Box<dyn Opener>) -> Self {
-        Self {
-            opener,
-            commands: Vec::new(),
-            queries: Vec::new(),
-            refusal: None,
-        }
-    }
-
-    pub(super) fn add(&mut self, sample: Sample, encoded: Result<Vec<u8>, BoxError>) {
-        let name = match sample {
-            Sample::Command { .. } => format!("command {}", self.commands.len() + 1),
-            Sample::Query => format!("query {}", self.queries.len() + 1),
+    pub(super) fn new(samples: Samples) -> Result<Self, String> {
+        let program = samples.opener.program()?;
+        let commands = (1..).zip(all_encoded("command", samples.commands)?);
+        let commands = commands.map(|(index, command)| logged(index, command, Kind::Plain));
+        let subject = Self {
+            opener: samples.opener,
+            program,
+            commands: commands.collect(),
+            queries: all_encoded("query", samples.queries)?,
         };
-        match (sample, encoded) {
-            (Sample::Command { version }, Ok(bytes)) => self.commands.push(Command {
-                index: self.commands.len() as u64 + 1,
-                version,
-                bytes: Bytes::from(bytes),
-            }),
-            (Sample::Query, Ok(bytes)) => self.queries.push(bytes),
-            (_, Err(error)) => {
-                let refusal = format!("{name} does not survive its encoding: {error}");
-                self.refusal.get_or_insert(refusal);
-            }
+        match subject.commands.is_empty() {
+            true => Err("the check has no sample; add some with `commands`".into()),
+            false => Ok(subject),
         }
     }
 
-    /// Checks the types and the samples.
-    pub(super) fn check(&self) -> Result<(), String> {
-        self.opener.check_types()?;
-        match &self.refusal {
-            Some(refusal) => Err(refusal.clone()),
-            None if self.commands.is_empty() => {
-                Err("the check has no sample; add some with `commands`".into())
-            }
-            None => Ok(()),
-        }
+    /// Entry at `index` with which the version of this program comes into use.
+    pub(super) fn new_version(&self, index: u64) -> Command {
+        let empty = EncodedCommand {
+            version: self.program.version,
+            bytes: Bytes::new(),
+        };
+        logged(index, empty, Kind::NewVersion)
+    }
+}
+
+fn all_encoded<T>(what: &str, samples: Vec<Result<T, BoxError>>) -> Result<Vec<T>, String> {
+    let checked = |(number, sample): (u64, Result<T, BoxError>)| {
+        sample.map_err(|error| format!("{what} {number} does not survive its encoding: {error}"))
+    };
+    (1..).zip(samples).map(checked).collect()
+}
+
+fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
+    let time = UNIX_EPOCH + START + Duration::from_secs(index * STEP_SECONDS);
+    Command {
+        context: Context::new(index, time),
+        version: command.version,
+        bytes: command.bytes,
+        kind,
     }
 }
 
@@ -78,6 +87,8 @@ pub(super) struct View {
     pub(super) data: u64,
     /// One for each sample query.
     pub(super) replies: Vec<ByteSum>,
+    /// Time and command of the next timer.
+    pub(super) timer: Option<(u64, ByteSum)>,
 }
 
 /// Replica in a directory of its own.
@@ -86,49 +97,64 @@ pub(super) struct Replica<'a> {
     /// Declared before `dir`, so that it is dropped before its files are removed.
     machine: Box<dyn Machine>,
     dir: TempDir,
-    /// Index of the last applied command.
-    pub(super) index: u64,
+    pub(super) mark: Mark,
 }
 
 impl<'a> Replica<'a> {
     /// Replica with the initial state.
     pub(super) fn new(subject: &'a Subject) -> Result<Self, Failure> {
-        Self::create(subject, 0, None)
+        let program = &subject.program;
+        let mark = Mark {
+            migrated: program.migrations.last_up_to(program.version),
+            ..Mark::default()
+        };
+        Self::create(subject, mark, None)
     }
 
     fn create(
         subject: &'a Subject,
-        index: u64,
+        mark: Mark,
         image: Option<&mut ImageReader<'_>>,
     ) -> Result<Self, Failure> {
         let dir = TempDir::new()?;
         Ok(Self {
             subject,
-            machine: subject.opener.create(&dir.0, mark(index), image)?,
+            machine: subject.opener.create(&dir.0, mark, image)?,
             dir,
-            index,
+            mark,
         })
     }
 
     /// Applies `commands` in one call.
     pub(super) fn apply(&mut self, commands: &[Command]) -> Result<Vec<Answer>, Failure> {
-        self.index += commands.len() as u64;
-        self.machine.apply(commands, mark(self.index))
+        self.mark.index += commands.len() as u64;
+        let migrations = &self.subject.program.migrations;
+        let commands = migrations.insert_into(commands.to_vec(), &mut self.mark.migrated);
+        self.machine.apply(&commands, self.mark)
     }
 
     pub(super) fn view(&self) -> Result<View, Failure> {
         let mut data = Vec::new();
         self.machine.comparable()?(&mut data)?;
-        let replies = self.subject.queries.iter();
-        let replies = replies.map(|query| Ok(ByteSum::of(&self.machine.query(query)?)));
+        let reply = |query: &Vec<u8>| {
+            let reply = self.machine.query(query, Hashing::Off)?.finish()?;
+            Ok(ByteSum::of(&reply.bytes))
+        };
+        let timer = self.machine.next_timer()?;
         Ok(View {
             data: xxh3_64(&data),
-            replies: replies.collect::<Result<_, Failure>>()?,
+            replies: self
+                .subject
+                .queries
+                .iter()
+                .map(reply)
+                .collect::<Result<_, Failure>>()?,
+            timer: timer.map(|timer| (timer.due_ms, ByteSum::of(&timer.command.bytes))),
         })
     }
 
     pub(super) fn sync(&self) -> Result<(), Failure> {
-        self.machine.sync(mark(self.index))
+        self.machine.sync(self.mark)
     }
 
     /// Drops the state without a sync, and opens its directory as `subject`. It may be at an earlier command then.
@@ -141,26 +167,18 @@ impl<'a> Replica<'a> {
             subject,
             machine: open.machine,
             dir,
-            index: open.mark.index,
+            mark: open.mark,
         })
     }
 
     /// New replica from an image of this one.
     pub(super) fn refilled(&self) -> Result<Self, Failure> {
-        let mut image = ImageWriter::new(Vec::new(), self.subject.opener.version(), mark(self.index));
+        let mut image = ImageWriter::new(Vec::new(), self.subject.program.version, self.mark);
         self.machine.image()?(&mut image)?;
         let bytes = image.finish().map_err(Failure::new)?;
         let mut input = bytes.as_slice();
         let mut image = ImageReader::new(&mut input).map_err(Failure::new)?;
-        Self::create(self.subject, self.index, Some(&mut image))
-    }
-}
-
-const fn mark(index: u64) -> Mark {
-    Mark {
-        id: 1,
-        generation: 1,
-        index,
+        Self::create(self.subject, self.mark, Some(&mut image))
     }
 }
 

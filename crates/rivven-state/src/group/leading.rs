@@ -46,6 +46,11 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
         let is_idle = plan.is_none();
         if let Some(mut plan) = plan {
             plan.reports = reports(group, generation).await;
+            if local.is_upgrading()
+                && let Some(members) = local.upgrading_members(&plan.reports)
+            {
+                plan.is_aligned = local.are_aligned(&members).await;
+            }
             if let Some(step) = plan.next()
                 && take(group, raft, generation, step).await
             {
@@ -109,6 +114,7 @@ fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
         is_founded: record.is_founded,
         version: record.version,
         reports: Reports::new(),
+        is_aligned: false,
     })
 }
 

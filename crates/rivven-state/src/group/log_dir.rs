@@ -13,7 +13,7 @@ use rivven_cluster_state::states::StateRecord;
 use crate::local::{Local, remove_tree};
 
 /// File with the id of the cluster's founding. It is written last, so a directory without it has no log.
-const FOUNDING_FILE: &str = "founding";
+pub(crate) const FOUNDING_FILE: &str = "founding";
 
 /// Directory beside `states` with the number of the last start of each log, which tells an old copy of that log.
 const STARTS_DIR: &str = "state-starts";

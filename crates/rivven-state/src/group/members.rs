@@ -50,6 +50,8 @@ pub(super) struct Plan {
     pub(super) version: u32,
     /// Reports about this generation.
     pub(super) reports: Reports,
+    /// Whether the replicas have the same data for the next version.
+    pub(super) is_aligned: bool,
 }
 
 fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
@@ -145,7 +147,7 @@ impl Plan {
             .map(|node| self.reports.get(node).map(|report| report.version));
         versions
             .min()?
-            .filter(|lowest| *lowest > self.version)
+            .filter(|lowest| *lowest > self.version && self.is_aligned)
             .map(Step::Upgrade)
     }
 
@@ -228,6 +230,7 @@ mod tests {
             is_founded: true,
             version: 1,
             reports,
+            is_aligned: true,
         }
     }
 
@@ -281,11 +284,16 @@ mod tests {
         assert_eq!(unfounded(members(&[1], &[]), "s--"), None);
         assert_eq!(unfounded(members(&[1, 2], &[3]), "ssr"), None);
         assert_eq!(unfounded(members(&[1, 2], &[]), "ss-"), Some(Step::Found));
-        for (nodes, expected) in [("ss-", None), ("sss", Some(Step::Upgrade(1)))] {
+        for (nodes, is_aligned, expected) in [
+            ("ss-", true, None),
+            ("sss", false, None),
+            ("sss", true, Some(Step::Upgrade(1))),
+        ] {
             let all = || members(&[1, 2], &[3]);
             assert_eq!(
                 Plan {
                     version: 0,
+                    is_aligned,
                     ..plan(all(), all(), nodes)
                 }
                 .next(),

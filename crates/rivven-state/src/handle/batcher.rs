@@ -2,7 +2,7 @@
 //! so many callers share one entry of the log.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -15,10 +15,18 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{batch_limit::BatchLimit, route::Route};
+use super::{
+    batch_limit::BatchLimit,
+    route::{Route, Use},
+    type_check::Half,
+};
 use crate::{
-    error::StateError,
-    wire::{Batch, FetchAnswers, MAX_REQUEST_BYTES, Propose, Proposed},
+    error::{SIZE_QUOTA, StateError},
+    machine::EncodedCommand,
+    wire::{
+        Answered, Batch, Commands, FetchAnswers, Key, MAX_BATCH, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Propose,
+        Proposed, Submission, Submit, Submitted,
+    },
 };
 
 /// Maximum memory in bytes of the commands that wait in one handle, and the part that each takes besides its content.
@@ -29,15 +37,40 @@ const OVERHEAD: usize = 256;
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Index and encoded answer of a command.
-type Answered = Result<(u64, Bytes), StateError>;
+type Applied = Result<(u64, Bytes), StateError>;
+
+/// Command as its caller has given it.
+pub(super) struct Proposal {
+    pub(super) command: EncodedCommand,
+    pub(super) key: Option<Key>,
+    pub(super) frees_space: bool,
+}
+
+impl Proposal {
+    /// Bytes that it takes in a request.
+    fn len(&self) -> usize {
+        self.command.bytes.len() + self.key.map_or(0, |key| key.len())
+    }
+
+    /// Whether both can be in one request.
+    fn goes_with(&self, other: &Self) -> bool {
+        self.command.version == other.command.version && self.key.is_some() == other.key.is_some()
+    }
+}
 
 struct Waiting {
     /// Rises with each command of the handle.
     number: u64,
-    version: u32,
-    bytes: Bytes,
+    proposal: Proposal,
     deadline: Instant,
-    answer: oneshot::Sender<Answered>,
+    answer: oneshot::Sender<Applied>,
+}
+
+impl Waiting {
+    fn answer(self, answer: Applied) {
+        // Its caller may have left.
+        let _ = self.answer.send(answer);
+    }
 }
 
 #[derive(Default)]
@@ -58,20 +91,20 @@ struct Line {
 }
 
 impl Line {
-    /// Takes commands of one version.
+    /// Takes commands that can be in one request.
     fn take(&mut self) -> Vec<Waiting> {
         let mut taken = Vec::<Waiting>::new();
         let mut bytes = 0;
         while let Some(next) = self.waiting.front()
             && taken.len() < self.limit.get()
             && taken.first().is_none_or(|first| {
-                first.version == next.version && bytes + next.bytes.len() <= MAX_REQUEST_BYTES
+                first.proposal.goes_with(&next.proposal) && bytes + next.proposal.len() <= MAX_REQUEST_BYTES
             })
             && let Some(next) = self.waiting.pop_front()
         {
-            self.bytes -= next.bytes.len() + OVERHEAD;
+            self.bytes -= next.proposal.len() + OVERHEAD;
             if !next.answer.is_closed() {
-                bytes += next.bytes.len();
+                bytes += next.proposal.len();
                 taken.push(next);
             }
         }
@@ -98,7 +131,7 @@ impl Drop for Sending {
         if let Some(batcher) = self.0.take() {
             let mut line = lock(&batcher.line);
             for waiting in std::mem::take(&mut line.waiting) {
-                let _ = waiting.answer.send(Err(batcher.stopped()));
+                waiting.answer(Err(batcher.stopped()));
             }
             (line.bytes, line.is_sending) = (0, false);
         }
@@ -115,7 +148,7 @@ impl Batcher {
         })
     }
 
-    pub(super) async fn propose(self: &Arc<Self>, version: u32, bytes: Bytes, deadline: Instant) -> Answered {
+    pub(super) async fn propose(self: &Arc<Self>, proposal: Proposal, deadline: Instant) -> Applied {
         let (answer, mut answered) = oneshot::channel();
         let (number, is_first) = {
             let mut line = lock(&self.line);
@@ -127,11 +160,10 @@ impl Batcher {
                 return Err(StateError::new("overloaded", &self.route.name, cause));
             }
             let number = line.last + 1;
-            (line.last, line.bytes) = (number, line.bytes + bytes.len() + OVERHEAD);
+            (line.last, line.bytes) = (number, line.bytes + proposal.len() + OVERHEAD);
             line.waiting.push_back(Waiting {
                 number,
-                version,
-                bytes,
+                proposal,
                 deadline,
                 answer,
             });
@@ -177,91 +209,153 @@ impl Batcher {
                 }
                 commands
             };
-            match self.send(&commands).await {
-                Ok((first, answers)) => self.deliver(commands, first, answers).await,
-                Err(error) => {
-                    for command in commands {
-                        let _ = command.answer.send(Err(error.clone()));
-                    }
-                }
-            }
+            self.complete(commands).await;
             // Lets the callers that were just answered add their next commands.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Gives the callers of a batch, which was applied from index `first` on, their answers. Fetches those that did not
-    /// fit into the reply.
-    async fn deliver(&self, commands: Vec<Waiting>, first: u64, answers: Vec<Result<Bytes, StateError>>) {
+    /// Sends `commands`, and answers their callers.
+    async fn complete(&self, mut commands: Vec<Waiting>) {
+        loop {
+            let error = match self.send(&commands).await {
+                Ok(results) => return self.deliver(commands, results).await,
+                Err(error) => error,
+            };
+            // A state at its quota refuses the whole request, and takes the commands that free space alone.
+            let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
+            let may_split = error.code() == SIZE_QUOTA && !error.may_have_acted() && is_mixed;
+            let refused = commands.extract_if(.., |command| !(may_split && command.proposal.frees_space));
+            refused.for_each(|command| command.answer(Err(error.clone())));
+            if commands.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Gives the callers of `commands` their `results`. Fetches the answers that did not fit into the reply.
+    async fn deliver(&self, commands: Vec<Waiting>, results: Vec<Answered>) {
         let count = commands.len();
         let deadline = latest_deadline(&commands);
-        let mut open: BTreeMap<u64, Waiting> = (first..).zip(commands).collect();
-        let mut received = Vec::from_iter((first..).zip(answers));
+        let mut open = Vec::from_iter(commands.into_iter().zip(results));
         let mut largest_answer = 0;
-        while !received.is_empty() {
-            let mut lacking = Vec::new();
-            for (index, answer) in received {
-                if answer.as_ref().is_err_and(StateError::is_answer_lost) {
-                    lacking.push((index, answer));
-                } else if let Some(command) = open.remove(&index) {
-                    largest_answer = largest_answer.max(answer.as_ref().map_or(0, Bytes::len));
-                    let _ = command.answer.send(answer.map(|bytes| (index, bytes)));
-                }
+        loop {
+            let is_lacking =
+                |result: &Answered| result.answer.as_ref().is_err_and(StateError::is_answer_lost);
+            for (command, result) in open.extract_if(.., |(_, result)| !is_lacking(result)) {
+                largest_answer = largest_answer.max(result.answer.as_ref().map_or(0, Bytes::len));
+                command.answer(result.answer.map(|bytes| (result.index, bytes)));
             }
-            // Once a fetch brings none of them, they are lost.
-            received = self.fetch(&open, deadline).await;
-            if received.is_empty() {
-                for (index, error) in lacking {
-                    if let Some(command) = open.remove(&index) {
-                        let _ = command.answer.send(error.map(|bytes| (index, bytes)));
-                    }
-                }
+            if !self.fetch(&mut open, deadline).await {
+                break;
             }
+        }
+        for (command, result) in open {
+            // Most answers are lost for their size.
+            largest_answer = MAX_REPLY_BYTES;
+            command.answer(result.answer.map(|bytes| (result.index, bytes)));
         }
         lock(&self.line).limit.record(count, largest_answer);
     }
 
-    /// Answers to the `open` commands, by index. Empty if the node has none of them, as one of release 0.1.3 has not.
-    async fn fetch(
-        &self,
-        open: &BTreeMap<u64, Waiting>,
-        deadline: Instant,
-    ) -> Vec<(u64, Result<Bytes, StateError>)> {
-        let Some((first, last)) = open.keys().next().zip(open.keys().next_back()) else {
-            return Vec::new();
-        };
-        let request = self.route.request(*first..last + 1);
-        let Ok(Ok(answers)) = self.route.attempt::<FetchAnswers>(&request, deadline).await else {
-            return Vec::new();
-        };
-        let mut answers = Vec::from_iter((*first..).zip(answers));
-        answers.retain(|(index, _)| open.contains_key(index));
-        if answers.iter().all(|(_, answer)| answer.is_err()) {
-            answers.clear();
+    /// Fills in answers to the `open` commands. Returns `false` if the node has none of them, as one of release 0.1.3 has
+    /// not.
+    async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
+        let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
+        indexes.sort_unstable();
+        indexes.dedup();
+        // Repeated commands with a key have earlier indexes than the others of their request.
+        for run in indexes.chunk_by(|one, next| one + 1 == *next) {
+            let first = run.first().copied().unwrap_or_default();
+            let request = self.route.request(first..first + run.len().min(MAX_BATCH) as u64);
+            let Ok(Ok(answers)) = self.route.attempt::<FetchAnswers>(&request, deadline).await else {
+                continue;
+            };
+            let mut has_any = false;
+            for (_, result) in open.iter_mut() {
+                let at = result
+                    .index
+                    .checked_sub(first)
+                    .and_then(|at| usize::try_from(at).ok());
+                if let Some(Ok(answer)) = at.and_then(|at| answers.get(at)) {
+                    result.answer = Ok(answer.clone());
+                    has_any = true;
+                }
+            }
+            if has_any {
+                return true;
+            }
         }
-        answers
+        false
     }
 
-    async fn send(&self, commands: &[Waiting]) -> Result<(u64, Vec<Result<Bytes, StateError>>), StateError> {
+    async fn send(&self, commands: &[Waiting]) -> Result<Vec<Answered>, StateError> {
         let deadline = latest_deadline(commands);
+        let proposals = || commands.iter().map(|command| &command.proposal);
+        let version = proposals().next().map_or(0, |first| first.command.version);
+        let keyed = proposals().map(|proposal| Some((proposal.key?, proposal.command.bytes.clone())));
+        lock(&self.line).trouble = None;
+        match keyed.collect() {
+            Some(commands) => {
+                self.send_keyed(Commands::Keyed { version, commands }, deadline)
+                    .await
+            }
+            None => {
+                let commands = proposals().map(|proposal| proposal.command.bytes.clone());
+                self.send_batch(version, commands.collect(), deadline).await
+            }
+        }
+    }
+
+    async fn send_keyed(&self, commands: Commands, deadline: Instant) -> Result<Vec<Answered>, StateError> {
+        let request = self.route.request(Submission {
+            caller: None,
+            commands,
+        });
+        let failed = |error: &StateError| lock(&self.line).trouble = Some(error.clone());
+        let call = self
+            .route
+            .call::<Submit, _>(&request, Use::Typed(Half::Commands), deadline, failed);
+        match call.await?.0 {
+            Submitted::Done(results) => Ok(results),
+            Submitted::Expired(_) => Err(StateError::unavailable(
+                &self.route.name,
+                "the node has refused the keys",
+            )),
+        }
+    }
+
+    async fn send_batch(
+        &self,
+        version: u32,
+        commands: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Result<Vec<Answered>, StateError> {
         let mut request = self.route.request(Batch {
             proposer: self.id,
             number: 0,
             since: 0,
-            version: commands.first().map_or(0, |command| command.version),
-            commands: commands.iter().map(|command| command.bytes.clone()).collect(),
+            version,
+            commands,
         });
         loop {
             {
                 let mut line = lock(&self.line);
-                (line.batches, line.trouble) = (line.batches + 1, None);
-                (request.body.number, request.body.since) = (line.batches, line.seen);
+                line.batches += 1;
+                request.body.number = line.batches;
+                request.body.since = line.seen;
             }
             let failed = |error: &StateError| lock(&self.line).trouble = Some(error.clone());
-            match self.route.call::<Propose, _>(&request, deadline, failed).await? {
+            let call = self
+                .route
+                .call::<Propose, _>(&request, Use::Typed(Half::Commands), deadline, failed);
+            match call.await? {
                 (Proposed::Applied(first, answers), _) => {
                     lock(&self.line).seen = first;
-                    return Ok((first, answers));
+                    let results = (first..).zip(answers);
+                    return Ok(results
+                        .map(|(index, answer)| Answered { index, answer })
+                        .collect());
                 }
                 (Proposed::Expired(last), may_have_acted) => {
                     lock(&self.line).seen = last;

@@ -14,13 +14,15 @@ use rivven_cluster::{
     calls::{Requester, Retry},
     transport::{CallCtx, CallError, Method, Rejection, TaskGroup},
 };
+use rivven_cluster_runtime::bootstrap::Locate;
 use rivven_transport_rpc::internal::lock;
 use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep};
 
+use super::type_check::{Half, TypeCheck};
 use crate::{
-    error::StateError,
-    wire::{Locate, Request},
+    error::{StateError, UNKNOWN},
+    wire::{Describe, Request},
 };
 
 /// Codes of a node that cannot serve the state at present, besides those that every call is repeated after.
@@ -32,19 +34,39 @@ const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 /// Pauses after which a client that waits for an answer checks whether its node still is the one to ask.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
+/// Time for which one such check holds for all calls of a handle, such as many watches.
+const CHECK_AGE: Duration = Duration::from_millis(500);
+
+/// Kind of a call, which decides what precedes it and whether it is repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Use {
+    /// It needs these types of the handle, and may be repeated.
+    Typed(Half),
+    /// It has JSON, and may be repeated.
+    Json,
+    /// It has JSON, and must be executed at most once.
+    JsonOnce,
+}
+
 pub(super) struct Route {
     pub(super) name: String,
     requester: Requester,
+    /// `None` for JSON.
+    types: Option<TypeCheck>,
     /// Node that a client talks to; 0 for none.
     chosen: AtomicU64,
+    /// Time at which that was chosen last.
+    chosen_at: Mutex<Instant>,
 }
 
 impl Route {
-    pub(super) fn new(name: &str, requester: Requester) -> Self {
+    pub(super) fn new(name: &str, requester: Requester, types: Option<TypeCheck>) -> Self {
         Self {
             name: name.to_owned(),
             requester,
+            types,
             chosen: AtomicU64::new(0),
+            chosen_at: Mutex::new(Instant::now()),
         }
     }
 
@@ -65,6 +87,7 @@ impl Route {
     pub(super) async fn call<M, R>(
         &self,
         request: &M::Request,
+        usage: Use,
         deadline: Instant,
         failed: impl Fn(&StateError),
     ) -> Result<(R, bool), StateError>
@@ -72,13 +95,19 @@ impl Route {
         M: Method<Response = Result<R, StateError>>,
     {
         let last_start = deadline.checked_sub(MIN_ATTEMPT).unwrap_or(deadline);
-        let mut retry = Retry::until(last_start)
-            .idempotent()
-            .also_after(UNAVAILABLE_CODES);
+        let mut retry = Retry::until(last_start).also_after(UNAVAILABLE_CODES);
+        if usage != Use::JsonOnce {
+            retry = retry.idempotent();
+        }
         // Error with which a replica has answered the last attempt. The policy sees it as a rejection.
         let answered = Mutex::new(None);
         let attempt = || async {
-            let cause = match self.attempt::<M>(request, deadline).await {
+            let attempted = match self.check_types(usage, deadline).await {
+                Ok(Ok(())) => self.attempt::<M>(request, deadline).await,
+                Ok(Err(error)) => Ok(Err(error)),
+                Err(cause) => Err(cause),
+            };
+            let cause = match attempted {
                 Ok(Ok(answer)) => return Ok(Ok(answer)),
                 Ok(Err(error)) => {
                     let Some(rejection) = as_rejection(&error) else {
@@ -87,6 +116,15 @@ impl Route {
                     failed(&error);
                     *lock(&answered) = Some(error);
                     CallError::Rejected(rejection)
+                }
+                // A node of the admin API may have a program without states, and waiting does not change that.
+                Err(cause)
+                    if self.types.is_none()
+                        && self.requester.node_id().is_some()
+                        && cause.code() == "unknown-method" =>
+                {
+                    let cause = "the program of this node runs no states; ask a node that runs it";
+                    return Ok(Err(StateError::new(UNKNOWN, &self.name, cause)));
                 }
                 Err(cause) => {
                     failed(&self.explain(&cause));
@@ -103,6 +141,26 @@ impl Route {
         match result.map_err(explain).flatten() {
             Ok(answer) => Ok((answer, may_have_acted)),
             Err(error) => Err(error.or_acted(may_have_acted)),
+        }
+    }
+
+    /// Compares the types of the handle with those of the state, before its first call. A failure has no effect.
+    async fn check_types(&self, usage: Use, deadline: Instant) -> Result<Result<(), StateError>, CallError> {
+        let (Use::Typed(half), Some(types)) = (usage, &self.types) else {
+            return Ok(Ok(()));
+        };
+        let Some(hash) = types.question(half) else {
+            return Ok(Ok(()));
+        };
+        let request = self.request(Some(hash));
+        match Box::pin(self.attempt::<Describe>(&request, deadline)).await {
+            Ok(Ok(theirs)) => Ok(types.judge(&self.name, half, theirs.as_ref())),
+            Ok(Err(error)) => Ok(Err(error.not_done())),
+            Err(error) if error.code() == "unknown-method" => {
+                types.skip();
+                Ok(Ok(()))
+            }
+            Err(error) => Err(without_effect(error)),
         }
     }
 
@@ -124,8 +182,9 @@ impl Route {
             let mut checks = CHECKS;
             loop {
                 sleep(checks.advance()).await;
+                let is_due = lock(&self.chosen_at).elapsed() >= CHECK_AGE;
                 if self.chosen.load(Ordering::Relaxed) != node
-                    || self.locate(ctx).await.is_ok_and(|now| now != node)
+                    || (is_due && self.locate(ctx).await.is_ok_and(|now| now != node))
                 {
                     let cause = "it does not answer".to_owned();
                     return CallError::MaybeExecuted { node, cause };
@@ -141,14 +200,9 @@ impl Route {
 
     /// Chooses the node that a client talks to. A failure has no effect.
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
+        *lock(&self.chosen_at) = Instant::now();
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
-        let node = located.map_err(|error| match error.outcome() {
-            Outcome::NotDone => error,
-            Outcome::Unknown => CallError::Unreachable {
-                node: 0,
-                cause: error.to_string(),
-            },
-        })?;
+        let node = located.map_err(without_effect)?;
         self.chosen.store(node, Ordering::Relaxed);
         Ok(node)
     }
@@ -165,6 +219,17 @@ impl Route {
             }
             _ => StateError::of_call(&self.name, error),
         }
+    }
+}
+
+/// Error of a call that only prepares another, which therefore was not sent.
+fn without_effect(error: CallError) -> CallError {
+    match error.outcome() {
+        Outcome::NotDone => error,
+        Outcome::Unknown => CallError::Unreachable {
+            node: 0,
+            cause: error.to_string(),
+        },
     }
 }
 

@@ -1,6 +1,10 @@
-//! Requests for a state that this node does not run, as during the deployment that adds it.
+//! Choice of the replica that serves a request: that of this node if it can, and else that of another.
 
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use rivven_cluster::{
+    NodeId,
     raft::internal::GroupControl as _,
     transport::{CallCtx, Method},
 };
@@ -9,51 +13,122 @@ use tokio::time::Instant;
 
 use crate::{
     error::{StateError, UNKNOWN},
-    wire::Request,
+    replica::Replica,
+    wire::{AskReport, Request},
 };
 
-/// Passes `request` to one live member after the other, until one has served it or may have. Returns `unknown` if the
-/// cluster has no such state.
-pub(super) async fn relay<M, B, R>(
-    node: &HostParts,
-    request: Request<B>,
-    unknown: StateError,
-    deadline: Instant,
-) -> Result<R, StateError>
-where
-    M: Method<Request = Request<B>, Response = Result<R, StateError>>,
-{
-    if request.is_relayed || !node.published.states().records.contains_key(&request.name) {
-        return Err(unknown);
-    }
-    let request = Request {
-        is_relayed: true,
-        ..request
-    };
-    let context = &node.context;
-    let mut members = node
-        .raft
-        .get()
-        .map(|raft| raft.members().nodes)
-        .unwrap_or_default();
-    members.remove(&context.local.node);
-    members.retain(|id, _| {
-        context
-            .swim
-            .member(*id)
-            .is_none_or(|member| member.state.is_live())
-    });
-    let mut last_error = unknown;
-    for member in members.into_keys() {
-        let answer = context
-            .transport
-            .call::<M>(member, &request, CallCtx::until(deadline))
-            .await;
-        match answer.unwrap_or_else(|failed| Err(StateError::of_call(&request.name, &failed))) {
-            Err(error) if error.code() == UNKNOWN => {}
-            Err(error) if error.is_passing() && !error.may_have_acted() => last_error = error,
-            answer => return answer,
+/// Longest time by which a node gives up before its caller, so that the cause arrives.
+const MARGIN: Duration = Duration::from_millis(100);
+
+/// Time limit for the members to tell whether they serve the state.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Serves the body `B` of a request on a replica of this node, until a deadline.
+pub(super) type Here<B, R> =
+    for<'a> fn(&'a Arc<Replica>, &'a B, Instant) -> BoxFuture<'a, Result<R, StateError>>;
+
+/// Request on its way to a replica.
+pub(super) struct Routed<B, R> {
+    pub(super) request: Request<B>,
+    pub(super) deadline: Instant,
+    /// Whether a further replica may get it after an unknown outcome.
+    pub(super) may_repeat: bool,
+    /// Result if the other node has a release without the method.
+    pub(super) fallback: Option<R>,
+}
+
+impl<B, R> Routed<B, R> {
+    pub(super) fn new(request: Request<B>, deadline: Instant) -> Self {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        Self {
+            request,
+            deadline: deadline - (remaining / 10).min(MARGIN),
+            may_repeat: true,
+            fallback: None,
         }
     }
-    Err(last_error)
+
+    /// Serves the request on `replica`. If that does not serve or is missing, passes the request on once.
+    pub(super) async fn serve<M>(
+        self,
+        node: &HostParts,
+        replica: Result<Arc<Replica>, StateError>,
+        here: Here<B, R>,
+    ) -> Result<R, StateError>
+    where
+        M: Method<Request = Request<B>, Response = Result<R, StateError>>,
+    {
+        let error = match &replica {
+            Ok(replica) => match here(replica, &self.request.body, self.deadline).await {
+                Err(error) if error.is_passing() && (self.may_repeat || !error.may_have_acted()) => error,
+                served => return served,
+            },
+            Err(unknown) => unknown.clone(),
+        };
+        if self.request.is_relayed || Instant::now() + MARGIN >= self.deadline {
+            return Err(error);
+        }
+        let other = match &replica {
+            // The leader serves if any replica does.
+            Ok(replica) => replica.leader().filter(|leader| *leader != replica.local.me()),
+            Err(_) if node.published.states().records.contains_key(&self.request.name) => {
+                let cause = "this node does not run it, and no member that does serves at present";
+                let found = find_serving(node, &self.request.name).await;
+                Some(found.ok_or_else(|| StateError::unavailable(&self.request.name, cause))?)
+            }
+            Err(_) => None,
+        };
+        match other {
+            Some(other) => self.relay::<M>(node, other, error).await,
+            None => Err(error),
+        }
+    }
+
+    /// Asks `other`, after this node has failed with `error`.
+    async fn relay<M>(self, node: &HostParts, other: NodeId, error: StateError) -> Result<R, StateError>
+    where
+        M: Method<Request = Request<B>, Response = Result<R, StateError>>,
+    {
+        let request = Request {
+            is_relayed: true,
+            ..self.request
+        };
+        let ctx = CallCtx::until(self.deadline);
+        let answer = match (
+            node.context.transport.call::<M>(other, &request, ctx).await,
+            self.fallback,
+        ) {
+            (Ok(answer), _) => answer,
+            (Err(failed), Some(fallback)) if failed.code() == "unknown-method" => Ok(fallback),
+            (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
+        };
+        answer.map_err(|there| match there.code() == UNKNOWN {
+            // The cluster's leader need not run the state, and another attempt may find a node that does.
+            true => error,
+            false => there.or_acted(error.may_have_acted()),
+        })
+    }
+}
+
+/// First member to answer that it serves the state `name`, or else one that runs it and can name its problem. All are
+/// asked at once, so that a slow one does not use up the time of the request.
+async fn find_serving(node: &HostParts, name: &str) -> Option<NodeId> {
+    let context = &node.context;
+    let request = &(name.to_owned(), false);
+    let ask = |member| async move {
+        let ctx = CallCtx::timeout(SEARCH_TIMEOUT + context.round_trip(member) * 4);
+        let report = context.transport.call::<AskReport>(member, request, ctx).await;
+        Some((member, report.ok()??.is_serving))
+    };
+    let members = node.raft.get()?.members().nodes.into_keys();
+    let mut answers: FuturesUnordered<_> = members.map(ask).collect();
+    let mut running = None;
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Some((member, true)) => return Some(member),
+            Some((member, false)) => running = Some(member),
+            None => {}
+        }
+    }
+    running
 }

@@ -1,13 +1,22 @@
 //! Findings and readiness that follow from the replicas of one node.
 
+use std::sync::Arc;
+
 use rivven_cluster::{
     monitoring::{Check, ProblemKind, StateCondition, StateStatus},
     services::{ServiceFinding, ServiceReport},
 };
 
-pub(super) fn of(states: Vec<StateStatus>) -> ServiceReport {
+use crate::replica::Replica;
+
+pub(super) fn of<'a>(replicas: impl Iterator<Item = &'a Arc<Replica>>) -> ServiceReport {
     let mut report = ServiceReport::default();
-    report.findings = findings(&states);
+    let mut states = Vec::new();
+    for replica in replicas {
+        let state = replica.status();
+        add_findings(&mut report.findings, &state, replica.work_failure());
+        states.push(state);
+    }
     report
         .checks
         .extend((!states.is_empty()).then(|| readiness(&states)));
@@ -31,35 +40,34 @@ fn readiness(states: &[StateStatus]) -> Check {
     }
 }
 
-/// One finding of each kind.
-fn findings(states: &[StateStatus]) -> Vec<ServiceFinding> {
-    use ProblemKind::{StateBehind, StateDiffers, StateImageFailed, StateRefilled, StateStopped};
-    let mut findings: Vec<ServiceFinding> = Vec::new();
-    for state in states {
-        let kind = match state.condition {
-            StateCondition::Serving => None,
-            StateCondition::Stopped => Some(StateStopped),
-            _ => Some(StateBehind),
-        };
-        let set_aside = state.set_aside.as_ref().map(|dir| {
+/// Adds the problems of `state`. All states share one finding of each kind.
+fn add_findings(findings: &mut Vec<ServiceFinding>, state: &StateStatus, work_failure: Option<String>) {
+    use ProblemKind::{
+        StateBehind, StateDiffers, StateImageFailed, StateRefilled, StateStopped, StateWorkFailed,
+    };
+    let kind = match state.condition {
+        StateCondition::Serving => None,
+        StateCondition::Stopped => Some(StateStopped),
+        _ => Some(StateBehind),
+    };
+    let set_aside = state.set_aside.as_ref().map(|dir| {
             format!("its data was replaced, for a reason that the log of the node names, and is kept in {dir}; delete that once you are sure that the state lacks nothing of it")
         });
-        let found = [
-            kind.zip(state.cause.clone()),
-            state.difference.clone().map(|text| (StateDiffers, text)),
-            state.image_failure.clone().map(|text| (StateImageFailed, text)),
-            set_aside.map(|text| (StateRefilled, text)),
-        ];
-        for (kind, text) in found.into_iter().flatten() {
-            let text = format!("state {}: {text}", state.name);
-            if let Some(known) = findings.iter_mut().find(|known| known.code == kind.code()) {
-                known.message = format!("{}. Also {text}", known.message);
-                continue;
-            }
-            let mut finding = ServiceFinding::of(kind, text);
-            finding.needs_leader = kind == StateBehind;
-            findings.push(finding);
+    let found = [
+        kind.zip(state.cause.clone()),
+        state.difference.clone().map(|text| (StateDiffers, text)),
+        state.image_failure.clone().map(|text| (StateImageFailed, text)),
+        work_failure.map(|text| (StateWorkFailed, text)),
+        set_aside.map(|text| (StateRefilled, text)),
+    ];
+    for (kind, text) in found.into_iter().flatten() {
+        let text = format!("state {}: {text}", state.name);
+        if let Some(known) = findings.iter_mut().find(|known| known.code == kind.code()) {
+            known.message = format!("{}. Also {text}", known.message);
+            continue;
         }
+        let mut finding = ServiceFinding::of(kind, text);
+        finding.needs_leader = kind == StateBehind;
+        findings.push(finding);
     }
-    findings
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use postcard::ser_flavors::Flavor;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Hash of each value of a byte.
@@ -18,7 +18,7 @@ static HASHES: LazyLock<[u64; 256]> = LazyLock::new(|| array::from_fn(|byte| xxh
 /// Equal values may be encoded in different orders, as the entries of a `HashMap` are, and neither serde nor an image
 /// tells where that is so. Another order of the same parts has the same sum; a changed, missing or additional part has
 /// another. So different sums prove different content, while equal sums miss only a change that exchanges bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ByteSum(u64);
 
 impl ByteSum {
@@ -31,6 +31,10 @@ impl ByteSum {
     /// Sum of the encoding of `value`, which needs no memory for it.
     pub(crate) fn of_encoded(value: &impl Serialize) -> postcard::Result<Self> {
         postcard::serialize_with_flavor(value, Self::default())
+    }
+
+    pub(crate) const fn to_bytes(self) -> [u8; 8] {
+        self.0.to_le_bytes()
     }
 
     fn add(&mut self, bytes: &[u8]) {

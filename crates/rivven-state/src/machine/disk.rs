@@ -1,16 +1,24 @@
 //! Replica of a [`DiskState`].
 
-use std::{io::Read as _, path::Path};
+use std::{
+    any::Any,
+    io::{self, Read as _, Write},
+    path::Path,
+};
 
-use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
 use super::{
     byte_sum::{ByteSum, SummingReader},
-    round_trip,
+    failure::{Failure, command, run},
+    interface::{
+        Answer, Content, Hashing, Machine, Measure, Open, Opener, Queried, Reply, Timer, check_version,
+    },
+    program::Program,
 };
 use crate::{
     image::{ImageReader, Mark},
+    pin::Shapes,
     queue::Command,
-    state::{BoxError, DiskState, Origin, encode},
+    state::{BoxError, DiskState, Origin},
 };
 
 /// Opener with the program's function that opens a directory.
@@ -19,20 +27,12 @@ pub(crate) struct OnDisk<F>(pub(crate) F);
 struct Replica<S>(S);
 
 impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for OnDisk<F> {
-    fn version(&self) -> u32 {
-        S::VERSION
+    fn program(&self) -> Result<Program, String> {
+        Program::of::<S>(Shapes::of_messages::<S>())
     }
 
     fn is_in_memory(&self) -> bool {
         false
-    }
-
-    fn check_types(&self) -> Result<(), String> {
-        round_trip::check_messages::<S>()
-    }
-
-    fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
-        command::<S>(version, bytes, Origin::Caller).map(drop)
     }
 
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
@@ -50,10 +50,13 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
         &self,
         dir: &Path,
         mark: Mark,
-        image: Option<&mut ImageReader<'_>>,
+        mut image: Option<&mut ImageReader<'_>>,
     ) -> Result<Box<dyn Machine>, Failure> {
         let mut replica = Replica(run("open", || self.0(dir))?);
-        let received = image.map(|image| replica.read_image(image)).transpose()?;
+        let received = image
+            .as_mut()
+            .map(|image| replica.read_image(image))
+            .transpose()?;
         replica.apply(&[], mark)?;
         replica.sync(mark)?;
         // Without its mark, the state would apply commands twice after a restart.
@@ -61,23 +64,18 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
             true => Ok(()),
             false => Err("it does not return the mark that `apply` got with no commands".into()),
         })?;
-        if let Some(Received { version, sum }) = received
-            && version == S::VERSION
+        if let Some((image, sum)) = image.zip(received)
+            && image.version == S::VERSION
         {
-            replica.check_equals_source(sum)?;
+            replica.check_equals_source(sum, image)?;
         }
         Ok(Box::new(replica))
     }
 }
 
-/// Image that a new replica has read.
-struct Received {
-    version: u32,
-    sum: ByteSum,
-}
-
 impl<S: DiskState> Replica<S> {
-    fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<Received, Failure> {
+    /// Returns the sum of the content.
+    fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<ByteSum, Failure> {
         check_version::<S>(image)?;
         let version = image.version;
         let mut input = SummingReader {
@@ -91,24 +89,25 @@ impl<S: DiskState> Replica<S> {
                 _ => Err("it has not read the image to its end".into()),
             }
         })?;
-        Ok(Received {
-            version,
-            sum: input.sum,
-        })
+        Ok(input.sum)
     }
 
-    /// Checks that this new replica would write the image that it has read, whose sum is `source`.
+    /// Checks that this new replica has the data of `received`, whose content had the sum `source`.
     ///
-    /// Otherwise it would serve other data than its source, and two such copies would outvote that. A state whose
-    /// `write_content` differs from its `write_image` says that equal data may have different images, so only the
-    /// periodic comparison can judge it.
-    fn check_equals_source(&self, source: ByteSum) -> Result<(), Failure> {
+    /// Otherwise it would serve other data than its source. A state whose `write_content` differs from its `write_image`
+    /// says that equal data may have different images, so it is judged by the sum of the sender's content. A backup and a
+    /// node of release 0.1.3 have no such sum.
+    fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let sum = |content: Content| {
             let mut sum = ByteSum::default();
             content(&mut sum).map(|()| sum)
         };
         let image = sum(self.image()?)?;
-        if image == source || image != sum(self.comparable()?)? {
+        if image == source {
+            return Ok(());
+        }
+        let content = sum(self.comparable()?)?;
+        if content != image && received.trailer().is_none_or(|sent| sent == content.to_bytes()) {
             return Ok(());
         }
         run("read_image", || {
@@ -124,9 +123,15 @@ impl<S: DiskState> Machine for Replica<S> {
         let decoded = commands
             .iter()
             .map(|next| command::<S>(next.version, &next.bytes, Origin::Stored));
-        let decoded = decoded.collect::<Result<_, _>>()?;
+        let decoded: Vec<_> = decoded.collect::<Result<_, _>>()?;
         run("apply", || {
-            let answers = self.0.apply(decoded, &mark.to_bytes())?;
+            let contexts = commands.iter().map(|command| command.context.clone());
+            let answers = match S::USES_CONTEXT {
+                true => self
+                    .0
+                    .apply_with(contexts.zip(decoded).collect(), &mark.to_bytes())?,
+                false => self.0.apply(decoded, &mark.to_bytes())?,
+            };
             if answers.len() != commands.len() {
                 return Err(format!(
                     "it has given {} answers to {} commands",
@@ -139,9 +144,31 @@ impl<S: DiskState> Machine for Replica<S> {
         })
     }
 
-    fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
+    fn query(&self, query: &[u8], hashing: Hashing) -> Result<Queried, Failure> {
         let query = run("Query::deserialize", || Origin::Caller.decode(query))?;
-        run("query", || encode(&self.0.query(query)?))
+        let Some(view) = run("query_view", || self.0.query_view())? else {
+            return run("query", || Reply::of(&self.0.query(query)?, hashing)).map(Queried::Done);
+        };
+        let answer = move || run("query", || Reply::of(&view(query)?, hashing));
+        Ok(Queried::OnView(Box::new(answer)))
+    }
+
+    fn next_timer(&self) -> Result<Option<Timer>, Failure> {
+        run("next_timer", || {
+            self.0.next_timer()?.map(Timer::of::<S>).transpose()
+        })
+    }
+
+    fn state(&self) -> &dyn Any {
+        &self.0
+    }
+
+    fn size(&self) -> Result<Measure, Failure> {
+        let image = self.image()?;
+        Ok(Box::new(|| {
+            let mut counter = ByteCount(0);
+            image(&mut counter).map(|()| counter.0)
+        }))
     }
 
     fn sync(&self, _mark: Mark) -> Result<(), Failure> {
@@ -162,5 +189,19 @@ impl<S: DiskState> Machine for Replica<S> {
         Ok(Box::new(|out| {
             run("write_content", || S::write_content(image, out))
         }))
+    }
+}
+
+/// Writer that only counts.
+struct ByteCount(u64);
+
+impl Write for ByteCount {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

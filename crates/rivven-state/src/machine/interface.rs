@@ -1,37 +1,23 @@
-//! The interface of a replica to the program, and the failures of the program.
+//! The interface of a replica to the program.
 
-use std::{
-    fmt,
-    io::Write,
-    panic::{AssertUnwindSafe, catch_unwind},
-    path::Path,
-};
+use std::{any::Any, io::Write, path::Path, time::SystemTime};
 
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::hash;
+use super::{failure::Failure, hash, program::Program, round_trip::EncodedCommand};
 use crate::{
     image::{ImageReader, Mark},
     queue::Command,
-    state::{BoxError, Messages, Origin, decode_command, encode},
+    state::{BoxError, Messages, encode, unix_ms_of},
 };
-
-/// Maximum length in characters of the program's text in a [`Failure`].
-const MAX_CAUSE_CHARS: usize = 500;
 
 /// Opens and creates the replicas of one state. Its methods block.
 pub(crate) trait Opener: Send + Sync {
-    /// Version of the program.
-    fn version(&self) -> u32;
+    /// Checks the types of the state, and returns its program. The error has cause and remedy.
+    fn program(&self) -> Result<Program, String>;
 
     fn is_in_memory(&self) -> bool;
-
-    /// Checks that the types of the program survive their encoding.
-    fn check_types(&self) -> Result<(), String>;
-
-    /// Checks that a command can be decoded. Does not block.
-    fn check(&self, version: u32, command: &[u8]) -> Result<(), Failure>;
 
     /// Opens the replica in `dir`; `None` if it has no data.
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure>;
@@ -56,7 +42,15 @@ pub(crate) trait Machine: Send + Sync {
     /// Returns an answer for each command. After a failure the replica must be dropped.
     fn apply(&mut self, commands: &[Command], mark: Mark) -> Result<Vec<Answer>, Failure>;
 
-    fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure>;
+    fn query(&self, query: &[u8], hashing: Hashing) -> Result<Queried, Failure>;
+
+    fn next_timer(&self) -> Result<Option<Timer>, Failure>;
+
+    /// The value of the program's type.
+    fn state(&self) -> &dyn Any;
+
+    /// Function that measures the size of an image of the replica as it is now, in bytes.
+    fn size(&self) -> Result<Measure, Failure>;
 
     /// Makes the replica, which is at `mark`, durable.
     fn sync(&self, mark: Mark) -> Result<(), Failure>;
@@ -74,6 +68,66 @@ pub(crate) trait Machine: Send + Sync {
 /// Function that writes bytes while the replica goes on.
 pub(crate) type Content = Box<dyn FnOnce(&mut dyn Write) -> Result<(), Failure> + Send>;
 
+/// Function that returns a size in bytes while the replica goes on.
+pub(crate) type Measure = Box<dyn FnOnce() -> Result<u64, Failure> + Send>;
+
+/// Whether the caller of a query needs the hash of its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hashing {
+    On,
+    Off,
+}
+
+pub(crate) enum Queried {
+    Done(Reply),
+    /// The state has given a view of itself, which has yet to answer.
+    OnView(Box<dyn FnOnce() -> Result<Reply, Failure>>),
+}
+
+impl Queried {
+    pub(crate) fn finish(self) -> Result<Reply, Failure> {
+        match self {
+            Self::Done(reply) => Ok(reply),
+            Self::OnView(answer) => answer(),
+        }
+    }
+}
+
+/// Reply to a query.
+pub(crate) struct Reply {
+    pub(crate) bytes: Vec<u8>,
+    /// Equal for equal replies, whatever the order of a `HashMap`. 0 without [`Hashing::On`].
+    pub(crate) hash: u64,
+}
+
+impl Reply {
+    pub(super) fn of(reply: &impl Serialize, hashing: Hashing) -> Result<Self, BoxError> {
+        let hash = match hashing {
+            Hashing::On => hash::of(reply)?,
+            Hashing::Off => 0,
+        };
+        let bytes = encode(reply)?;
+        Ok(Self { bytes, hash })
+    }
+}
+
+/// Command that a state wants at a time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Timer {
+    /// Milliseconds since 1970.
+    pub(crate) due_ms: u64,
+    pub(crate) command: EncodedCommand,
+}
+
+impl Timer {
+    pub(super) fn of<M: Messages>((due, command): (SystemTime, M::Command)) -> Result<Self, BoxError> {
+        Ok(Self {
+            due_ms: unix_ms_of(due),
+            command: EncodedCommand::of::<M>(&command)?,
+        })
+    }
+}
+
 /// Answer to a command.
 pub(crate) struct Answer {
     /// `None` if it cannot be encoded.
@@ -88,72 +142,6 @@ impl Answer {
             hash: hash::of(answer).unwrap_or_default(),
         }
     }
-}
-
-/// Failure of a replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
-    message: String,
-    /// Whether the program has panicked, which another attempt would repeat.
-    pub(crate) is_panic: bool,
-}
-
-impl Failure {
-    /// Failure that is not the program's.
-    pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self {
-            message: message.to_string(),
-            is_panic: false,
-        }
-    }
-
-    pub(crate) fn of_file(path: &Path, error: impl fmt::Display) -> Self {
-        Self::new(format!("{}: {error}", path.display()))
-    }
-
-    /// Failure of the program's `method`. Its text stays on one line.
-    fn of_program(method: &str, text: &str, is_panic: bool) -> Self {
-        let text = text
-            .chars()
-            .map(|char| if char.is_control() { ' ' } else { char });
-        let text: String = text.take(MAX_CAUSE_CHARS).collect();
-        let verb = if is_panic { "panicked" } else { "failed" };
-        Self {
-            message: format!("the program's `{method}` {verb}: {text}"),
-            is_panic,
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-/// Runs the program's `method`, and turns its error or panic into a failure that names it.
-pub(super) fn run<T>(method: &str, work: impl FnOnce() -> Result<T, BoxError>) -> Result<T, Failure> {
-    match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(result) => result.map_err(|error| Failure::of_program(method, &error.to_string(), false)),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(Failure::of_program(method, text.unwrap_or("no message"), true))
-        }
-    }
-}
-
-pub(super) fn command<M: Messages>(
-    version: u32,
-    bytes: &[u8],
-    origin: Origin,
-) -> Result<M::Command, Failure> {
-    let method = if version < M::VERSION {
-        "upgrade_command"
-    } else {
-        "Command::deserialize"
-    };
-    run(method, || decode_command::<M>(version, bytes, origin))
 }
 
 /// Refuses an image that a later version has written.

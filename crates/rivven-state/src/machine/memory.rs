@@ -1,6 +1,7 @@
 //! Replica of a [`State`]: the value in memory, and its last image in a file.
 
 use std::{
+    any::Any,
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
@@ -8,15 +9,24 @@ use std::{
 
 use rivven_cluster::disk::{self, File, PacedWriter};
 
-use super::interface::{Answer, Content, Failure, Machine, Open, Opener, check_version, command, run};
-use super::{hash, round_trip};
+use super::{
+    failure::{Failure, command, run},
+    hash,
+    interface::{
+        Answer, Content, Hashing, Machine, Measure, Open, Opener, Queried, Reply, Timer, check_version,
+    },
+    program::Program,
+    round_trip,
+};
 use crate::{
     image::{ImageReader, ImageWriter, Mark},
+    pin::Shapes,
     queue::Command,
     state::{Encoded, Origin, State, decode, encode},
 };
 
-const FILE: &str = "image";
+/// Name of the only file in the directory of a replica.
+pub(crate) const IMAGE_FILE: &str = "image";
 
 /// Opener with the initial state.
 pub(crate) struct InMemory<S>(pub(crate) S);
@@ -29,25 +39,17 @@ struct Replica<S> {
 }
 
 impl<S: State> Opener for InMemory<S> {
-    fn version(&self) -> u32 {
-        S::VERSION
+    fn program(&self) -> Result<Program, String> {
+        let program = Program::of::<S>(Shapes::of_state::<S>())?;
+        round_trip::check_state(&self.0).map(|()| program)
     }
 
     fn is_in_memory(&self) -> bool {
         true
     }
 
-    fn check_types(&self) -> Result<(), String> {
-        round_trip::check_messages::<S>()?;
-        round_trip::check_state(&self.0)
-    }
-
-    fn check(&self, version: u32, bytes: &[u8]) -> Result<(), Failure> {
-        command::<S>(version, bytes, Origin::Caller).map(drop)
-    }
-
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure> {
-        let path = dir.join(FILE);
+        let path = dir.join(IMAGE_FILE);
         let file = match File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(|error| Failure::of_file(&path, error))?,
@@ -72,7 +74,7 @@ impl<S: State> Opener for InMemory<S> {
             Some(image) => (image.version, content::<S>(image)?),
             None => (S::VERSION, run("serialize", || encode(&self.0))?),
         };
-        let replica = Replica::<S>::decode(dir.join(FILE), version, &bytes)?;
+        let replica = Replica::<S>::decode(dir.join(IMAGE_FILE), version, &bytes)?;
         // In the version in which it came, so that the node can go back to that.
         store(&replica.file, version, mark, &bytes)?;
         Ok(Box::new(replica))
@@ -111,14 +113,42 @@ impl<S: State> Machine for Replica<S> {
     fn apply(&mut self, commands: &[Command], _mark: Mark) -> Result<Vec<Answer>, Failure> {
         let apply = |next: &Command| {
             let command = command::<S>(next.version, &next.bytes, Origin::Stored)?;
-            run("apply", || Ok(Answer::of(&self.state.apply(command))))
+            run("apply", || {
+                let answer = match <S as State>::USES_CONTEXT {
+                    true => self.state.apply_with(&next.context, command),
+                    false => self.state.apply(command),
+                };
+                Ok(Answer::of(&answer))
+            })
         };
         commands.iter().map(apply).collect()
     }
 
-    fn query(&self, query: &[u8]) -> Result<Vec<u8>, Failure> {
+    fn query(&self, query: &[u8], hashing: Hashing) -> Result<Queried, Failure> {
         let query = run("Query::deserialize", || Origin::Caller.decode(query))?;
-        run("query", || encode(&self.state.query(query)))
+        let answer = move |state: &S| run("query", || Reply::of(&state.query(query), hashing));
+        match run("query_view", || Ok(self.state.query_view()))? {
+            Some(view) => Ok(Queried::OnView(Box::new(move || answer(&view)))),
+            None => answer(&self.state).map(Queried::Done),
+        }
+    }
+
+    fn next_timer(&self) -> Result<Option<Timer>, Failure> {
+        run("next_timer", || {
+            self.state.next_timer().map(Timer::of::<S>).transpose()
+        })
+    }
+
+    fn state(&self) -> &dyn Any {
+        &self.state
+    }
+
+    fn size(&self) -> Result<Measure, Failure> {
+        let size = run("serialize", || {
+            let size = postcard::serialize_with_flavor(&self.state, postcard::ser_flavors::Size::default());
+            Ok(size.map_err(|error| error.to_string())?)
+        })?;
+        Ok(Box::new(move || Ok(size as u64)))
     }
 
     fn sync(&self, mark: Mark) -> Result<(), Failure> {

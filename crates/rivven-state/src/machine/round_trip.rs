@@ -5,6 +5,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::byte_sum::ByteSum;
@@ -16,9 +17,25 @@ use crate::{
 const CHANGED: &str =
     "it decodes to another value; if an enum has a variant with `#[serde(skip)]`, make that its last";
 
+/// Command that decodes to what was meant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EncodedCommand {
+    /// Lowest version that can read it.
+    pub(crate) version: u32,
+    pub(crate) bytes: Bytes,
+}
+
+impl EncodedCommand {
+    pub(crate) fn of<M: Messages>(command: &M::Command) -> Result<Self, BoxError> {
+        let version = M::version_of(command);
+        let bytes = encode_command::<M>(version, command)?.into();
+        Ok(Self { version, bytes })
+    }
+}
+
 /// Encodes a command of `version`, and checks that a replica decodes what was meant. One that cannot be decoded would
 /// fail the others of its batch.
-pub(crate) fn encode_command<M: Messages>(version: u32, command: &M::Command) -> Result<Vec<u8>, BoxError> {
+pub(super) fn encode_command<M: Messages>(version: u32, command: &M::Command) -> Result<Vec<u8>, BoxError> {
     let bytes = encode(command)?;
     let decoded = decode_command::<M>(version, &bytes, Origin::Caller)?;
     check_decoded(&decoded, &bytes)?;

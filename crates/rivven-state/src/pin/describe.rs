@@ -3,7 +3,7 @@
 
 use std::{
     any::type_name,
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -13,10 +13,13 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor, value::Error,
 };
 
-use super::sample::Sample;
+use super::sample::{Sample, Token};
 
 /// Maximum depth of a path.
 const MAX_DEPTH: usize = 64;
+
+/// Kind of a part that the type does not reveal.
+const UNKNOWN: &str = "unknown";
 
 /// Type at the end of a path.
 struct Found {
@@ -40,6 +43,19 @@ impl Part {
     /// Smallest `T` that contains this part; `None` if the type refuses it.
     pub(crate) fn value<T: DeserializeOwned>(&self) -> Option<T> {
         T::deserialize(Sample::along(&self.path)).ok()
+    }
+
+    /// Elements of the encoding of that value, as far as the type accepts it.
+    pub(super) fn tokens<T: DeserializeOwned>(&self) -> Vec<Token> {
+        let tokens = RefCell::default();
+        let sample = Sample::along(&self.path).recording(&tokens);
+        let decoded = catch_unwind(AssertUnwindSafe(|| T::deserialize(sample).is_ok()));
+        let mut tokens = tokens.into_inner();
+        // A type that cannot be described may decode in any way.
+        if decoded.unwrap_or(false) && self.kind != UNKNOWN {
+            tokens.push(Token::End);
+        }
+        tokens
     }
 }
 
@@ -77,7 +93,7 @@ pub(crate) fn parts<T: DeserializeOwned>(name: &str) -> Vec<Part> {
             identity,
         }) = found.take().filter(|_| path.len() < MAX_DEPTH)
         else {
-            note("unknown".to_owned());
+            note(UNKNOWN.to_owned());
             continue;
         };
         if let Some(first) = identity.map(|identity| known.entry(identity).or_insert_with(|| name.clone()))

@@ -1,9 +1,32 @@
 //! [`Sample`]: a deserializer that yields the smallest value of any type, or the smallest with a given part.
 
-use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, VariantAccess, Visitor,
-    value::{Error, MapDeserializer, SeqDeserializer},
+use std::cell::RefCell;
+
+use serde::{
+    Deserialize, Serialize,
+    de::{
+        DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, VariantAccess, Visitor,
+        value::{Error, MapDeserializer, SeqDeserializer},
+    },
 };
+
+/// Element of the encoding of a value. Types that postcard encodes alike have the same, such as `u32` and `u64`.
+/// Variants are appended, never reordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Token {
+    /// Variant of an enum, an option or a bool.
+    Variant(usize),
+    /// Length of a list, a map, a text or bytes.
+    Items(usize),
+    Unsigned,
+    Signed,
+    Byte,
+    SignedByte,
+    F32,
+    F64,
+    /// End of the value.
+    End,
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
@@ -11,13 +34,35 @@ pub(super) struct Sample<'a> {
     depth: u8,
     /// Part that the value must contain, as the number of a variant, field or item at each level.
     path: &'a [usize],
+    /// Receives the elements of the value.
+    tokens: Option<&'a RefCell<Vec<Token>>>,
 }
 
 impl<'a> Sample<'a> {
     pub(super) const NEW: Self = Self::along(&[]);
 
     pub(super) const fn along(path: &'a [usize]) -> Self {
-        Self { depth: 32, path }
+        Self {
+            depth: 32,
+            path,
+            tokens: None,
+        }
+    }
+
+    pub(super) const fn recording(mut self, tokens: &'a RefCell<Vec<Token>>) -> Self {
+        self.tokens = Some(tokens);
+        self
+    }
+
+    fn record(self, new: &[Token]) {
+        if let Some(tokens) = self.tokens {
+            tokens.borrow_mut().extend(new);
+        }
+    }
+
+    /// Number of items of a collection or an option: one only if the path leads into it.
+    fn items(self) -> usize {
+        usize::from(!self.path.is_empty())
     }
 
     /// Deserializer for the part with this number.
@@ -27,7 +72,11 @@ impl<'a> Sample<'a> {
             Some(_) | None => {
                 let depth = self.depth.checked_sub(1);
                 let depth = depth.ok_or_else(|| Error::custom("the type has no end"))?;
-                Ok(Self { depth, path: &[] })
+                Ok(Self {
+                    depth,
+                    path: &[],
+                    ..self
+                })
             }
         }
     }
@@ -41,10 +90,15 @@ impl IntoDeserializer<'_, Error> for Sample<'_> {
     }
 }
 
+/// Tokens of a text or of bytes, which are encoded like a list of bytes.
+const BYTES: [Token; 2] = [Token::Items(1), Token::Byte];
+
+/// Defines the `methods` of a deserializer, which record `tokens` and then yield `value` by `visit`.
 macro_rules! values {
-    ($($method:ident $visit:ident($($value:expr)?)),*) => {$(
+    ($($method:ident)* => $tokens:expr, $visit:ident $value:tt) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit($($value)?)
+            self.record(&$tokens);
+            visitor.$visit $value
         }
     )*};
 }
@@ -52,18 +106,25 @@ macro_rules! values {
 impl<'de> Deserializer<'de> for Sample<'_> {
     type Error = Error;
 
-    serde::forward_to_deserialize_any!(i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 identifier ignored_any);
     // Not 0, which some types refuse; 16 bytes are a UUID.
-    values!(deserialize_any visit_u8(1), deserialize_bool visit_bool(false), deserialize_char visit_char('1'));
-    values!(deserialize_str visit_str("1"), deserialize_string visit_str("1"));
-    values!(deserialize_bytes visit_bytes(&[1; 16]), deserialize_byte_buf visit_bytes(&[1; 16]));
-    values!(deserialize_unit visit_unit());
+    values!(deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 => [Token::Unsigned], visit_u8(1));
+    values!(deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 => [Token::Signed], visit_u8(1));
+    values!(deserialize_u8 deserialize_any deserialize_identifier deserialize_ignored_any => [Token::Byte], visit_u8(1));
+    values!(deserialize_i8 => [Token::SignedByte], visit_u8(1));
+    values!(deserialize_f32 => [Token::F32], visit_u8(1));
+    values!(deserialize_f64 => [Token::F64], visit_u8(1));
+    values!(deserialize_bool => [Token::Variant(0)], visit_bool(false));
+    values!(deserialize_char => BYTES, visit_char('1'));
+    values!(deserialize_str deserialize_string => BYTES, visit_str("1"));
+    values!(deserialize_bytes deserialize_byte_buf => BYTES, visit_bytes(&[1; 16]));
+    values!(deserialize_unit => [], visit_unit());
 
     fn is_human_readable(&self) -> bool {
         false
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.record(&[Token::Variant(self.items())]);
         match self.path.is_empty() {
             true => visitor.visit_none(),
             false => visitor.visit_some(self.part(0)?),
@@ -71,6 +132,7 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.record(&[Token::Items(self.items())]);
         let entry = match self.path.is_empty() {
             true => None,
             false => Some((self.part(0)?, self.part(1)?)),
@@ -87,7 +149,8 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.deserialize_tuple(usize::from(!self.path.is_empty()), visitor)
+        self.record(&[Token::Items(self.items())]);
+        self.deserialize_tuple(self.items(), visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
@@ -126,6 +189,7 @@ impl<'de> EnumAccess<'de> for Sample<'_> {
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
         let number = self.path.first().copied().unwrap_or(0);
+        self.record(&[Token::Variant(number)]);
         let variant = seed.deserialize(IntoDeserializer::<Error>::into_deserializer(number))?;
         Ok((variant, self.part(number)?))
     }

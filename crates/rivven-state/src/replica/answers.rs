@@ -1,14 +1,24 @@
-//! [`Answers`]: the latest answers of a replica, for handles that wait for them or repeat a batch.
+//! [`Answers`]: the latest answers of a replica, for handles that wait for them or repeat a command.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
-use crate::{error::StateError, wire::MAX_REPLY_BYTES};
+use crate::{
+    error::StateError,
+    wire::{KEY_TIME, MAX_REPLY_BYTES},
+};
 
-/// Maximum memory in bytes, and the part of it that an answer takes besides its content.
-const MAX_BYTES: usize = 16 << 20;
+/// Memory in bytes that answers may take for any time, and the part of it that one takes besides its content.
+const LASTING_BYTES: usize = 16 << 20;
 const OVERHEAD: usize = 128;
+
+/// Maximum number of answers in one list.
+const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
+
+/// Time in which a handle fetches the answers that did not fit into its reply.
+const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
@@ -18,50 +28,105 @@ pub(super) enum Kept {
     Skipped,
 }
 
-impl Kept {
+#[derive(Clone, Debug)]
+struct Entry {
+    index: u64,
+    answer: Kept,
+    since: Instant,
+}
+
+impl Entry {
     fn bytes(&self) -> usize {
-        OVERHEAD
-            + if let Self::Answer(bytes) = self {
-                bytes.len()
-            } else {
-                0
-            }
+        match &self.answer {
+            Kept::Answer(bytes) => OVERHEAD + bytes.len(),
+            Kept::Lost | Kept::Skipped => OVERHEAD,
+        }
     }
 }
 
+/// Answers, sorted by index.
 #[derive(Default)]
-pub(super) struct Answers {
-    /// Sorted by index.
-    kept: VecDeque<(u64, Kept)>,
+struct List {
+    entries: VecDeque<Entry>,
     bytes: usize,
 }
 
-impl Answers {
-    /// Adds the answer to a command, unless a replay brings it again.
-    pub(super) fn push(&mut self, index: u64, answer: Kept) {
-        if self.kept.back().is_some_and(|(last, _)| *last >= index) {
-            return;
-        }
-        let answer = if answer.bytes() > MAX_REPLY_BYTES {
-            Kept::Lost
-        } else {
-            answer
-        };
-        self.bytes += answer.bytes();
-        self.kept.push_back((index, answer));
-        while self.bytes > MAX_BYTES
-            && let Some((_, oldest)) = self.kept.pop_front()
-        {
-            self.bytes -= oldest.bytes();
+impl List {
+    /// Adds an answer, unless a replay brings it again.
+    fn push(&mut self, entry: Entry) {
+        if self.entries.back().is_none_or(|last| last.index < entry.index) {
+            self.bytes += entry.bytes();
+            self.entries.push_back(entry);
         }
     }
 
-    /// Answers of the state `name` to `count` applied commands from `first` on, as far as they fit into one reply.
-    pub(super) fn get(&self, name: &str, first: u64, count: u64) -> Vec<Result<Bytes, StateError>> {
-        let mut room = MAX_REPLY_BYTES;
-        let answer = |index| match self.find(index) {
-            Some(Kept::Answer(bytes)) if bytes.len() <= room => {
-                room -= bytes.len();
+    /// Drops the oldest answer for as long as the bytes of all exceed the limit that its age has.
+    fn trim(&mut self, limit: impl Fn(Duration) -> usize) {
+        let now = Instant::now();
+        while let Some(oldest) = self.entries.front()
+            && (self.entries.len() > MAX_ANSWERS || self.bytes > limit(now - oldest.since))
+        {
+            self.bytes -= oldest.bytes();
+            self.entries.pop_front();
+        }
+    }
+
+    fn find(&self, index: u64) -> Option<&Kept> {
+        let at = self
+            .entries
+            .binary_search_by_key(&index, |entry| entry.index)
+            .ok()?;
+        self.entries.get(at).map(|entry| &entry.answer)
+    }
+}
+
+/// Latest answers.
+///
+/// The size of an answer is known only once its command is applied, so one batch can have answers of any size. For
+/// [`FETCH_TIME`] they may therefore take all of the state's share of the memory budget.
+#[derive(Default)]
+pub(super) struct Answers {
+    recent: List,
+    /// Those to commands with a key, which other commands must not displace before the caller repeats them.
+    keyed: List,
+}
+
+impl Answers {
+    pub(super) fn push(&mut self, index: u64, answer: Kept, is_keyed: bool, now: Instant) {
+        let mut entry = Entry {
+            index,
+            answer,
+            since: now,
+        };
+        if entry.bytes() > MAX_REPLY_BYTES {
+            entry.answer = Kept::Lost;
+        }
+        match is_keyed {
+            true => self.keyed.push(entry),
+            false => self.recent.push(entry),
+        }
+    }
+
+    /// Drops the answers that are too old, or too many for a share of the memory budget of `share` bytes.
+    pub(super) fn trim(&mut self, share: usize) {
+        let burst = share.max(MAX_REPLY_BYTES);
+        let limit = |age| match age < FETCH_TIME {
+            true => burst,
+            false => burst.min(LASTING_BYTES),
+        };
+        self.recent.trim(limit);
+        self.keyed.trim(|age| if age > KEY_TIME { 0 } else { limit(age) });
+    }
+
+    pub(super) fn has(&self, index: u64) -> bool {
+        self.find(index).is_some()
+    }
+
+    /// Answer of the state `name` to the applied command `index`, if it fits into the `room` that its reply has left.
+    pub(super) fn get(&self, name: &str, index: u64, room: &mut usize) -> Result<Bytes, StateError> {
+        match self.find(index) {
+            Some(Kept::Answer(bytes)) if bytes.len() <= *room => {
+                *room -= bytes.len();
                 Ok(bytes.clone())
             }
             Some(Kept::Skipped) => Err(StateError::new(
@@ -69,7 +134,7 @@ impl Answers {
                 name,
                 format!("an operator has skipped command {index}"),
             )),
-            _ => {
+            Some(Kept::Answer(_) | Kept::Lost) | None => {
                 let cause = format!(
                     "command {index} was applied, but its answer is too old, cannot be encoded, or exceeds the fixed limit of \
                      {} MiB; query the state",
@@ -77,13 +142,11 @@ impl Answers {
                 );
                 Err(StateError::answer_lost(name, cause))
             }
-        };
-        (first..first + count).map(answer).collect()
+        }
     }
 
-    pub(super) fn find(&self, index: u64) -> Option<&Kept> {
-        let at = self.kept.binary_search_by_key(&index, |(index, _)| *index).ok()?;
-        self.kept.get(at).map(|(_, answer)| answer)
+    fn find(&self, index: u64) -> Option<&Kept> {
+        self.recent.find(index).or_else(|| self.keyed.find(index))
     }
 }
 
@@ -91,20 +154,43 @@ impl Answers {
 mod tests {
     use super::*;
 
+    fn large() -> Kept {
+        Kept::Answer(vec![0; 3 << 20].into())
+    }
+
     #[test]
     fn old_and_large_answers_are_reported_as_lost() {
         let mut answers = Answers::default();
         for index in 1..=8 {
-            answers.push(index, Kept::Answer(vec![0; 3 << 20].into()));
+            answers.push(index, large(), false, Instant::now());
         }
-        answers.push(9, Kept::Skipped);
-        let codes = answers
-            .get("bank", 3, 7)
-            .into_iter()
-            .map(|answer| answer.err().map(|error| error.code().to_owned()));
-        let codes: Vec<String> = codes.map(Option::unwrap_or_default).collect();
+        answers.push(9, Kept::Skipped, false, Instant::now());
+        answers.trim(LASTING_BYTES);
+        let mut room = MAX_REPLY_BYTES;
+        let code = |index| {
+            let error = answers.get("bank", index, &mut room).err();
+            error.map(|error| error.code().to_owned()).unwrap_or_default()
+        };
         let lost = "answer-lost";
-        assert_eq!(codes, [lost, "", lost, lost, lost, lost, "command-skipped"]);
-        assert!(answers.bytes <= MAX_BYTES);
+        assert_eq!(
+            Vec::from_iter((3..=9).map(code)),
+            [lost, "", lost, lost, lost, lost, "command-skipped"]
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_stays_until_it_is_fetched_and_displaces_no_answer_to_a_key() {
+        let mut answers = Answers::default();
+        for index in 1..=20 {
+            answers.push(index, large(), index == 1, Instant::now());
+        }
+        let mut kept_after = async |time| {
+            tokio::time::advance(time).await;
+            answers.trim(1 << 30);
+            Vec::from_iter((1..=20).filter(|index| answers.has(*index)))
+        };
+        assert_eq!(kept_after(Duration::ZERO).await.len(), 20);
+        assert_eq!(kept_after(FETCH_TIME).await, [1, 16, 17, 18, 19, 20]);
+        assert_eq!(kept_after(KEY_TIME).await, [16, 17, 18, 19, 20]);
     }
 }

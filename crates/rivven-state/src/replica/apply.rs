@@ -16,12 +16,14 @@ use super::{
     answers::{Answers, Kept},
     compare::Comparison,
     data::Replica,
+    types,
 };
 use crate::{
     image::Mark,
     local::{Phase, Progress},
     machine::Failure,
-    queue::{Command, Mode, Next},
+    queue::{Command, Kind, Mode, Next},
+    wire::DataOrigin,
 };
 
 /// Maximum number of commands that are applied together: in memory, where queries wait for them, and on disk, where
@@ -54,6 +56,8 @@ pub(super) enum Trouble {
     Failed(Failure, Option<u64>),
     /// Commands may have this version, which the program cannot read.
     TooOld(u32),
+    /// The program has changed this type, and not its version.
+    OtherType(&'static str),
 }
 
 pub(super) struct Applier {
@@ -75,6 +79,8 @@ pub(super) struct Applier {
     pub(super) retry: Backoff,
     /// Whether this process has received the data.
     pub(super) is_received: bool,
+    /// Whether it has recorded the types of its program.
+    has_stored_types: bool,
 }
 
 /// Keeps the replica current in each group of the state. Never returns.
@@ -103,6 +109,7 @@ pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>
             answers: None,
             retry: RETRY,
             is_received: false,
+            has_stored_types: false,
         };
         tokio::select! {
             biased;
@@ -114,6 +121,7 @@ pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>
         replica.close().await;
         *lock(&replica.answers) = Answers::default();
         replica.outvoted.send_replace((0, Vec::new()));
+        lock(&replica.notes).origin = DataOrigin::default();
     }
 }
 
@@ -136,6 +144,7 @@ impl Applier {
             id: self.record.id,
             generation: self.record.generation,
             index,
+            migrated: 0,
         }
     }
 
@@ -190,6 +199,7 @@ impl Applier {
             if records.has_changed().unwrap_or(false) {
                 records.mark_unchanged();
                 self.update_record()?;
+                self.store_types().await;
             }
             if let (number, majority) = &*outvoted.borrow_and_update()
                 && *number == self.data_number
@@ -231,6 +241,19 @@ impl Applier {
         }
     }
 
+    /// Records the types of the program once its version is in use. Until then, the data keeps those of the version
+    /// before.
+    async fn store_types(&mut self) {
+        if self.has_stored_types || self.record.version != self.replica.local.version {
+            return;
+        }
+        self.has_stored_types = true;
+        let id = self.record.id;
+        let replica = Arc::clone(&self.replica);
+        let store = move || types::store(&replica.local.dir, id, &replica.program.shapes);
+        self.replica.local.blocking(store).await;
+    }
+
     /// Whether to wait for further commands: no caller waits, and one run of many costs far less than many of one.
     fn may_gather(&self, commands: usize) -> bool {
         let local = &self.replica.local;
@@ -260,22 +283,37 @@ impl Applier {
 
     async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Trouble> {
         let count = commands.len();
-        let last = commands.last().map_or(0, |command| command.index);
-        let skipped = commands.extract_if(.., |command| self.record.skipped.contains(&command.index));
-        let skipped: Vec<(u64, Kept)> = skipped.map(|command| (command.index, Kept::Skipped)).collect();
+        let last = commands.last().map_or(0, Command::index);
+        let skipped = commands.extract_if(.., |command| {
+            let is_skipped = self.record.skipped.contains(&command.index());
+            // Otherwise the leader would begin the version again, and its migration would fail again.
+            if is_skipped && command.kind == Kind::NewVersion {
+                command.kind = Kind::SkippedVersion;
+                return false;
+            }
+            is_skipped
+        });
+        let skipped: Vec<(Command, Kept)> = skipped.map(|command| (command, Kept::Skipped)).collect();
         if let Some((index, failure)) = self.failed.clone()
-            && commands.first().is_some_and(|command| command.index == index)
+            && commands.first().is_some_and(|command| command.index() == index)
         {
             self.sync(true).await?;
             return Err(Trouble::Failed(failure, Some(index)));
         }
-        let mark = self.mark(last);
         let mut hash = self.answers.unwrap_or_default();
         let bytes: usize = commands.iter().map(|command| command.bytes.len() + 8).sum();
         let applied = self.replica.write(move |replica, data| {
             let open = data
                 .as_mut()
                 .ok_or_else(|| Failure::new("its data is not open"))?;
+            let mut mark = Mark {
+                index: last,
+                ..open.mark
+            };
+            let commands = replica
+                .program
+                .migrations
+                .insert_into(commands, &mut mark.migrated);
             let answers = match open.machine.apply(&commands, mark) {
                 Ok(answers) => answers,
                 Err(failure) => {
@@ -286,14 +324,19 @@ impl Applier {
             };
             open.mark = mark;
             let mut kept = skipped;
-            for (command, answer) in commands.iter().zip(answers) {
-                hash = xxh3_64_with_seed(&answer.hash.to_le_bytes(), hash);
-                kept.push((command.index, answer.bytes.map_or(Kept::Lost, Kept::Answer)));
+            for (command, answer) in commands.into_iter().zip(answers) {
+                if command.kind != Kind::Migration {
+                    hash = xxh3_64_with_seed(&answer.hash.to_le_bytes(), hash);
+                    kept.push((command, answer.bytes.map_or(Kept::Lost, Kept::Answer)));
+                }
             }
-            kept.sort_by_key(|(index, _)| *index);
+            kept.sort_by_key(|(command, _)| command.index());
+            let now = Instant::now();
             let mut answers = lock(&replica.answers);
-            kept.into_iter()
-                .for_each(|(index, answer)| answers.push(index, answer));
+            for (command, answer) in kept {
+                answers.push(command.index(), answer, command.kind == Kind::Keyed, now);
+            }
+            answers.trim(replica.local.queue.memory_share());
             Ok(hash)
         });
         match applied.await {

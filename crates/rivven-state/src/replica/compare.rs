@@ -2,12 +2,13 @@
 //! itself by the hashes of the others.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{self, Write},
     sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use rivven_cluster::{NodeId, transport::TaskGroup};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::internal::Backoff;
@@ -17,7 +18,11 @@ use tokio::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::data::Replica;
+use super::{
+    data::Replica,
+    files,
+    verdict::{Poll, Verdict},
+};
 use crate::{local::IDLE_INTERVAL, machine::Content, sequencer::Entry, wire::Digest};
 
 /// Shortest interval of the comparisons of a state that changes, and of one that does not.
@@ -42,18 +47,6 @@ pub(super) struct Comparison {
     pub(super) began: Instant,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Finding {
-    /// No replica differs, or a majority agrees with this one.
-    Agreed,
-    /// This majority agrees on another state.
-    Outvoted(Vec<NodeId>),
-    /// The states of these nodes differ, and there is no majority.
-    Disputed(Vec<NodeId>),
-    /// These nodes have given other answers.
-    OtherAnswers(Vec<NodeId>),
-}
-
 /// Carries out the comparisons, and begins them while this node leads. Never returns.
 pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<Comparison>) {
     let local = &replica.local;
@@ -64,7 +57,7 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
         tokio::select! {
             biased;
             Some(comparison) = comparisons.recv() => {
-                took = compare(&replica, comparison).await;
+                took = compare(&replica, comparison, &comparisons).await;
                 last = Instant::now();
             }
             () = local.node.context.pause(IDLE_INTERVAL) => {}
@@ -72,7 +65,17 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
         if lock(&replica.notes).set_aside.is_some() {
             replica.note_set_aside().await;
         }
+        lock(&replica.answers).trim(local.queue.memory_share());
         let leads = replica.group.view.borrow().leader == Some(local.me());
+        if leads
+            && last.elapsed() >= IDLE_INTERVAL.max(took)
+            && awaits_alignment(&replica).await
+            && let Some(raft) = replica.group.raft()
+        {
+            last = Instant::now();
+            // After a failure the next round repeats it.
+            drop(raft.propose(Entry::Compare).await);
+        }
         if !leads || last.elapsed() < INTERVAL.max(took * REST_FACTOR) {
             continue;
         }
@@ -97,8 +100,26 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
     }
 }
 
-/// Returns the time that the hash has taken.
-async fn compare(replica: &Arc<Replica>, comparison: Comparison) -> Duration {
+/// Whether only a comparison keeps the version of this program from coming into use.
+async fn awaits_alignment(replica: &Replica) -> bool {
+    let local = &replica.local;
+    if !local.is_upgrading() {
+        return false;
+    }
+    let reports = local.ask_all().await;
+    let Some(members) = local.upgrading_members(&reports) else {
+        return false;
+    };
+    let applies = |node| reports.get(node).is_some_and(|report| report.index.is_some());
+    members.iter().all(applies) && !local.are_aligned(&members).await
+}
+
+/// Returns the time that the hash has taken. `later` has the comparisons that wait.
+async fn compare(
+    replica: &Arc<Replica>,
+    comparison: Comparison,
+    later: &mpsc::Receiver<Comparison>,
+) -> Duration {
     let Comparison {
         id,
         data_number,
@@ -125,20 +146,39 @@ async fn compare(replica: &Arc<Replica>, comparison: Comparison) -> Duration {
         digests.push(own);
         digests.drain(..digests.len().saturating_sub(KEPT));
     }
-    let Some(finding) = ask(replica, own, INTERVAL / 2 + took * 3).await else {
+    let Some(asked) = ask(replica, own, INTERVAL / 2 + took * 3, later).await else {
         return took;
     };
-    let difference = match finding {
-        Finding::Agreed => None,
-        Finding::Outvoted(majority) => {
+    if local.is_upgrading() {
+        // Until all members have the version, its replicas may differ by the command at which each was converted.
+        if asked.has_all_upgraded {
+            align(replica, &asked.poll, data_number);
+        }
+        return took;
+    }
+    if replica.origin().copied_from.is_some() && asked.poll.confirms(own) {
+        confirm(replica).await;
+    }
+    let difference = match asked.poll.judge(own) {
+        Verdict::Agreed => None,
+        Verdict::Outvoted(majority) => {
             let text = format!("its data differs from that of nodes {majority:?}, and is replaced by theirs");
             replica.outvoted.send_replace((data_number, majority));
             Some(text)
         }
-        Finding::Disputed(nodes) => Some(format!(
+        Verdict::Disputed(nodes) if asked.poll.sources.is_empty() => Some(format!(
             "its data differs from that of nodes {nodes:?}, and no majority agrees"
         )),
-        Finding::OtherAnswers(nodes) => Some(format!(
+        Verdict::Disputed(nodes) => {
+            let copies = asked.poll.sources.iter();
+            let copies =
+                copies.map(|(copy, source)| format!("node {copy} has a copy of the data of node {source}"));
+            let copies = Vec::from_iter(copies).join(", ");
+            Some(format!(
+                "its data differs from that of nodes {nodes:?}, and no majority agrees: {copies}, which counts once"
+            ))
+        }
+        Verdict::OtherAnswers(nodes) => Some(format!(
             "it has given other answers than nodes {nodes:?} to the same commands"
         )),
     };
@@ -154,8 +194,47 @@ async fn compare(replica: &Arc<Replica>, comparison: Comparison) -> Duration {
     took
 }
 
-/// Collects the digests of the others. `None` if none of them has one.
-async fn ask(replica: &Replica, own: Digest, within: Duration) -> Option<Finding> {
+/// Gives this replica the data with which all enter the version of its program.
+fn align(replica: &Replica, poll: &Poll, data_number: u64) {
+    let mut notes = lock(&replica.notes);
+    match poll.align() {
+        // A state that is not deterministic differs again after each copy, and must still be upgraded.
+        Verdict::Outvoted(chosen) if !notes.origin.is_aligned => {
+            replica.outvoted.send_replace((data_number, chosen));
+        }
+        _ => notes.origin.is_aligned = true,
+    }
+}
+
+/// Lets this replica count as a witness of its own.
+async fn confirm(replica: &Arc<Replica>) {
+    let this = Arc::clone(replica);
+    // With the data locked, no refill replaces the directory meanwhile.
+    let confirmed = replica.read(move |_| {
+        let dir = files::current(&this.local.dir)?;
+        if dir.is_some_and(|dir| files::set_source(&dir, None).is_ok()) {
+            lock(&this.notes).origin.copied_from = None;
+        }
+        Ok(())
+    });
+    // After a failure the next comparison repeats it.
+    drop(confirmed.await);
+}
+
+struct Asked {
+    poll: Poll,
+    /// Whether the poll has all members that an upgrade to the version of this program needs.
+    has_all_upgraded: bool,
+}
+
+/// Collects the digests of the others, until all have one, the time is up, or a later comparison waits. `None` if none of
+/// them has one.
+async fn ask(
+    replica: &Replica,
+    own: Digest,
+    within: Duration,
+    later: &mpsc::Receiver<Comparison>,
+) -> Option<Asked> {
     let local = &replica.local;
     let deadline = Instant::now() + within;
     let mut pauses = PAUSES;
@@ -164,6 +243,7 @@ async fn ask(replica: &Replica, own: Digest, within: Duration) -> Option<Finding
         let voters = replica.group.raft()?.status().voters;
         let generation = replica.group.view.borrow().generation;
         let mut reports = local.ask_all().await;
+        let upgrading = local.upgrading_members(&reports);
         reports.retain(|_, report| {
             (report.version, report.generation) == (local.version, generation) && report.index.is_some()
         });
@@ -171,43 +251,42 @@ async fn ask(replica: &Replica, own: Digest, within: Duration) -> Option<Finding
             Some((*node, *report.digests.iter().find(|digest| digest.id == own.id)?))
         });
         let digests: BTreeMap<NodeId, Digest> = digests.collect();
-        if digests.len() == reports.len() || Instant::now() >= deadline {
-            return (digests.len() > 1).then(|| judge(own, &digests, &voters));
+        if digests.len() < reports.len() && Instant::now() < deadline && later.is_empty() {
+            continue;
         }
+        if digests.len() <= 1 {
+            return None;
+        }
+        let has_all_upgraded = upgrading.is_some_and(|members| members.iter().eq(digests.keys()));
+        let poll = Poll {
+            me: local.me(),
+            sources: sources(replica, &digests).await?,
+            digests,
+            voters,
+        };
+        return Some(Asked {
+            poll,
+            has_all_upgraded,
+        });
     }
 }
 
-/// `digests` includes that of this node.
-fn judge(own: Digest, digests: &BTreeMap<NodeId, Digest>, voters: &BTreeSet<NodeId>) -> Finding {
-    let nodes = |is_like: &dyn Fn(&Digest) -> bool| -> Vec<NodeId> {
-        digests
-            .iter()
-            .filter(|(_, digest)| is_like(digest))
-            .map(|(node, _)| *node)
-            .collect()
-    };
-    let is_majority =
-        |nodes: &[NodeId]| nodes.iter().filter(|node| voters.contains(node)).count() > voters.len() / 2;
-    let others = nodes(&|digest| digest.state != own.state);
-    if !others.is_empty() && !is_majority(&nodes(&|digest| digest.state == own.state)) {
-        let mut sides = digests
-            .values()
-            .map(|side| nodes(&|digest| digest.state == side.state));
-        return sides
-            .find(|side| is_majority(side))
-            .map_or(Finding::Disputed(others), Finding::Outvoted);
+/// Source of each of these replicas that is an unconfirmed copy. `None` if one of them does not answer.
+async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Option<BTreeMap<NodeId, NodeId>> {
+    let all_agree = digests
+        .values()
+        .zip(digests.values().skip(1))
+        .all(|(one, next)| one.state == next.state);
+    let mut sources = BTreeMap::new();
+    // The usual comparison does not depend on them.
+    if all_agree && replica.origin().copied_from.is_none() {
+        return Some(sources);
     }
-    let others = nodes(&|digest| {
-        digest.state == own.state
-            && digest
-                .answers
-                .zip(own.answers)
-                .is_some_and(|(one, other)| one != other)
-    });
-    match others.is_empty() || is_majority(&nodes(&|digest| digest.answers == own.answers)) {
-        true => Finding::Agreed,
-        false => Finding::OtherAnswers(others),
+    let origins = join_all(digests.keys().map(|node| replica.local.ask_origin(*node))).await;
+    for (node, origin) in digests.keys().zip(origins) {
+        sources.extend(origin?.copied_from.map(|source| (*node, source)));
     }
+    Some(sources)
 }
 
 /// Writer that hashes, until the node stops.
@@ -224,36 +303,5 @@ impl Write for Hasher {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Finding::*, *};
-
-    #[test]
-    fn only_a_majority_of_the_voters_outvotes_a_replica() {
-        // State and answers of nodes 1 to 4, of which the last is a learner.
-        for (hashes, expected) in [
-            (&[(7, 0), (7, 0), (7, 0)][..], Agreed),
-            (&[(7, 0), (7, 0), (8, 0)], Agreed),
-            (&[(8, 0), (7, 0), (7, 0)], Outvoted(vec![2, 3])),
-            (&[(8, 0), (7, 0)], Disputed(vec![2])),
-            (&[(8, 0), (7, 0), (9, 0), (7, 0)], Disputed(vec![2, 3, 4])),
-            (&[(7, 1), (7, 0), (7, 0)], OtherAnswers(vec![2, 3])),
-            (&[(7, 1), (7, 1), (7, 0)], Agreed),
-        ] {
-            let digest = |&(state, answers)| Digest {
-                id: 1,
-                state,
-                answers: Some(answers),
-            };
-            let digests: BTreeMap<_, _> = (1..).zip(hashes.iter().map(digest)).collect();
-            assert_eq!(
-                judge(digests[&1], &digests, &[1, 2, 3].into()),
-                expected,
-                "{hashes:?}"
-            );
-        }
     }
 }

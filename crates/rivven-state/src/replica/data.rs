@@ -1,7 +1,8 @@
 //! [`Replica`]: what the tasks of a replica share, and their access to its data.
 
 use std::{
-    io::Write,
+    collections::BTreeMap,
+    io::{self, Write},
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
 
@@ -13,20 +14,39 @@ use tokio::{
     time::Instant,
 };
 
-use super::{answers::Answers, files, pace::Pace, readers::Readers};
+use super::{answers::Answers, files, pace::Pace, readers::Readers, size::Size};
 use crate::{
     group::Group,
-    image::ImageWriter,
+    image::{ImageWriter, TRAILER_PENDING, TRAILER_SUM},
     local::Local,
-    machine::{Content, Failure, Open, Opener},
-    wire::{Digest, ImageRequest},
+    machine::{ByteSum, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply},
+    wire::{DataOrigin, Digest, ImageRequest},
 };
 
 /// Number of images of one state that a node sends at the same time.
 const TRANSFERS: usize = 2;
 
-/// Result of a query.
-type Reply = Result<Vec<u8>, Failure>;
+/// Bytes of content that a sender sums between two signs of life.
+const TRAILER_STEP_BYTES: usize = 8 << 20;
+
+/// Result of a query, and the index of the data that has given it.
+type Asked = (u64, Result<Reply, Failure>);
+
+/// State as the builder of a node has got it.
+pub(crate) struct Declared {
+    pub(crate) name: String,
+    pub(crate) opener: Box<dyn Opener>,
+    pub(crate) program: Program,
+    pub(crate) effects: Vec<EffectKind>,
+}
+
+/// Use of an image.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Backup,
+    /// A trailer follows the image, by which the receiver can check its new data.
+    Refill,
+}
 
 /// Request whose transfer may arrive, and the receiver of that transfer.
 type Expected = (ImageRequest, oneshot::Sender<(Offered, oneshot::Sender<()>)>);
@@ -37,6 +57,9 @@ pub(super) struct Notes {
     /// The latest last.
     pub(super) digests: Vec<Digest>,
     pub(super) difference: Option<String>,
+    pub(super) origin: DataOrigin,
+    /// Lasting failures of the leader's work: of its timers under 0, and of each kind of effect under its number.
+    pub(super) work_failures: BTreeMap<usize, String>,
     /// Last failure to write an image, until one succeeds.
     pub(super) image_failure: Option<String>,
     /// Directory with data that is no longer in use.
@@ -49,6 +72,8 @@ pub(crate) struct Replica {
     pub(crate) local: Arc<Local>,
     pub(crate) group: Group,
     pub(super) opener: Box<dyn Opener>,
+    pub(super) program: Program,
+    pub(super) size: Mutex<Size>,
     /// Only for threads that may block.
     data: RwLock<Option<Open>>,
     pub(super) answers: Mutex<Answers>,
@@ -56,7 +81,7 @@ pub(crate) struct Replica {
     /// Number of the data that a majority has contradicted, and that majority.
     pub(super) outvoted: watch::Sender<(u64, Vec<NodeId>)>,
     pub(super) expected: Mutex<Option<Expected>>,
-    readers: Readers,
+    pub(super) readers: Readers,
     /// A caller waits for commands to be applied.
     pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
@@ -64,12 +89,14 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(local: Local, opener: Box<dyn Opener>, pace: &Arc<Pace>) -> Self {
+    pub(super) fn new(local: Local, opener: Box<dyn Opener>, program: Program, pace: &Arc<Pace>) -> Self {
         let local = Arc::new(local);
         Self {
             group: Group::new(&local),
             local,
             opener,
+            program,
+            size: Mutex::default(),
             data: RwLock::default(),
             answers: Mutex::default(),
             notes: Mutex::default(),
@@ -123,21 +150,30 @@ impl Replica {
         self: &Arc<Self>,
         query: Bytes,
         lowest: u64,
-    ) -> Option<oneshot::Receiver<Option<Reply>>> {
+        hashing: Hashing,
+    ) -> Option<oneshot::Receiver<Option<Asked>>> {
         let this = Arc::clone(self);
         self.readers.run(&self.local.node.tasks, move || {
             let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
-            data.as_ref()
-                .filter(|open| open.mark.index >= lowest)
-                .map(|open| open.machine.query(&query))
+            let open = data.as_ref().filter(|open| open.mark.index >= lowest)?;
+            let index = open.mark.index;
+            let queried = open.machine.query(&query, hashing);
+            // A view answers while commands go on.
+            drop(data);
+            Some((index, queried.and_then(|queried| queried.finish())))
         })
     }
 
     /// Image of the data as it is now.
-    pub(super) async fn image(self: &Arc<Self>) -> Result<Content, Failure> {
-        let taken = self.read(|open| Ok((open.mark, open.machine.image()?))).await;
-        let taken = taken.ok_or_else(|| Failure::new("its data is not open"))?;
-        let (mark, content) = taken.inspect_err(|failure| self.note_image(Some(failure)))?;
+    pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
+        // A state in memory checks its image when it writes it.
+        let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
+        let taken = self.read(move |open| {
+            let comparable = has_trailer.then(|| open.machine.comparable()).transpose()?;
+            Ok((open.mark, open.machine.image()?, comparable))
+        });
+        let taken = taken.await.ok_or_else(|| Failure::new("its data is not open"))?;
+        let (mark, content, comparable) = taken.inspect_err(|failure| self.note_image(Some(failure)))?;
         let this = Arc::clone(self);
         Ok(Box::new(move |out| {
             let mut out = Watched {
@@ -149,7 +185,8 @@ impl Replica {
             if !out.has_failed {
                 this.note_image(written.as_ref().err());
             }
-            written
+            written?;
+            comparable.map_or(Ok(()), |comparable| write_trailer(comparable, &mut out))
         }))
     }
 
@@ -175,6 +212,40 @@ impl Replica {
     }
 }
 
+/// Writes the sum of `comparable`. The receiver ends the transfer if it does not need that, which ends the work here too.
+fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
+    let mut summing = Summing {
+        sum: ByteSum::default(),
+        unreported: 0,
+        out,
+    };
+    comparable(&mut summing)?;
+    let trailer = [&[TRAILER_SUM][..], &summing.sum.to_bytes()].concat();
+    summing.out.write_all(&trailer).map_err(Failure::new)
+}
+
+/// Writer that sums its bytes, and shows its progress on `out`.
+struct Summing<'a> {
+    sum: ByteSum,
+    unreported: usize,
+    out: &'a mut dyn Write,
+}
+
+impl Write for Summing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.unreported += bytes.len();
+        if self.unreported >= TRAILER_STEP_BYTES {
+            self.unreported = 0;
+            self.out.write_all(&[TRAILER_PENDING])?;
+        }
+        self.sum.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Writer that remembers its own errors, which are not those of the program.
 struct Watched<'a> {
     out: &'a mut dyn Write,
@@ -182,11 +253,11 @@ struct Watched<'a> {
 }
 
 impl Write for Watched<'_> {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.out.write(bytes).inspect_err(|_| self.has_failed = true)
     }
 
-    fn flush(&mut self) -> std::io::Result<()> {
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }

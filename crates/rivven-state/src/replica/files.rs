@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::disk;
+use rivven_cluster::{NodeId, disk};
 
 use crate::{local::remove_tree, machine::Failure};
 
@@ -66,6 +66,21 @@ pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failur
     Ok(filled)
 }
 
+/// Records that the directory `data` is a copy of the data of `node`; with `None`, that it counts by itself.
+pub(super) fn set_source(data: &Path, node: Option<NodeId>) -> io::Result<()> {
+    let path = data.with_extension("source");
+    match node {
+        Some(node) => disk::replace(&path, node.to_string().as_bytes(), 0o600),
+        None => disk::remove(&path),
+    }
+}
+
+/// Node that [`set_source`] has recorded.
+pub(super) fn source(data: &Path) -> Option<NodeId> {
+    let bytes = disk::read(&data.with_extension("source"), 20).ok()?;
+    str::from_utf8(&bytes).ok()?.parse().ok()
+}
+
 /// Removes data that a refill has made useless.
 pub(super) fn remove(data: &Path) -> io::Result<()> {
     mark_partial(data)?;
@@ -84,6 +99,7 @@ fn remove_partial(dir: &Path) -> io::Result<()> {
             .filter(|data| data.starts_with("data-"))
         {
             remove_tree(&dir.join(data))?;
+            set_source(&dir.join(data), None)?;
             disk::sync_dir(dir)?;
             disk::remove(&dir.join(&name))?;
         }

@@ -13,9 +13,10 @@ use super::{
     files,
     history::Risk,
     transfer::NotRefilled,
+    types,
 };
 use crate::{
-    image::ImageReader,
+    image::{ImageReader, Mark},
     local::{MAX_DELAY, Phase, Reports},
     machine::{Failure, Open},
     queue::Mode,
@@ -36,6 +37,9 @@ impl Applier {
             let failed = |failure| Trouble::Failed(failure, None);
             let dir = files::current(&replica.local.dir).map_err(failed)?;
             let dir = dir.ok_or_else(|| Trouble::NoData("it has no data".into()))?;
+            if let Some(what) = types::changed(&replica.local.dir, expected.id, &replica.program.shapes) {
+                return Err(Trouble::OtherType(what));
+            }
             let lacks = |what| Trouble::NoData(format!("{} has {what}", dir.display()));
             let Open { machine, mark } = replica
                 .opener
@@ -46,6 +50,7 @@ impl Applier {
                 return Err(lacks("the data of another cluster or an earlier state"));
             }
             *data = Some(Open { machine, mark });
+            lock(&replica.notes).origin.copied_from = files::source(&dir);
             Ok(mark.index)
         });
         let index = opened.await?;
@@ -132,6 +137,7 @@ impl Applier {
                 "it needs version {needed}, and this program has {}",
                 self.replica.local.version
             )),
+            Trouble::OtherType(what) => Some(types::refusal(what, self.replica.local.version)),
             _ => None,
         }
     }
@@ -147,7 +153,7 @@ impl Applier {
             Trouble::Failed(failure, _) => !failure.is_panic && Instant::now() >= retry_at,
             // An operator may have put it back.
             Trouble::NoData(_) => Instant::now() >= retry_at,
-            Trouble::Gap | Trouble::Outvoted(_) | Trouble::TooOld(_) => false,
+            Trouble::Gap | Trouble::Outvoted(_) | Trouble::TooOld(_) | Trouble::OtherType(_) => false,
         };
         if may && matches!(trouble, Trouble::Failed(_, Some(_))) {
             self.failed = None;
@@ -202,6 +208,7 @@ impl Applier {
             .any(|(node, report)| *node != local.me() && is_ahead(report));
         let remedy = match (trouble, index.filter(|_| !is_alone)) {
             (Trouble::TooOld(_), _) => "deploy the newer program".to_owned(),
+            (Trouble::OtherType(_), _) => "the data is unchanged".to_owned(),
             (_, Some(index)) => {
                 let risk = self.replica.risk(self.record.generation, index).await;
                 remedy_for_command(&local.name, index, risk)
@@ -249,18 +256,23 @@ impl Applier {
             .then(|| restored_path(&local.node.context.config.data_dir, &local.name));
         let old = self.replaced_data(trouble).await;
         let created = self.replica.write(move |replica, data| {
-            let create = |image: Option<&mut ImageReader<'_>>| {
-                files::create(&replica.local.dir, |dir| replica.opener.create(dir, mark, image))
+            let create = |migrated, image: Option<&mut ImageReader<'_>>| {
+                let mark = Mark { migrated, ..mark };
+                let create = |dir: &_| replica.opener.create(dir, mark, image);
+                files::create(&replica.local.dir, create).map(|machine| Open { machine, mark })
             };
-            let machine = match restored {
-                None => create(None)?,
+            let program = &replica.program;
+            let open = match restored {
+                None => create(program.migrations.last_up_to(program.version), None)?,
                 Some(path) => {
                     let unread = |error| Failure::of_file(&path, error);
                     let file = File::open(&path).map_err(unread)?;
-                    create(Some(&mut ImageReader::new(&mut &file).map_err(unread)?))?
+                    let mut input = &file;
+                    let mut image = ImageReader::new(&mut input).map_err(unread)?;
+                    create(image.mark.migrated, Some(&mut image))?
                 }
             };
-            *data = Some(Open { machine, mark });
+            *data = Some(open);
             Ok(())
         });
         created.await.map_err(NotRefilled::Here)?;
@@ -275,8 +287,8 @@ impl Applier {
         is_stopped: bool,
     ) -> Result<(), NotRefilled> {
         let local = &self.replica.local;
-        if let Trouble::TooOld(_) = trouble {
-            return Err(NotRefilled::There("the program is too old".into()));
+        if let Trouble::TooOld(_) | Trouble::OtherType(_) = trouble {
+            return Err(NotRefilled::There("the program cannot read the data".into()));
         }
         local.queue.set_mode(Mode::Holding);
         let needed = if let Trouble::Failed(_, Some(index)) = trouble {
@@ -284,7 +296,12 @@ impl Applier {
         } else {
             0
         };
-        let reason = reason(trouble);
+        // Before its version is in use, a replica is outvoted only to align it.
+        let aligns = matches!(trouble, Trouble::Outvoted(_)) && local.is_upgrading();
+        let reason = match aligns {
+            true => format!("after the upgrade, {}", reason(trouble)),
+            false => reason(trouble),
+        };
         let old = self.replaced_data(trouble).await;
         if !is_stopped {
             self.set_phase(Phase::Refilling(format!(
@@ -306,6 +323,7 @@ impl Applier {
             "refilled the replica of a state"
         );
         self.replaced(index, old).await;
+        lock(&self.replica.notes).origin.is_aligned = aligns;
         Ok(())
     }
 
@@ -357,5 +375,6 @@ fn reason(trouble: &Trouble) -> String {
         Trouble::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
         Trouble::Failed(failure, _) => failure.to_string(),
         Trouble::TooOld(needed) => format!("it needs version {needed}"),
+        Trouble::OtherType(what) => format!("the program has another type of {what}"),
     }
 }

@@ -3,15 +3,16 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use rivven_cluster::transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::oneshot;
 
-/// Maximum number of threads.
+/// Maximum number of threads: for queries as they arrive, and for those that wait behind slow ones.
 const THREADS: usize = 4;
+const MAX_THREADS: usize = 16;
 
 /// Number of waiting queries from which on a further one is refused.
 pub(super) const MAX_WAITING: usize = 16_384;
@@ -43,12 +44,25 @@ impl Readers {
             drop((!done.is_closed()).then(|| done.send(work())))
         }));
         if !line.is_starting && line.threads < THREADS {
-            (line.is_starting, line.threads) = (true, line.threads + 1);
-            drop(line);
-            let line = Arc::clone(&self.0);
-            tasks.blocking(move || drain(&line));
+            self.add_thread(line, tasks);
         }
         Some(result)
+    }
+
+    /// Starts a further thread, because a query has waited for too long.
+    pub(super) fn hurry(&self, tasks: &TaskGroup) {
+        let line = lock(&self.0);
+        if !line.waiting.is_empty() && line.threads < MAX_THREADS {
+            self.add_thread(line, tasks);
+        }
+    }
+
+    fn add_thread(&self, mut line: MutexGuard<'_, Line>, tasks: &TaskGroup) {
+        line.is_starting = true;
+        line.threads += 1;
+        drop(line);
+        let line = Arc::clone(&self.0);
+        tasks.blocking(move || drain(&line));
     }
 }
 

@@ -1,82 +1,47 @@
-//! Commands and queries of handles. A node whose replica does not serve passes them on once.
+//! Conditions under which a replica serves a request, and its errors when it does not.
 
-use std::{ops::Range, pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use rivven_cluster::{
-    Consistency, Outcome, RaftNode, Role,
-    raft::ProposeOptions,
-    services::BackupPart,
-    transport::{CallCtx, Method},
-};
-use rivven_transport_rpc::internal::lock;
+use rivven_cluster::{Consistency, NodeId, RaftNode, Role, services::BackupPart};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{data::Replica, readers::MAX_WAITING};
+use super::data::{Purpose, Replica};
 use crate::{
-    error::{StateError, UNKNOWN},
+    error::StateError,
     local::{MAX_DELAY, Phase, Progress},
-    sequencer::{Entry, Sequenced, Sequencer},
-    wire::{Batch, FetchAnswers, Freshness, MAX_BATCH, MAX_REPLY_BYTES, Propose, Proposed, Query, Request},
+    pin::Shapes,
+    sequencer::Sequencer,
+    wire::Freshness,
 };
-
-/// Longest time by which a node gives up before its caller, so that the cause arrives.
-const MARGIN: Duration = Duration::from_millis(100);
 
 /// Time limit for a backup to reach the last acknowledged command.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn before(deadline: Instant) -> Instant {
-    deadline - (remaining(deadline) / 10).min(MARGIN)
-}
-
-fn remaining(deadline: Instant) -> Duration {
+pub(super) fn remaining(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
 impl Replica {
-    pub(crate) async fn propose(
-        &self,
-        request: Request<Batch>,
-        deadline: Instant,
-    ) -> Result<Proposed, StateError> {
-        let deadline = before(deadline);
-        match self.propose_here(&request.body, deadline).await {
-            Err(error) => self.relay::<Propose, _, _>(request, error, deadline).await,
-            proposed => proposed,
-        }
+    /// Leader of the state, or else of the cluster.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        let leader = self.group.view.borrow().leader;
+        leader.or_else(|| self.local.controller())
     }
 
-    pub(crate) async fn query(
-        self: Arc<Self>,
-        request: Request<(Freshness, Bytes)>,
-        deadline: Instant,
-    ) -> Result<Bytes, StateError> {
-        let deadline = before(deadline);
-        let (freshness, query) = request.body.clone();
-        match self.query_here(freshness, query, deadline).await {
-            Err(error) => self.relay::<Query, _, _>(request, error, deadline).await,
-            reply => reply,
+    /// Shapes of the types of the state, unless the caller has the same hash of its messages.
+    pub(crate) fn describe(&self, known: Option<u64>) -> Result<Option<Shapes>, StateError> {
+        let progress = self.local.progress.borrow().clone();
+        // Only a program that has opened the data is known to have its types.
+        let has_data = matches!(
+            progress.phase,
+            Phase::Applying | Phase::Searching | Phase::Stopped { index: Some(_), .. }
+        );
+        if !has_data {
+            self.current_raft()?;
+            return Err(self.trouble(&progress));
         }
-    }
-
-    /// Answers that did not fit into the reply to their batch.
-    pub(crate) async fn answers(
-        &self,
-        request: Request<Range<u64>>,
-        deadline: Instant,
-    ) -> Result<Vec<Result<Bytes, StateError>>, StateError> {
-        let first = request.body.start;
-        let count = request.body.end.saturating_sub(first).min(MAX_BATCH as u64);
-        {
-            let answers = lock(&self.answers);
-            if answers.find(first).is_some() {
-                return Ok(answers.get(&self.local.name, first, count));
-            }
-        }
-        let error = self.unavailable("this replica lacks the answers");
-        self.relay::<FetchAnswers, _, _>(request, error, before(deadline))
-            .await
+        let shapes = &self.program.shapes;
+        Ok((known != Some(shapes.messages_hash)).then(|| Shapes::clone(shapes)))
     }
 
     /// Image for a backup.
@@ -102,157 +67,22 @@ impl Replica {
             _ => Freshness::Linearizable,
         };
         self.await_fresh(freshness, deadline).await?;
-        let content = self.image().await.map_err(|failure| self.unavailable(failure))?;
+        let content = self
+            .image(Purpose::Backup)
+            .await
+            .map_err(|failure| self.unavailable(failure))?;
         let write = move |out: &mut dyn std::io::Write| {
             content(out).map_err(|failure| std::io::Error::other(failure.to_string()))
         };
         Ok(BackupPart::new(&self.local.name, write))
     }
 
-    /// Asks the leader, which serves if any replica does, after this node has failed with `error`.
-    async fn relay<M, B, R>(
-        &self,
-        request: Request<B>,
-        error: StateError,
-        deadline: Instant,
-    ) -> Result<R, StateError>
-    where
-        M: Method<Request = Request<B>, Response = Result<R, StateError>>,
-    {
-        let local = &self.local;
-        let leader = self.group.view.borrow().leader.or_else(|| local.controller());
-        let may_help = error.is_passing() && !request.is_relayed && remaining(deadline) > MARGIN;
-        let Some(leader) = leader.filter(|leader| may_help && *leader != local.me()) else {
-            return Err(error);
-        };
-        let request = Request {
-            is_relayed: true,
-            ..request
-        };
-        let answer = local
-            .node
-            .context
-            .transport
-            .call::<M>(leader, &request, CallCtx::until(deadline))
-            .await;
-        let answer = answer.unwrap_or_else(|failed| Err(StateError::of_call(&local.name, &failed)));
-        answer.map_err(|there| match there.code() == UNKNOWN {
-            // The cluster's leader need not run the state, and another attempt may find a node that does.
-            true => error,
-            false => there.or_acted(error.may_have_acted()),
-        })
-    }
-
-    async fn propose_here(&self, batch: &Batch, deadline: Instant) -> Result<Proposed, StateError> {
-        let name = &self.local.name;
-        let count = batch.commands.len() as u64;
-        let (raft, lowest) = self.admit(batch)?;
-        let options = ProposeOptions::within(remaining(deadline));
-        let sequenced = self
-            .doubting(raft.propose_with(Entry::Commands(batch.clone(), lowest), options))
-            .await;
-        let failed = |error: rivven_cluster::raft::ProposeError| {
-            self.unavailable(&error)
-                .or_acted(error.outcome() == Outcome::Unknown)
-        };
-        let first = match sequenced.map_err(failed)? {
-            Sequenced::At(first) => first,
-            Sequenced::Expired(last) => return Ok(Proposed::Expired(last)),
-        };
-        let last = first + count - 1;
-        let progress = self.await_index(last, deadline).await;
-        let applied = (progress.index + 1).saturating_sub(first).min(count);
-        let trouble = (applied < count).then(|| self.trouble(&progress).or_acted(true));
-        let answers = lock(&self.answers);
-        if let Some(error) = trouble.clone().filter(StateError::is_passing) {
-            return Err(error);
-        }
-        // After a refill, the leader has the answers.
-        if applied > 0
-            && answers.find(first).is_none()
-            && self.group.view.borrow().leader != Some(self.local.me())
-        {
-            return Err(self.unavailable("this replica lacks the answers").or_acted(true));
-        }
-        let answers = answers
-            .get(name, first, applied)
-            .into_iter()
-            .chain(trouble.map(Err).into_iter().cycle());
-        Ok(Proposed::Applied(
-            first,
-            answers.take(batch.commands.len()).collect(),
-        ))
-    }
-
-    /// Checks that every replica can read `batch`, and that this one has room for it. Returns the Raft node, and the lowest index of a command.
-    fn admit(&self, batch: &Batch) -> Result<(RaftNode<Sequencer>, u64), StateError> {
-        let local = &self.local;
-        let raft = self.current_raft()?;
-        let name = &local.name;
-        let list = local.node.published.states();
-        let record = list.records.get(name).filter(|record| record.is_founded);
-        let record = record.ok_or_else(|| self.unavailable(self.founding_cause()))?;
-        if self.group.view.borrow().generation != record.generation {
-            return Err(self.unavailable("this replica starts"));
-        }
-        if batch.version > record.version {
-            let cause = format!(
-                "the command needs version {}, and the cluster uses {} until every member has the newer program; \
-                 `rivven-node status` shows their versions",
-                batch.version, record.version
-            );
-            return Err(StateError::new("state-upgrade-pending", name, cause));
-        }
-        if local.progress.borrow().phase != Phase::Applying {
-            return Err(self.trouble(&local.progress.borrow().clone()));
-        }
-        if let Some(cause) = local.free_space.shortage(&local.node.tasks) {
-            return Err(StateError::new("state-disk-full", name, cause));
-        }
-        if !(1..=MAX_BATCH).contains(&batch.commands.len()) {
-            return Err(StateError::encoding(name, "a batch", "it is empty or too long"));
-        }
-        let checked = batch
-            .commands
-            .iter()
-            .try_for_each(|command| self.opener.check(batch.version, command));
-        checked.map_err(|failure| StateError::encoding(name, "a command", failure))?;
-        Ok((raft, record.first_index))
-    }
-
-    async fn query_here(
-        self: &Arc<Self>,
-        freshness: Freshness,
-        query: Bytes,
-        deadline: Instant,
-    ) -> Result<Bytes, StateError> {
-        let name = &self.local.name;
-        let lowest = self.await_fresh(freshness, deadline).await?;
-        let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
-        let asked = self
-            .ask(query, lowest)
-            .ok_or_else(|| StateError::new("overloaded", name, crowded()))?;
-        let answer = timeout_at(deadline, asked).await;
-        let answer =
-            answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
-        let reply = answer
-            .ok()
-            .flatten()
-            .ok_or_else(|| self.unavailable("this replica loads its data"))?;
-        let reply = reply.map_err(|failure| StateError::new("query-failed", name, failure))?;
-        match reply.len() > MAX_REPLY_BYTES {
-            true => Err(StateError::too_large(
-                name,
-                "the reply",
-                reply.len(),
-                MAX_REPLY_BYTES,
-            )),
-            false => Ok(reply.into()),
-        }
-    }
-
     /// Waits until the data is as fresh as required. Returns the index that it must have.
-    async fn await_fresh(&self, freshness: Freshness, deadline: Instant) -> Result<u64, StateError> {
+    pub(super) async fn await_fresh(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<u64, StateError> {
         let needed = match freshness {
             Freshness::Local => self.replay_end(deadline).await,
             Freshness::AtLeast(index) => index,
@@ -280,7 +110,7 @@ impl Replica {
     }
 
     /// Waits until the replica has applied `index`, or will not do so in time.
-    async fn await_index(&self, index: u64, deadline: Instant) -> Progress {
+    pub(super) async fn await_index(&self, index: u64, deadline: Instant) -> Progress {
         let mut progress = self.local.progress.subscribe();
         let has_ended = |now: &Progress| match now.phase {
             Phase::Applying => now.index >= index,
@@ -295,7 +125,7 @@ impl Replica {
     }
 
     /// Raft node, if this node may act for the cluster.
-    fn current_raft(&self) -> Result<RaftNode<Sequencer>, StateError> {
+    pub(super) fn current_raft(&self) -> Result<RaftNode<Sequencer>, StateError> {
         let context = &self.local.node.context;
         if let Some(cause) = context.abandonment() {
             return Err(self.unavailable(cause));
@@ -335,7 +165,7 @@ impl Replica {
     }
 
     /// Runs a request to the leader, and has that leader checked whenever the answer is overdue.
-    async fn doubting<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn doubting<T>(&self, request: impl Future<Output = T>) -> T {
         let overdue = Duration::from_millis(self.local.node.context.config.election_timeout_ms.end);
         let mut request = pin!(request);
         loop {
@@ -348,7 +178,7 @@ impl Replica {
     }
 
     /// Error for a request that the replica cannot serve at `progress`.
-    fn trouble(&self, progress: &Progress) -> StateError {
+    pub(super) fn trouble(&self, progress: &Progress) -> StateError {
         match &progress.phase {
             Phase::Stopped {
                 cause,
@@ -364,7 +194,7 @@ impl Replica {
         }
     }
 
-    fn unavailable(&self, cause: impl std::fmt::Display) -> StateError {
+    pub(super) fn unavailable(&self, cause: impl std::fmt::Display) -> StateError {
         StateError::unavailable(&self.local.name, format!("node {}: {cause}", self.local.me()))
     }
 }

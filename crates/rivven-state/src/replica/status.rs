@@ -13,7 +13,7 @@ use super::data::Replica;
 use crate::{
     group::{View, founding},
     local::{IDLE_INTERVAL, MAX_DELAY, Phase, Progress},
-    wire::{LogState, Report},
+    wire::{DataOrigin, LogState, Report},
 };
 
 /// Time after which a state that is not founded, or has no leader, no longer keeps its node from being ready: it may wait for nodes that a
@@ -43,6 +43,32 @@ impl Replica {
                 && view.start_index.is_some_and(|start| progress.index >= start),
             is_stopped: matches!(progress.phase, Phase::Stopped { .. }),
             digests: lock(&self.notes).digests.clone(),
+        }
+    }
+
+    pub(crate) fn origin(&self) -> DataOrigin {
+        lock(&self.notes).origin
+    }
+
+    /// Cause of a lasting failure of a timer or an effect.
+    pub(crate) fn work_failure(&self) -> Option<String> {
+        lock(&self.notes).work_failures.values().next().cloned()
+    }
+
+    /// Records whether the leader's `work` fails.
+    pub(super) fn note_work(&self, work: usize, failure: Option<String>) {
+        let failures = &mut lock(&self.notes).work_failures;
+        let Some(cause) = failure else {
+            failures.remove(&work);
+            return;
+        };
+        if failures.insert(work, cause.clone()).is_none() {
+            tracing::error!(
+                node_id = self.local.me(),
+                state = self.local.name,
+                cause,
+                "a timer or an effect of a state fails"
+            );
         }
     }
 

@@ -18,12 +18,15 @@ use tokio::{
     time::timeout,
 };
 
-use super::{data::Replica, files};
+use super::{
+    data::{Purpose, Replica},
+    files, types,
+};
 use crate::{
     image::{ImageReader, Mark},
     local::Phase,
     machine::{Failure, Open},
-    wire::{Image, ImageRequest, SendImage},
+    wire::{Describe, Image, ImageRequest, Request, SendImage},
 };
 
 /// Number of pieces between the program and the network. The receiver has 32 MiB, which bridge a sync of the program.
@@ -49,6 +52,10 @@ pub(super) enum NotRefilled {
 impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
+        self.check_types_of(source).await?;
+        // A copy of a copy is no further witness either.
+        let origin = self.local.ask_origin(source).await;
+        let witness = origin.and_then(|origin| origin.copied_from).unwrap_or(source);
         let (offered, done) = self.request(source, lowest).await.map_err(NotRefilled::There)?;
         let (pieces, received) = self.pipe(RECEIVED_PIECES);
         let pump = async move {
@@ -75,7 +82,10 @@ impl Replica {
             if (mark.id, mark.generation) != (lowest.id, lowest.generation) || mark.index < lowest.index {
                 return Err(NotRefilled::There("it has sent another image".into()));
             }
+            // Before its first command, the data cannot have drifted from that of the others.
+            let copied_from = Some(witness).filter(|_| mark.index > 0);
             let created = files::create(&replica.local.dir, |dir| {
+                files::set_source(dir, copied_from).map_err(|error| Failure::of_file(dir, error))?;
                 replica.opener.create(dir, mark, Some(&mut image))
             });
             let machine = created.map_err(|failure| match (no_room.get(), image.error()) {
@@ -84,6 +94,7 @@ impl Replica {
                 (None, None) => NotRefilled::Here(failure),
             })?;
             *data = Some(Open { machine, mark });
+            lock(&replica.notes).origin.copied_from = copied_from;
             Ok(mark.index)
         });
         let installed = if self.is_simulated() {
@@ -94,6 +105,30 @@ impl Replica {
         };
         let _ = done.send(());
         installed
+    }
+
+    /// Refuses the image of a node whose program has the same version and other types. One of release 0.1.3 does not
+    /// tell its types.
+    async fn check_types_of(&self, source: NodeId) -> Result<(), NotRefilled> {
+        let request = Request {
+            name: self.local.name.clone(),
+            is_relayed: true,
+            body: None,
+        };
+        let transport = &self.local.node.context.transport;
+        let ctx = CallCtx::timeout(CATCH_UP_TIMEOUT);
+        let theirs = match transport.call::<Describe>(source, &request, ctx).await {
+            Ok(described) => described.map_err(|error| NotRefilled::There(error.to_string()))?,
+            Err(error) if error.code() == "unknown-method" => None,
+            Err(error) => return Err(NotRefilled::There(error.to_string())),
+        };
+        match theirs.and_then(|theirs| theirs.changed_type(&self.program.shapes)) {
+            Some(what) => Err(NotRefilled::Here(Failure::new(types::refusal(
+                what,
+                self.local.version,
+            )))),
+            None => Ok(()),
+        }
     }
 
     async fn request(&self, source: NodeId, lowest: Mark) -> Result<(Offered, oneshot::Sender<()>), String> {
@@ -141,7 +176,10 @@ impl Replica {
         if !has_reached {
             return Err("it is behind".into());
         }
-        let content = self.image().await.map_err(|failure| failure.to_string())?;
+        let content = self
+            .image(Purpose::Refill)
+            .await
+            .map_err(|failure| failure.to_string())?;
         let (pieces, received) = self.pipe(SENT_PIECES);
         let tasks = self.local.node.tasks.clone();
         // The receiver notices an image that ends early.

@@ -13,15 +13,29 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use rivven_state::{BoxError, CheckError, DiskState, Encoded, Messages, State, StateCheck};
+use rivven_cluster::{Cluster, ClusterConfig};
+use rivven_state::{BoxError, CheckError, DiskState, Encoded, Messages, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
 
-use crate::{bank::Bank, ledger::Ledger, salary};
+use crate::{LIMIT, bank::Bank, jobs, ledger::Ledger, salary};
 
 #[track_caller]
 fn assert_finds(result: Result<(), CheckError>, parts: [&str; 2]) {
     let message = result.unwrap_err().to_string();
     assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+}
+
+#[test]
+fn the_job_queue_passes_and_stays_within_100_lines() {
+    use jobs::Command::{Expire, Finish, Put, Reported, Take};
+    let tries = [Take, Expire(5), Take, Expire(7), Take, Expire(9), Reported(9)];
+    StateCheck::in_memory(jobs::Queue::default())
+        .commands([Put("mail".into()), Put("poison".into()), Take, Finish(3)])
+        .commands(tries)
+        .queries([()])
+        .run()
+        .unwrap();
+    assert!(include_str!("../../examples/jobs.rs").lines().count() <= 100);
 }
 
 #[test]
@@ -121,10 +135,7 @@ fn mistakes_of_a_state_in_memory_are_found() {
         numbers::<DERIVED_IN_UPGRADE>()
             .upgraded_from(numbers::<NONE>())
             .run(),
-        [
-            "upgraded after command 1 has other data",
-            "in a command of the new version",
-        ],
+        ["upgraded after command 1 has other data", "in `migrations`"],
     );
     assert_finds(
         StateCheck::in_memory(Numbers::<NONE>::default()).run(),
@@ -173,6 +184,7 @@ enum Mistake {
 struct Tables {
     users: BTreeSet<String>,
     changes: u64,
+    has_own_content: bool,
 }
 
 /// Users in a file. A new one has the user `admin`.
@@ -253,6 +265,14 @@ impl DiskState for Users {
         Ok(out.write_all(&postcard::to_allocvec(&image)?)?)
     }
 
+    /// Differs from the image, as that of a state which copies its files would.
+    fn write_content(image: Tables, out: &mut dyn Write) -> Result<(), BoxError> {
+        if image.has_own_content {
+            out.write_all(b"content")?;
+        }
+        Self::write_image(image, out)
+    }
+
     fn read_image(&mut self, _: u32, input: &mut dyn Read) -> Result<(), BoxError> {
         let mut bytes = Vec::new();
         input.read_to_end(&mut bytes)?;
@@ -292,4 +312,43 @@ fn mistakes_of_a_state_on_disk_are_found() {
         check(Mistake::StoresRowsWithoutMark),
         ["at command 1, a replica that has crashed", "one transaction"],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refill_that_differs_from_its_source_never_serves_also_if_the_state_has_its_own_content() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = ClusterConfig::dev_cluster(dir.path(), 3).unwrap();
+    let start = |config: &ClusterConfig, mistake| {
+        let open = move |dir: &Path| {
+            let mut users = Users::open(dir, mistake)?;
+            users.tables.has_own_content = true;
+            Ok(users)
+        };
+        Cluster::builder(config.clone()).disk_state("users", open).start()
+    };
+    let starts = configs.iter().map(|config| start(config, Mistake::None));
+    let mut nodes = futures_util::future::try_join_all(starts).await.unwrap();
+    for node in &nodes {
+        node.wait_ready(LIMIT).await.unwrap();
+    }
+    let users = |node: &Cluster| node.state::<Users>("users").unwrap().with_timeout(LIMIT);
+    users(&nodes[0]).propose("admin".into()).await.unwrap();
+    nodes[2].shutdown().await;
+    fs::remove_dir_all(configs[2].data_dir.as_ref().unwrap().join("states")).unwrap();
+    nodes[2] = start(&configs[2], Mistake::KeepsFirstRow).await.unwrap();
+    let is_refused = || {
+        let cause = nodes[2].status().states.pop().and_then(|state| state.cause);
+        cause.is_some_and(|cause| cause.contains("the filled replica differs"))
+    };
+    let refusal = async {
+        while !is_refused() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(LIMIT, refusal).await.unwrap();
+    assert_eq!(
+        users(&nodes[2]).query(Linearizable, ()).await,
+        Ok((BTreeSet::new(), 1))
+    );
+    futures_util::future::join_all(nodes.iter().map(Cluster::shutdown)).await;
 }

@@ -1,6 +1,6 @@
 //! Handles of states: large answers, a node without the state, and types that decode to another value.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::RwLock};
 
 use futures_util::future::{join_all, try_join_all};
 use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, duties::MetadataOnly};
@@ -153,5 +153,98 @@ async fn a_type_that_decodes_to_another_value_is_refused() {
         code(handle.query(Local, Shifted::Deposit(30)).await),
         "state-encoding"
     );
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sudden_burst_of_large_answers_after_small_ones_arrives() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let node = Cluster::builder(config)
+        .state("jobs", Jobs::default())
+        .start()
+        .await
+        .unwrap();
+    let jobs = node.state::<Jobs>("jobs").unwrap().with_timeout(LIMIT);
+    // These raise the size of the batches to its limit.
+    try_join_all((0..2_000).map(|_| jobs.propose(None)))
+        .await
+        .unwrap();
+    let job = "x".repeat(64 << 10);
+    try_join_all((0..400).map(|_| jobs.propose(Some(job.clone()))))
+        .await
+        .unwrap();
+    let taken = try_join_all((0..400).map(|_| jobs.propose(None))).await.unwrap();
+    assert!(taken.iter().all(|receipt| receipt.answer.as_ref() == Some(&job)));
+    node.shutdown().await;
+}
+
+/// Would send -3 where the state reads 5.
+struct Signed;
+
+impl Messages for Signed {
+    type Command = i64;
+    type Answer = ();
+    type Query = ();
+    type Reply = u64;
+}
+
+/// Holds slow queries until the test releases them.
+static SLOW: RwLock<()> = RwLock::new(());
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Viewed(u64);
+
+impl State for Viewed {
+    type Command = u64;
+    type Answer = ();
+    /// Whether it is slow.
+    type Query = bool;
+    type Reply = u64;
+
+    fn apply(&mut self, number: u64) {
+        self.0 += number;
+    }
+
+    fn query(&self, is_slow: bool) -> u64 {
+        drop(is_slow.then(|| SLOW.read()));
+        self.0
+    }
+
+    fn query_view(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "it stands for slow work")]
+async fn slow_queries_of_a_view_delay_nothing_and_a_handle_of_another_type_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let node = Cluster::builder(config)
+        .state("sum", Viewed(0))
+        .start()
+        .await
+        .unwrap();
+    let sum = node.state::<Viewed>("sum").unwrap().with_timeout(LIMIT);
+    sum.propose(1).await.unwrap();
+    let error = node
+        .state::<Signed>("sum")
+        .unwrap()
+        .propose(-3)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("another type of `Command`"), "{error}");
+
+    let held = SLOW.write().unwrap();
+    let others = async {
+        for total in 2..20 {
+            sum.propose(1).await.unwrap();
+            assert_eq!(sum.query(Linearizable, false).await, Ok(total));
+        }
+        drop(held);
+    };
+    let (slow, ()) = tokio::join!(try_join_all((0..8).map(|_| sum.query(Local, true))), others);
+    assert!(slow.unwrap().iter().any(|total| *total < 19));
     node.shutdown().await;
 }

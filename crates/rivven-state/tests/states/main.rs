@@ -10,7 +10,11 @@
 #[path = "../../examples/bank.rs"]
 mod bank;
 mod check;
+mod clients;
 mod handles;
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../examples/jobs.rs"]
+mod jobs;
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../examples/ledger.rs"]
 mod ledger;

@@ -1,11 +1,51 @@
-//! `rivven-node state`: changes of the states that a program runs with `rivven-state`.
+//! `rivven-node state`: queries and changes of the states that a program runs with `rivven-state`.
 
 use clap::Subcommand;
+use rivven_admin::StateAnswerBody;
+use rivven_cluster::transport::random_bytes;
 
-use crate::cli::{args::ChangeArgs, failure::Failure, output::Output};
+use crate::{
+    cli::{
+        args::{AskArgs, ChangeArgs},
+        failure::Failure,
+        output::Output,
+        typed::read_text,
+    },
+    client::ClientError,
+};
+
+/// Longest JSON from standard input, in bytes.
+const MAX_INPUT: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
+    /// Print the reply to a query, for a state that serves JSON.
+    Query {
+        /// Name of the state.
+        name: String,
+        /// The query as JSON, such as '{"Balance":"ann"}'. With `-`, standard input.
+        #[arg(default_value = "null", allow_negative_numbers = true)]
+        json: String,
+        /// Ask the replica of the node as it is, which needs no quorum and may be behind.
+        #[arg(long)]
+        local: bool,
+        #[command(flatten)]
+        asked: AskArgs,
+    },
+    /// Apply a command and print its answer, for a state that serves JSON.
+    Propose {
+        /// Name of the state.
+        name: String,
+        /// The command as JSON, such as '{"Put":"mail"}' or '"Take"'. With `-`, standard input.
+        #[arg(allow_negative_numbers = true)]
+        json: String,
+        /// Within 5 minutes, a repeat with the same key is not applied again. Default: a random key, which the error
+        /// names if the outcome is unknown.
+        #[arg(long)]
+        key: Option<String>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Make all replicas leave out the command at which they have stopped, and go on. The command never takes effect.
     Skip {
         /// Name of the state.
@@ -30,6 +70,24 @@ pub(crate) enum StateCommand {
 
 pub(crate) fn run(command: StateCommand, out: &mut Output) -> Result<(), Failure> {
     match command {
+        StateCommand::Query {
+            name,
+            json,
+            local,
+            asked,
+        } => {
+            let query = json_of(json)?;
+            print(
+                &asked.ask(async |client| client.query_state(&name, &query, local).await)?,
+                out,
+            );
+        }
+        StateCommand::Propose {
+            name,
+            json,
+            key,
+            change,
+        } => print(&propose(&change, &name, json_of(json)?, key)?, out),
         StateCommand::Skip {
             name,
             index,
@@ -57,4 +115,46 @@ pub(crate) fn run(command: StateCommand, out: &mut Output) -> Result<(), Failure
         }
     }
     Ok(())
+}
+
+fn propose(
+    change: &ChangeArgs,
+    name: &str,
+    json: String,
+    key: Option<String>,
+) -> Result<StateAnswerBody, Failure> {
+    let key = match key {
+        Some(key) => key,
+        None => {
+            let random = random_bytes().map_err(|error| Failure::runtime(error.code(), error))?;
+            format!("{:032x}", u128::from_le_bytes(random))
+        }
+    };
+    let mut is_unknown = false;
+    let proposed = change.ask(async |client| {
+        let proposed = client.propose_command(name, json, &key).await;
+        is_unknown = proposed.as_ref().is_err_and(ClientError::may_have_happened);
+        proposed
+    });
+    proposed.map_err(|failure| match is_unknown {
+        true => failure.after(&format!(
+            "the command may have been applied, so repeat it only with `--key {key}`: "
+        )),
+        false => failure,
+    })
+}
+
+/// The argument, or standard input for `-`.
+fn json_of(argument: String) -> Result<String, Failure> {
+    match argument.as_str() {
+        "-" => read_text(std::io::stdin(), MAX_INPUT).map_err(|error| {
+            let message = format!("cannot read standard input: {error}; send one JSON value, in UTF-8");
+            Failure::usage("bad-json", message)
+        }),
+        _ => Ok(argument),
+    }
+}
+
+fn print(body: &StateAnswerBody, out: &mut Output) {
+    out.done(body, &body.answer);
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rivven_cluster::offline::{self, DirCheck};
+use rivven_state::{FileCheck, check_files};
 
 use crate::cli::{args::LogFormat, failure::Failure, output::Output, run::log};
 
@@ -15,6 +16,13 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
         is_refilling,
         ..
     } = offline::check(data_dir)?;
+    let states = check_files(data_dir).map_err(|error| {
+        let message = format!(
+            "cannot list the states in {}: {error}; check the disk",
+            data_dir.display()
+        );
+        Failure::runtime("state-damaged", message)
+    })?;
     out.fields(serde_json::json!({
         "log": {
             "bytes": log.bytes, "entries": log.entries, "term": log.term,
@@ -24,6 +32,9 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
             "bytes": snapshot.bytes, "crc32c": format!("{:08x}", snapshot.crc32c), "last": snapshot.last,
         })),
         "is_refilling": is_refilling,
+        "states": Vec::from_iter(states.iter().map(|state| serde_json::json!({
+            "name": state.name, "log_entries": state.log_entries, "image_index": state.image_index, "faults": state.faults,
+        }))),
     }));
     out.line(format_args!(
         "log       {} bytes, {} entries, all checked; term {}",
@@ -49,11 +60,31 @@ pub(crate) fn run(data_dir: &Path, out: &mut Output) -> Result<(), Failure> {
     if is_refilling {
         out.line("refill    not complete: the log was damaged, and the node does not vote until the leader has refilled it");
     }
-    if data_dir.join("states").exists() {
-        out.line(
-            "states    not checked; the program checks them at its start, and `status` names their problems",
+    for state in &states {
+        out.line(format_args!("state     {}: {}", state.name, describe(state)));
+    }
+    if let Some(damaged) = states.iter().find(|state| !state.faults.is_empty()) {
+        let message = format!(
+            "the files of state {} are damaged or missing; start the node, which another replica then refills. If no other \
+             has the state, put the files back or restore a backup",
+            damaged.name
         );
+        return Err(Failure::runtime("state-damaged", message));
     }
     out.line("the node can be started");
     Ok(())
+}
+
+fn describe(state: &FileCheck) -> String {
+    if !state.faults.is_empty() {
+        return state.faults.join(". Also ");
+    }
+    let log = match state.log_entries {
+        Some(entries) => format!("{entries} entries of its log, all checked"),
+        None => "restored, without a log yet".to_owned(),
+    };
+    match state.image_index {
+        Some(index) => format!("{log}; image up to command {index}, all checked"),
+        None => format!("{log}; its program checks its data at the start"),
+    }
 }

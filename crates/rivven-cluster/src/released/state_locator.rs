@@ -1,0 +1,51 @@
+//! Answer to `state.locate` on a node whose program runs no state, as during the deployment that adds the first one.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesOrdered};
+use rivven_cluster_runtime::bootstrap::{HostParts, Locate};
+use rivven_transport::{CallCtx, Caller, Rejection, identity::Role};
+
+use crate::NodeId;
+
+/// Time limit for the answer of another member.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends clients to a member that runs states, for as long as `node` lives.
+pub(super) fn serve(node: &Arc<HostParts>) {
+    let weak = Arc::downgrade(node);
+    node.router
+        .register::<Locate, _, _>(move |caller, ()| locate(Weak::clone(&weak), caller));
+}
+
+/// Member with the lowest id that runs states. A client notices a change of the answer, so it must not depend on which
+/// member is quickest.
+async fn locate(node: Weak<HostParts>, caller: Caller) -> Result<NodeId, Rejection> {
+    let none = || Rejection::new("unknown-method", "the program of this node runs no states");
+    // A member asks only about this node itself.
+    let node = node.upgrade().filter(|_| caller.role != Some(Role::Node));
+    let node = node.filter(|node| !node.published.states().records.is_empty());
+    let node = node.ok_or_else(none)?;
+    let context = &node.context;
+    let members = context.swim.members().into_iter();
+    let mut others: Vec<NodeId> = members
+        .filter(|member| member.state.is_live() && member.node != context.local.node)
+        .map(|member| member.node)
+        .collect();
+    others.sort_unstable();
+    let ask = |member| {
+        context
+            .transport
+            .call::<Locate>(member, &(), CallCtx::timeout(TIMEOUT))
+    };
+    let mut answers: FuturesOrdered<_> = others.into_iter().map(ask).collect();
+    while let Some(answer) = answers.next().await {
+        if let Ok(member) = answer {
+            return Ok(member);
+        }
+    }
+    Err(none())
+}

@@ -1,0 +1,138 @@
+//! `rivven-node state` and `check`, on the node of a program with the job queue of `rivven-state`.
+
+#[expect(dead_code, reason = "its `main` and its effect")]
+#[path = "../../../rivven-state/examples/jobs.rs"]
+mod jobs;
+
+use std::{fs, future::pending, path::Path, process::Command};
+
+use rivven_admin::{AdminOptions, AdminService, AdminToken, bind_admin};
+use rivven_cluster::{Cluster, ClusterConfig};
+use rivven_state::prelude::*;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::support::{LIMIT, fails, prints, program};
+
+/// State that has not opted in.
+#[derive(Serialize, Deserialize)]
+struct Closed;
+
+impl State for Closed {
+    type Command = ();
+    type Answer = ();
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
+
+/// Starts a node with the admin API. Returns it with the address of that; the token is in `dir/admin.token`.
+async fn start(dir: &Path, config: ClusterConfig) -> (Cluster, String) {
+    let builder = Cluster::builder(config).state("jobs", jobs::Queue::default());
+    let node = builder.state("closed", Closed).start().await.unwrap();
+    let token = AdminToken::load_or_create(&dir.join("admin.token"), AdminToken::from_random([7; 32]));
+    let options = AdminOptions {
+        token: token.unwrap(),
+        host_names: Vec::new(),
+        metrics: None,
+    };
+    let listener = bind_admin(([127, 0, 0, 1], 0).into(), false).await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    node.tasks()
+        .spawn(AdminService::new(node.clone(), options).serve(listener, pending()));
+    node.wait_ready(LIMIT).await.unwrap();
+    (node, address)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_query_and_change_a_state_within_their_grants_and_check_its_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let data_dir = config.data_dir.clone().unwrap();
+    let (node, address) = start(dir.path(), config).await;
+    let as_holder = |token: &str, words: &str| {
+        let mut command = program(words.split(' '));
+        command.args(["--admin", &address, "--admin-token", token]);
+        command.current_dir(dir.path());
+        command
+    };
+    let admin = |words: &str| as_holder("admin.token", words);
+
+    for _ in 0..2 {
+        assert_eq!(
+            prints(&mut admin(r#"state propose jobs {"Put":"mail"} --key a"#)),
+            "null\n"
+        );
+    }
+    assert_eq!(prints(&mut admin("state query jobs")), "[1,0]\n");
+    let taken: Value =
+        serde_json::from_str(&prints(&mut admin(r#"state propose jobs "Take" -o json"#))).unwrap();
+    assert_eq!(
+        (&taken["index"], &taken["answer"]),
+        (&json!(2), &json!({"body": "mail", "tries": 1}))
+    );
+    for (words, code, hint) in [
+        ("state propose jobs Take", "bad-json", r#""Take" with its quotes"#),
+        (
+            r#"state propose jobs "Tak""#,
+            "state-encoding",
+            "expected one of `Put`, `Take`",
+        ),
+        (
+            r#"state propose jobs "Take" --key a"#,
+            "command-key-reused",
+            "its own key",
+        ),
+        ("state query closed", "state-serves-no-json", "SERVES_JSON"),
+        (
+            "state query other",
+            "state-unknown",
+            r#"runs only ["closed", "jobs"]"#,
+        ),
+    ] {
+        let text = fails(&mut admin(words), 1, code);
+        assert!(text.contains(hint), "{text}");
+    }
+
+    prints(&mut admin(
+        "token create reader --role client --read rivven/states/jobs/ --out reader.token",
+    ));
+    prints(&mut as_holder("reader.token", "state query jobs --local"));
+    for words in [r#"state propose jobs "Take""#, "state query closed"] {
+        assert!(
+            !as_holder("reader.token", words)
+                .output()
+                .unwrap()
+                .status
+                .success(),
+            "{words}"
+        );
+    }
+    let token = fs::read_to_string(dir.path().join("admin.token")).unwrap();
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--noproxy", "*", "--data", r#"{"Put":"bill"}"#]);
+    curl.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
+    let answer = prints(curl.arg(format!("http://{address}/v1/states/jobs/commands")));
+    assert!(answer.ends_with(",\"answer\":null}\n"), "{answer}");
+
+    node.shutdown().await;
+    drop(node);
+    let check = || {
+        let mut command = program(["check", "--data-dir"]);
+        command.arg(&data_dir);
+        command
+    };
+    let text = prints(&mut check());
+    assert!(
+        text.contains("state     jobs: ") && text.contains("image up to command"),
+        "{text}"
+    );
+    let image = data_dir.join("states/jobs/data-1/image");
+    let mut bytes = fs::read(&image).unwrap();
+    bytes[20] ^= 1;
+    fs::write(image, bytes).unwrap();
+    assert!(fails(&mut check(), 1, "state-damaged").contains("state jobs"));
+}

@@ -1,0 +1,76 @@
+//! [`JsonHandle`]: queries and commands as JSON, for programs that lack the types of a state.
+
+use std::{fmt, time::Duration};
+
+use bytes::Bytes;
+use rivven_cluster::{calls::Requester, identity::Principal};
+use tokio::time::Instant;
+
+use super::{
+    receipt::Receipt,
+    route::{Route, Use},
+};
+use crate::{
+    error::StateError,
+    wire::{Freshness, JsonCommand, ProposeJson, QueryJson, check_name, check_size, key_of},
+};
+
+/// Time limit of a command or a query.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses it, and so can a server of
+/// your own: within the scope of a `Principal`, it acts with that caller's name and rights.
+///
+/// Messages have the form that `serde_json` gives the types of the state. Each call may take 5 s.
+pub struct JsonHandle(Route);
+
+impl fmt::Debug for JsonHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("JsonHandle").field(&self.0.name).finish()
+    }
+}
+
+impl JsonHandle {
+    /// Handle of the state `name`, for a `&Cluster` or a `&Client`.
+    ///
+    /// # Errors
+    /// The name is not valid.
+    pub fn new(requester: impl Into<Requester>, name: &str) -> Result<Self, StateError> {
+        check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
+        Ok(Self(Route::new(name, requester.into(), None)))
+    }
+
+    /// Answers `query`.
+    ///
+    /// # Errors
+    /// Like [`Replicated::query`](crate::Replicated::query); `state-encoding` if the JSON is no query of the state.
+    pub async fn query(&self, freshness: Freshness, query: Bytes) -> Result<Receipt<String>, StateError> {
+        check_size(&self.0.name, "the query", &query)?;
+        let request = self.0.request((freshness, query));
+        let call = self
+            .0
+            .call::<QueryJson, _>(&request, Use::Json, Instant::now() + TIMEOUT, |_| ());
+        let ((index, answer), _) = Box::pin(call).await.map_err(StateError::not_done)?;
+        Ok(Receipt { index, answer })
+    }
+
+    /// Applies `command`. With a `key` it acts like [`Replicated::propose_once`](crate::Replicated::propose_once).
+    /// Without one, the command is not sent again after an unknown outcome.
+    ///
+    /// # Errors
+    /// [`StateError::outcome`] says whether the command may have been applied.
+    pub async fn propose(&self, key: Option<&str>, command: Bytes) -> Result<Receipt<String>, StateError> {
+        check_size(&self.0.name, "the command", &command)?;
+        let usage = if key.is_some() { Use::Json } else { Use::JsonOnce };
+        let request = self.0.request(JsonCommand {
+            caller: Principal::current().map(|caller| caller.name.clone()),
+            key: key.map(|key| key_of(key.as_bytes())),
+            json: command,
+        });
+        let call = self
+            .0
+            .call::<ProposeJson, _>(&request, usage, Instant::now() + TIMEOUT, |_| ());
+        let ((index, answer), _) = Box::pin(call).await?;
+        Ok(Receipt { index, answer })
+    }
+}

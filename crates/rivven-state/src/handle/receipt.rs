@@ -1,0 +1,24 @@
+//! [`Receipt`]: a result with its index.
+
+use serde::de::DeserializeOwned;
+
+use crate::{error::StateError, state::decode};
+
+/// Result of a command or a query, with its place among the commands of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt<A> {
+    /// Position of the command among all commands of the state. It rises, also across restores, and may leave gaps. For a
+    /// query it is that of the last command which the reply shows.
+    pub index: u64,
+    /// Answer of `apply`, or reply of `query`.
+    pub answer: A,
+}
+
+impl<A: DeserializeOwned> Receipt<A> {
+    /// Decodes a reply of the state `name`.
+    pub(super) fn of_reply(name: &str, index: u64, reply: &[u8]) -> Result<Self, StateError> {
+        let answer = decode(reply).map_err(|error| StateError::encoding(name, "the reply", error))?;
+        Ok(Self { index, answer })
+    }
+}

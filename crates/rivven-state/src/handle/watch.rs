@@ -1,0 +1,90 @@
+//! [`Watch`]: waits until the reply to a query changes.
+
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+
+use super::{batcher::Batcher, receipt::Receipt, route::Use, type_check::Half};
+use crate::{
+    error::StateError,
+    state::Messages,
+    wire::{Freshness, MAX_WAIT, Read, Reading, Replied},
+};
+
+/// Shortest time between two calls that bring no change. A connection holds only so many calls that wait, and the node
+/// answers further ones at once.
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Replies to one query as they change, from [`Replicated::watch`](crate::Replicated::watch).
+///
+/// The node asks the query again after commands, and answers once the reply differs. A reply that lasts only for a moment
+/// may be left out. Replies never go back to an earlier index.
+pub struct Watch<M> {
+    pub(super) batcher: Arc<Batcher>,
+    pub(super) timeout: Duration,
+    pub(super) query: Result<Bytes, StateError>,
+    /// Hash of the last reply.
+    pub(super) known: Option<u64>,
+    pub(super) messages: PhantomData<fn() -> M>,
+}
+
+impl<M> fmt::Debug for Watch<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Watch").field(&self.batcher.route.name).finish()
+    }
+}
+
+impl<M: Messages> Watch<M> {
+    /// Returns the current reply at the first call, and later waits for one that differs from the last. Waits without a
+    /// time limit, also through elections and broken connections.
+    ///
+    /// Cancel safety: a dropped future loses no change.
+    ///
+    /// # Errors
+    /// The query has failed, or no replica with a quorum has answered within 20 s and the time limit of the handle. The
+    /// watch stays usable.
+    pub async fn next(&mut self) -> Result<Receipt<M::Reply>, StateError> {
+        let route = &self.batcher.route;
+        let request = route.request(Reading {
+            freshness: Freshness::Linearizable,
+            query: self.query.clone()?,
+            known: self.known,
+            may_wait: self.known.is_some(),
+        });
+        let wait = if request.body.may_wait {
+            MAX_WAIT
+        } else {
+            Duration::ZERO
+        };
+        loop {
+            let began = Instant::now();
+            let deadline = began + wait + self.timeout;
+            let call = route.call::<Read, _>(&request, Use::Typed(Half::Queries), deadline, |_| ());
+            match Box::pin(call).await.map_err(StateError::not_done)?.0 {
+                Replied::New { index, hash, reply } => {
+                    self.known = Some(hash);
+                    return Receipt::of_reply(&route.name, index, &reply);
+                }
+                Replied::Unchanged => sleep_until(began + MIN_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Waits for a reply that `is_wanted` accepts, which may be the current one.
+    ///
+    /// # Errors
+    /// Like [`Self::next`].
+    pub async fn until(
+        &mut self,
+        mut is_wanted: impl FnMut(&M::Reply) -> bool,
+    ) -> Result<Receipt<M::Reply>, StateError> {
+        self.known = None;
+        loop {
+            let receipt = self.next().await?;
+            if is_wanted(&receipt.answer) {
+                return Ok(receipt);
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Handlers of the calls of handles and of other nodes.
+
+use std::{
+    future::ready,
+    sync::{Arc, Weak},
+};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::{
+    identity::{Principal, Role},
+    monitoring::unix_ms,
+    transport::{Caller, Method, Rejection, Router},
+};
+use rivven_cluster_runtime::bootstrap::Locate;
+
+use super::{
+    relay::{Here, Routed},
+    replicas::Replicas,
+};
+use crate::{
+    error::StateError,
+    machine::Hashing,
+    wire::{
+        AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers, Image,
+        MayJoin, Propose, ProposeJson, Proposed, Query, QueryJson, Read, Request, SendImage, Submission,
+        Submit, Submitted,
+    },
+};
+
+pub(super) fn register(router: &Router, host: &Weak<Replicas>) {
+    register_commands(router, host);
+    register_queries(router, host);
+    register_members(router, host);
+}
+
+fn register_commands(router: &Router, host: &Weak<Replicas>) {
+    serve::<Propose, _>(router, host, propose);
+    serve::<Submit, _>(router, host, submit);
+    serve::<ProposeJson, _>(router, host, |host, caller, mut request| async move {
+        request.body.caller = name_of(&caller, request.body.caller.take());
+        let mut routed = Routed::new(request, caller.deadline);
+        routed.may_repeat = routed.request.body.key.is_some();
+        let served = route::<ProposeJson, _, _>(&host, routed, |replica, command, deadline| {
+            replica.propose_json(command.clone(), deadline).boxed()
+        });
+        served.await
+    });
+    serve::<FetchAnswers, _>(router, host, |host, caller, request| async move {
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<FetchAnswers, _, _>(&host, routed, |replica, indexes, _| {
+            ready(replica.answers(indexes.clone())).boxed()
+        });
+        served.await
+    });
+}
+
+/// The released call for a batch has no room for the name of its caller, so it is passed on in the later form once all
+/// members know that.
+async fn propose(
+    host: Arc<Replicas>,
+    caller: Caller,
+    request: Request<Batch>,
+) -> Result<Proposed, StateError> {
+    let submission = |batch| Submission {
+        caller: None,
+        commands: Commands::Batch(batch),
+    };
+    if host.level.is_finalized().await {
+        let request = Request {
+            name: request.name,
+            is_relayed: request.is_relayed,
+            body: submission(request.body),
+        };
+        return submit(host, caller, request).await.map(Proposed::from);
+    }
+    let routed = Routed::new(request, caller.deadline);
+    let served = route::<Propose, _, _>(&host, routed, |replica, batch, deadline| {
+        let submission = Submission {
+            caller: Principal::current().map(|client| client.name.clone()),
+            commands: Commands::Batch(batch.clone()),
+        };
+        let submitted = replica.submit(submission, deadline);
+        submitted.map(|submitted| submitted.map(Proposed::from)).boxed()
+    });
+    served.await
+}
+
+async fn submit(
+    host: Arc<Replicas>,
+    caller: Caller,
+    mut request: Request<Submission>,
+) -> Result<Submitted, StateError> {
+    request.body.caller = name_of(&caller, request.body.caller.take());
+    let mut routed = Routed::new(request, caller.deadline);
+    routed.may_repeat = routed.request.body.commands.may_repeat();
+    let served = route::<Submit, _, _>(&host, routed, |replica, submission, deadline| {
+        replica.submit(submission.clone(), deadline).boxed()
+    });
+    served.await
+}
+
+/// Name of the client that has sent a command. Only a node may pass on the name of another.
+fn name_of(caller: &Caller, claimed: Option<String>) -> Option<String> {
+    match Principal::current() {
+        Some(client) => Some(client.name.clone()),
+        None => claimed.filter(|_| caller.role == Some(Role::Node)),
+    }
+}
+
+fn register_queries(router: &Router, host: &Weak<Replicas>) {
+    serve::<Locate, _>(router, host, |host, _, ()| async move { host.me() });
+    serve::<Query, _>(router, host, |host, caller, request| async move {
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<Query, _, _>(&host, routed, |replica, (freshness, query), deadline| {
+            let asked = replica.query(*freshness, query.clone(), Hashing::Off, deadline);
+            asked.map(|replied| Ok(replied?.1.bytes.into())).boxed()
+        });
+        served.await
+    });
+    serve::<Read, _>(router, host, |host, caller, request| async move {
+        let client = Principal::current().filter(|_| request.body.may_wait);
+        let hold = |client: Arc<Principal>| {
+            let quotas = host.node.published.read(|state| state.map().effective().quotas());
+            host.watches
+                .hold(&request.name, &client.name, quotas.client_watches)
+        };
+        let _held = client.map(hold).transpose()?;
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<Read, _, _>(&host, routed, |replica, reading, deadline| {
+            replica.read_changed(reading, deadline).boxed()
+        });
+        served.await
+    });
+    serve::<QueryJson, _>(router, host, |host, caller, request| async move {
+        let routed = Routed::new(request, caller.deadline);
+        let served = route::<QueryJson, _, _>(&host, routed, |replica, (freshness, json), deadline| {
+            replica.query_json(*freshness, json.clone(), deadline).boxed()
+        });
+        served.await
+    });
+    serve::<Describe, _>(router, host, |host, caller, request| async move {
+        let mut routed = Routed::new(request, caller.deadline);
+        // A node of release 0.1.3 does not tell its types.
+        routed.fallback = Some(None);
+        let served = route::<Describe, _, _>(&host, routed, |replica, known, _| {
+            ready(replica.describe(*known)).boxed()
+        });
+        served.await
+    });
+}
+
+async fn route<M, B, R>(host: &Replicas, routed: Routed<B, R>, here: Here<B, R>) -> Result<R, StateError>
+where
+    M: Method<Request = Request<B>, Response = Result<R, StateError>>,
+{
+    let replica = host.find(&routed.request.name);
+    routed.serve::<M>(&host.node, replica, here).await
+}
+
+fn register_members(router: &Router, host: &Weak<Replicas>) {
+    serve::<AskTime, _>(router, host, |_, _, ()| async { unix_ms() });
+    serve::<AskOrigin, _>(router, host, |host, _, name| async move {
+        Some(host.all.get(&name)?.origin())
+    });
+    serve::<AskReport, _>(router, host, |host, _, (name, has_doubts)| async move {
+        let replica = host.all.get(&name)?;
+        if has_doubts {
+            replica.group.doubt();
+        }
+        Some(replica.report().await)
+    });
+    serve::<AskAcknowledged, _>(router, host, |host, _, (name, generation)| async move {
+        let acknowledged = &host.all.get(&name)?.local.acknowledged;
+        Some(acknowledged.highest(generation).unwrap_or(u64::MAX))
+    });
+    serve::<MayJoin, _>(router, host, |host, caller, (name, generation)| async move {
+        host.all
+            .get(&name)?
+            .group
+            .admit(caller.peer.node, generation)
+            .await
+    });
+    serve::<SendImage, _>(router, host, |host, caller, request| async move {
+        let replica = host.all.get(&request.name).ok_or("it does not run the state")?;
+        Arc::clone(replica).send(caller.peer.node, request).await
+    });
+    let host = Weak::clone(host);
+    router.register_transfer::<Image, _, _>(move |_, request, offered| {
+        let replica = host
+            .upgrade()
+            .and_then(|host| host.all.get(&request.name).cloned());
+        async move { replica.ok_or_else(stopped)?.accept(&request, offered).await }
+    });
+}
+
+fn serve<M: Method, F>(
+    router: &Router,
+    host: &Weak<Replicas>,
+    handler: fn(Arc<Replicas>, Caller, M::Request) -> F,
+) where
+    F: Future<Output = M::Response> + Send + 'static,
+{
+    let host = Weak::clone(host);
+    router.register::<M, _, _>(move |caller, request| {
+        let answer = host.upgrade().map(|host| handler(host, caller, request));
+        async move { Ok(answer.ok_or_else(stopped)?.await) }
+    });
+}
+
+fn stopped() -> Rejection {
+    Rejection::new("not-running", "the states of this node have stopped")
+}

@@ -1,0 +1,49 @@
+//! [`Replicas`]: all replicas of a node.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use rivven_cluster::NodeId;
+use rivven_cluster_runtime::bootstrap::HostParts;
+
+use super::watches::Watches;
+use crate::{error::StateError, local::Level, replica::Replica, wire::check_name};
+
+pub(super) struct Replicas {
+    pub(super) node: Arc<HostParts>,
+    pub(super) level: Arc<Level>,
+    /// By the name of their state.
+    pub(super) all: BTreeMap<String, Arc<Replica>>,
+    pub(super) watches: Watches,
+}
+
+impl Replicas {
+    pub(super) fn me(&self) -> NodeId {
+        self.node.context.local.node
+    }
+
+    /// Whether `member` runs and still votes in a group, which could lose its quorum or its data without it.
+    pub(super) fn needs(&self, member: NodeId) -> bool {
+        self.all.values().any(|replica| {
+            let votes = replica
+                .group
+                .raft()
+                .is_some_and(|raft| raft.status().voters.contains(&member));
+            votes && !replica.local.is_down(member)
+        })
+    }
+
+    /// Replica for the request of a handle.
+    pub(super) fn find(&self, name: &str) -> Result<Arc<Replica>, StateError> {
+        check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
+        let replica = self.all.get(name).cloned();
+        replica.ok_or_else(|| {
+            let me = self.me();
+            let names = Vec::from_iter(self.all.keys());
+            StateError::new(
+                "state-unknown",
+                name,
+                format!("the program of node {me} runs only {names:?}"),
+            )
+        })
+    }
+}

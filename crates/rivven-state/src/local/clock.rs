@@ -1,0 +1,140 @@
+//! [`Clock`]: the time that this node gives to commands.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::transport::CallCtx;
+use rivven_cluster_runtime::bootstrap::HostParts;
+use rivven_transport_rpc::internal::lock;
+use tokio::time::Instant;
+
+use crate::wire::AskTime;
+
+/// Age of a measurement from which on the next one begins, and from which on a command waits for it.
+const REFRESH_AGE: Duration = Duration::from_secs(10);
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// Time limit for the answer of a voter, besides its round trips.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Difference in milliseconds up to which two clocks agree.
+const TOLERANCE_MS: u64 = 1_000;
+
+/// Median of the clocks of the voters.
+///
+/// The time of a state never goes back, so one clock that is a year ahead would fire all its timers and stay in its data.
+/// The node therefore asks the voters, takes the median, and continues from there by its monotonic clock. Of two middle
+/// values it takes the earlier, because a time that is too early can be corrected. An idle node asks nobody.
+pub(crate) struct Clock {
+    node: Arc<HostParts>,
+    last: Mutex<Option<Measurement>>,
+    /// Held during a measurement.
+    measuring: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Clone, Copy)]
+struct Measurement {
+    at: Instant,
+    time_ms: u64,
+}
+
+impl Clock {
+    pub(crate) fn new(node: &Arc<HostParts>) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            last: Mutex::default(),
+            measuring: Arc::default(),
+        })
+    }
+
+    /// Milliseconds since 1970. `None` until a majority of the voters has answered once.
+    pub(crate) async fn now_ms(self: &Arc<Self>) -> Option<u64> {
+        if self.is_older_than(MAX_AGE) {
+            let _measuring = self.measuring.lock().await;
+            if self.is_older_than(MAX_AGE) {
+                self.measure().await;
+            }
+        } else if self.is_older_than(REFRESH_AGE)
+            && let Ok(measuring) = Arc::clone(&self.measuring).try_lock_owned()
+        {
+            let this = Arc::clone(self);
+            self.node.tasks.spawn(async move {
+                this.measure().await;
+                drop(measuring);
+            });
+        }
+        let last = (*lock(&self.last))?;
+        Some(last.time_ms.saturating_add(millis(last.at.elapsed())))
+    }
+
+    fn is_older_than(&self, age: Duration) -> bool {
+        lock(&self.last).is_none_or(|last| last.at.elapsed() >= age)
+    }
+
+    async fn measure(&self) {
+        let Some(raft) = self.node.raft.get() else { return };
+        let voters = raft.status().voters;
+        let context = &self.node.context;
+        let at = Instant::now();
+        let ask = |voter| async move {
+            let limit = TIMEOUT + context.round_trip(voter) * 4;
+            let answer = context
+                .transport
+                .call::<AskTime>(voter, &(), CallCtx::timeout(limit))
+                .await;
+            // A process that was suspended may find an answer long after it has arrived.
+            let time_ms = answer.ok().filter(|_| at.elapsed() <= limit)?;
+            // The voter has read its clock at some time since the question. This errs on the early side.
+            Some(time_ms.saturating_sub(millis(at.elapsed())))
+        };
+        let mut answers: FuturesUnordered<_> = voters.iter().copied().map(ask).collect();
+        let mut times = Vec::new();
+        while let Some(answer) = answers.next().await {
+            times.extend(answer);
+            times.sort_unstable();
+            if is_decided(&times, voters.len()) {
+                break;
+            }
+        }
+        if let Some(time_ms) = median(&times, voters.len()) {
+            *lock(&self.last) = Some(Measurement { at, time_ms });
+        }
+    }
+}
+
+/// Whether the sorted `times` are those of a majority and agree, so that a silent voter need not be awaited.
+fn is_decided(times: &[u64], voters: usize) -> bool {
+    let spread = times.first().zip(times.last()).map(|(first, last)| last - first);
+    times.len() > voters / 2 && spread <= Some(TOLERANCE_MS)
+}
+
+/// Lower median of the sorted `times`; `None` unless they are those of a majority.
+fn median(times: &[u64], voters: usize) -> Option<u64> {
+    let middle = times.len().checked_sub(1)? / 2;
+    times.get(middle).copied().filter(|_| times.len() > voters / 2)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_clock_of_three_that_is_ahead_never_counts() {
+        const AHEAD: u64 = 1 << 40;
+        for (times, decided, expected) in [
+            (&[AHEAD][..], false, None),
+            (&[5, AHEAD], false, Some(5)),
+            (&[5, 7], true, Some(5)),
+            (&[5, 7, AHEAD], false, Some(7)),
+        ] {
+            assert_eq!((is_decided(times, 3), median(times, 3)), (decided, expected));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! [`Level`]: whether all members understand the entries and calls of feature level 8.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use rivven_cluster_runtime::bootstrap::HostParts;
+
+use crate::error::StateError;
+
+/// Level of the feature `rivven` from which on commands can have a time, a caller and a key.
+const LEVEL: u32 = 8;
+
+pub(crate) struct Level {
+    node: Arc<HostParts>,
+    /// A finalised level never falls, so only the first `true` needs a look.
+    is_finalized: AtomicBool,
+}
+
+impl Level {
+    pub(crate) fn new(node: &Arc<HostParts>) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            is_finalized: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) async fn is_finalized(&self) -> bool {
+        if !self.is_finalized.load(Ordering::Relaxed) && self.node.raft.has_level(LEVEL).await {
+            self.is_finalized.store(true, Ordering::Relaxed);
+        }
+        self.is_finalized.load(Ordering::Relaxed)
+    }
+
+    /// Refuses a command of the state `name` until the level is finalised.
+    pub(crate) async fn require(&self, name: &str) -> Result<(), StateError> {
+        if !self.is_finalized().await {
+            // The operator may just have finalised it through another node.
+            self.node.raft.catch_up().await;
+        }
+        if self.is_finalized().await {
+            return Ok(());
+        }
+        let cause = format!(
+            "commands with a context or a key, timers, effects and JSON need feature level {LEVEL}; once every node is \
+             upgraded, run `rivven-node feature finalize rivven {LEVEL}`"
+        );
+        Err(StateError::new("state-upgrade-pending", name, cause))
+    }
+}

@@ -1,0 +1,59 @@
+//! [`Program`]: the constants and functions of a state that need no replica.
+
+use std::{any::TypeId, sync::Arc};
+
+use super::{
+    failure::{Failure, command, run},
+    json::JsonCodec,
+    migrations::Migrations,
+    round_trip,
+};
+use crate::{
+    pin::Shapes,
+    state::{Messages, Origin},
+};
+
+/// Constants and functions of a state, without its types.
+pub(crate) struct Program {
+    pub(crate) type_id: TypeId,
+    pub(crate) version: u32,
+    pub(crate) uses_context: bool,
+    pub(crate) shapes: Arc<Shapes>,
+    pub(crate) migrations: Migrations,
+    /// `None` unless the state serves JSON.
+    pub(crate) json: Option<JsonCodec>,
+    check: fn(u32, &[u8]) -> Result<Checked, Failure>,
+}
+
+/// Command that a replica can decode.
+pub(crate) struct Checked {
+    pub(crate) frees_space: bool,
+}
+
+impl Program {
+    /// Checks the messages and the migrations of `M`. The error has cause and remedy.
+    pub(super) fn of<M: Messages>(shapes: Arc<Shapes>) -> Result<Self, String> {
+        if M::VERSION == 0 {
+            return Err("it has `VERSION` 0; begin with 1".into());
+        }
+        round_trip::check_messages::<M>()?;
+        Ok(Self {
+            type_id: TypeId::of::<M>(),
+            version: M::VERSION,
+            uses_context: M::USES_CONTEXT,
+            shapes,
+            migrations: Migrations::of::<M>()?,
+            json: JsonCodec::of::<M>(),
+            check: |version, bytes| {
+                let command = command::<M>(version, bytes, Origin::Caller)?;
+                let frees_space = run("frees_space", || Ok(M::frees_space(&command)))?;
+                Ok(Checked { frees_space })
+            },
+        })
+    }
+
+    /// Checks that a command of a caller can be decoded. Does not block.
+    pub(crate) fn check(&self, version: u32, command: &[u8]) -> Result<Checked, Failure> {
+        (self.check)(version, command)
+    }
+}

@@ -1,0 +1,168 @@
+//! [`Shapes`]: the encodings of the types of a state, by which two programs notice that they mean different types.
+
+use std::{
+    any::TypeId,
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+    sync::{Arc, Mutex},
+};
+
+use rivven_transport_rpc::internal::lock;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{describe::parts, sample::Token};
+use crate::state::{Messages, State, encode};
+
+/// Maximum number of tokens of one shape. Further samples are left out, which can hide a difference but not invent one.
+const MAX_TOKENS: usize = 8_192;
+
+/// Encodings of sample values of a type: one for each variant, field and item.
+///
+/// Two values of one type have the same tokens up to the first place at which they choose another variant or length. So
+/// a pair of samples that first differs in another way proves two types. Names do not count, nor do further variants,
+/// since neither changes what a value decodes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shape(BTreeSet<Vec<Token>>);
+
+impl Shape {
+    fn of<T: DeserializeOwned>() -> Self {
+        let mut samples = BTreeSet::new();
+        let mut room = MAX_TOKENS;
+        for part in parts::<T>("") {
+            let tokens = part.tokens::<T>();
+            if let Some(rest) = room.checked_sub(tokens.len())
+                && samples.insert(tokens)
+            {
+                room = rest;
+            }
+        }
+        Self(samples)
+    }
+
+    /// Whether a value of one type would be misread as the other.
+    pub(crate) fn contradicts(&self, other: &Self) -> bool {
+        let contradict = |one: &[Token], other: &[Token]| {
+            let first_difference = one.iter().zip(other).find(|(one, other)| one != other);
+            first_difference.is_some_and(|(one, other)| discriminant(one) != discriminant(other))
+        };
+        self.0
+            .iter()
+            .any(|one| other.0.iter().any(|other| contradict(one, other)))
+    }
+}
+
+/// Shapes of all types of one version of a state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shapes {
+    pub(crate) version: u32,
+    pub(crate) command: Shape,
+    pub(crate) answer: Shape,
+    pub(crate) query: Shape,
+    pub(crate) reply: Shape,
+    /// Empty in a handle, and for a state on disk.
+    pub(crate) state: Shape,
+    /// Hash of the fields before `state`.
+    pub(crate) messages_hash: u64,
+}
+
+impl Shapes {
+    /// Made once for each type, because programs may create a handle for each request.
+    pub(crate) fn of_messages<M: Messages>() -> Arc<Self> {
+        static KNOWN: Mutex<BTreeMap<TypeId, Arc<Shapes>>> = Mutex::new(BTreeMap::new());
+        if let Some(known) = lock(&KNOWN).get(&TypeId::of::<M>()) {
+            return Arc::clone(known);
+        }
+        let mut shapes = Self {
+            version: M::VERSION,
+            command: Shape::of::<M::Command>(),
+            answer: Shape::of::<M::Answer>(),
+            query: Shape::of::<M::Query>(),
+            reply: Shape::of::<M::Reply>(),
+            state: Shape::default(),
+            messages_hash: 0,
+        };
+        shapes.messages_hash = xxh3_64(&encode(&shapes).unwrap_or_default());
+        let shapes = Arc::new(shapes);
+        lock(&KNOWN).insert(TypeId::of::<M>(), Arc::clone(&shapes));
+        shapes
+    }
+
+    pub(crate) fn of_state<S: State>() -> Arc<Self> {
+        Arc::new(Self {
+            state: Shape::of::<S>(),
+            ..Self::clone(&Self::of_messages::<S>())
+        })
+    }
+
+    /// Name of a stored type that `other` has changed without raising its version.
+    pub(crate) fn changed_type(&self, other: &Self) -> Option<&'static str> {
+        if self.version != other.version {
+            None
+        } else if self.state.contradicts(&other.state) {
+            Some("the state")
+        } else {
+            self.command.contradicts(&other.command).then_some("`Command`")
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(dead_code, reason = "only the types count")]
+mod tests {
+    use std::{collections::HashMap, net::Ipv4Addr};
+
+    use super::*;
+
+    #[derive(Deserialize)]
+    enum Old {
+        Pay {
+            from: String,
+            cents: u32,
+            fee: Option<i32>,
+        },
+        Nest(Vec<Self>),
+    }
+
+    #[derive(Deserialize)]
+    enum Renamed {
+        #[serde(alias = "Pay")]
+        Send {
+            #[serde(alias = "from")]
+            payer: Name,
+            amount: (u64, Option<i64>),
+        },
+        Nest(Vec<Self>),
+        Close(f32),
+    }
+
+    #[derive(Deserialize)]
+    struct Name(Vec<u8>);
+
+    #[derive(Deserialize)]
+    enum OtherFee {
+        Pay {
+            from: String,
+            cents: u32,
+            fee: Option<u32>,
+        },
+    }
+
+    fn differ<A: DeserializeOwned, B: DeserializeOwned>() -> bool {
+        let one = Shape::of::<A>();
+        let other = Shape::of::<B>();
+        assert!(!one.contradicts(&one) && one.contradicts(&other) == other.contradicts(&one));
+        one.contradicts(&other)
+    }
+
+    #[test]
+    fn only_another_encoding_is_another_type() {
+        assert!(!differ::<Old, Renamed>());
+        assert!(!differ::<HashMap<String, u8>, Vec<(String, u8)>>());
+        assert!(!differ::<Ipv4Addr, [u8; 4]>());
+        assert!(differ::<Old, OtherFee>());
+        assert!(differ::<u64, i64>());
+        assert!(differ::<(), u64>());
+        assert!(differ::<Vec<(u64, u64)>, Vec<u64>>());
+    }
+}

@@ -1,0 +1,167 @@
+//! Effects of one kind, which the leader of a state runs until the state records them as done.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::transport::TaskGroup;
+use rivven_types::internal::Backoff;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{
+    data::Replica,
+    timers::{COMMAND_TIMEOUT, rest},
+};
+use crate::machine::{Effect, EffectKind};
+
+/// Number of effects that run or wait for their next attempt.
+const WINDOW: usize = 64;
+
+/// Time limit of one attempt.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Pauses between the attempts of an effect.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+
+/// Number of attempts from which on an effect is reported.
+const REPORTED_ATTEMPTS: u32 = 5;
+
+/// Pause before a result is proposed again, or the state is asked again after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Effect that this leader has begun.
+struct Begun {
+    /// `None` while an attempt runs.
+    next_at: Option<Instant>,
+    pauses: Backoff,
+    /// Attempts that have ended, and the reason why the last has not completed the effect.
+    attempts: u32,
+    cause: String,
+}
+
+/// Effects that this leader has begun, by id.
+#[derive(Default)]
+struct Schedule(BTreeMap<u64, Begun>);
+
+impl Schedule {
+    /// Those of the `pending` effects that begin now. Forgets the effects that are pending no longer.
+    fn start(&mut self, mut pending: Vec<Effect>, now: Instant) -> Vec<Effect> {
+        let is_pending = |id: &u64| pending.iter().any(|effect| effect.id == *id);
+        self.0
+            .retain(|id, begun| begun.next_at.is_none() || is_pending(id));
+        pending.retain(|effect| {
+            if self.0.len() >= WINDOW && !self.0.contains_key(&effect.id) {
+                return false;
+            }
+            let begun = self.0.entry(effect.id).or_insert(Begun {
+                next_at: Some(now),
+                pauses: RETRY,
+                attempts: 0,
+                cause: String::new(),
+            });
+            begun.next_at.take_if(|at| *at <= now).is_some()
+        });
+        pending
+    }
+
+    /// Notes the end of an attempt. The effect runs again after a pause, unless its command has removed it.
+    fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
+        if let Some(begun) = self.0.get_mut(&id) {
+            begun.next_at = Some(now + begun.pauses.advance());
+            begun.attempts += 1;
+            begun.cause = result
+                .err()
+                .unwrap_or_else(|| "its command leaves it pending".into());
+        }
+    }
+
+    fn next_at(&self) -> Option<Instant> {
+        self.0.values().filter_map(|begun| begun.next_at).min()
+    }
+
+    fn lasting_failure(&self) -> Option<String> {
+        let mut failing = self
+            .0
+            .iter()
+            .filter(|(_, begun)| begun.attempts >= REPORTED_ATTEMPTS);
+        let (id, begun) = failing.next()?;
+        Some(format!("effect {id} fails: {}", begun.cause))
+    }
+}
+
+/// Ends the attempts when the node leads no longer.
+struct Attempts(TaskGroup);
+
+impl Drop for Attempts {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Runs the effects of `kind`, which has this `number` in the leader's work, with the fencing `token`. Never returns.
+pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind, token: u64) {
+    let attempts = Attempts(replica.local.node.tasks.child());
+    let mut running = FuturesUnordered::new();
+    let mut schedule = Schedule::default();
+    let mut progress = replica.local.progress.subscribe();
+    loop {
+        progress.mark_unchanged();
+        let kind = kind.clone();
+        let look = replica.read(move |open| {
+            let began = Instant::now();
+            let pending = kind.pending(&*open.machine, WINDOW)?;
+            Ok((pending, began.elapsed()))
+        });
+        let (pending, took) = match look.await {
+            Some(Ok(found)) => found,
+            failed => {
+                let failure = failed.and_then(Result::err);
+                replica.note_work(number, failure.map(|failure| failure.to_string()));
+                sleep(PAUSE).await;
+                continue;
+            }
+        };
+        for effect in schedule.start(pending, Instant::now()) {
+            running.push(attempts.0.spawn(attempt(Arc::clone(replica), effect, token)));
+        }
+        replica.note_work(number, schedule.lasting_failure());
+        sleep(rest(took)).await;
+        let next_at = schedule.next_at();
+        let mut ended = tokio::select! {
+            biased;
+            Some(ended) = running.next() => Some(ended),
+            _ = progress.changed() => None,
+            () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => None,
+        };
+        // All attempts that have ended share the next look.
+        while let Some(joined) = ended {
+            if let Ok(Some((id, result))) = joined {
+                schedule.ended(id, result, Instant::now());
+            }
+            ended = running.next().now_or_never().flatten();
+        }
+    }
+}
+
+/// Runs `effect` once, and applies the command with its result. Returns its id.
+async fn attempt(replica: Arc<Replica>, effect: Effect, token: u64) -> (u64, Result<(), String>) {
+    let id = effect.id;
+    let command = match timeout(ATTEMPT_TIMEOUT, effect.run(token)).await {
+        Ok(Ok(command)) => command,
+        Ok(Err(failure)) => return (id, Err(failure.to_string())),
+        Err(_) => {
+            return (
+                id,
+                Err(format!("it has exceeded the fixed limit of {ATTEMPT_TIMEOUT:?}")),
+            );
+        }
+    };
+    // The effect has happened, so only its command is repeated while that is refused.
+    let end = Instant::now() + ATTEMPT_TIMEOUT;
+    loop {
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        match replica.submit_own(command.clone(), 0, deadline).await {
+            Err(error) if !error.may_have_acted() && Instant::now() < end => sleep(PAUSE).await,
+            result => return (id, result.map_err(|error| error.cause().to_owned())),
+        }
+    }
+}

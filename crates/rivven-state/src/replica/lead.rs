@@ -1,0 +1,72 @@
+//! Work of the replica that leads its state: migrations, timers and effects.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use rivven_cluster::raft::Leadership;
+use rivven_cluster_state::states::StateRecord;
+use rivven_transport_rpc::internal::lock;
+use tokio::time::{Instant, sleep};
+
+use super::{data::Replica, effects, timers};
+use crate::{machine::EffectKind, wire::Freshness};
+
+/// Pause before the replica looks again whether it leads, or whether it has caught up.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Time limit for the new leader to catch up in one attempt.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Does the work whenever this node leads, and abandons it when that ends. Never returns.
+pub(super) async fn run(replica: Arc<Replica>, effects: Vec<EffectKind>) {
+    let me = Some(replica.local.me());
+    let mut view = replica.group.view.subscribe();
+    loop {
+        let leading = view.wait_for(|view| view.leader == me && view.start_index.is_some());
+        let Ok(watch) = leading
+            .await
+            .map(|view| view.raft.as_ref().map(|raft| raft.watch()))
+        else {
+            return;
+        };
+        if let Some(watch) = watch {
+            let leadership = watch.leadership();
+            let has_ended = async { drop(view.wait_for(|view| view.leader != me).await) };
+            tokio::select! {
+                biased;
+                _ = watch.leadership_changed(leadership) => {}
+                () = has_ended => {}
+                () = work(&replica, &effects, leadership) => {}
+            }
+        }
+        lock(&replica.notes).work_failures.clear();
+        sleep(PAUSE).await;
+    }
+}
+
+async fn work(replica: &Arc<Replica>, effects: &[EffectKind], leadership: Leadership) {
+    if leadership.leader != Some(replica.local.me()) {
+        return pending().await;
+    }
+    let is_founded = |record: Option<&StateRecord>| record.filter(|record| record.is_founded).cloned();
+    let record = replica.local.await_record(is_founded).await;
+    // The term rises with each leader of a group, and the first index jumps beyond it at a restore or a recovery.
+    let token = record.first_index.saturating_add(leadership.term);
+    let run_effects = async {
+        // Data that is behind would show effects that the leader before has completed.
+        while !effects.is_empty() && !has_caught_up(replica).await {
+            sleep(PAUSE).await;
+        }
+        let kinds = (1..).zip(effects);
+        join_all(kinds.map(|(number, kind)| effects::run(replica, number, kind, token))).await;
+    };
+    tokio::join!(timers::run(replica), run_effects);
+}
+
+async fn has_caught_up(replica: &Replica) -> bool {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    replica
+        .await_fresh(Freshness::Linearizable, deadline)
+        .await
+        .is_ok()
+}

@@ -1,0 +1,115 @@
+//! Queries, and watches of their replies.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{data::Replica, readers::MAX_WAITING};
+use crate::{
+    error::StateError,
+    machine::{Hashing, Reply},
+    wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
+};
+
+/// Time after which a query that waits behind others gets a thread of its own.
+const HURRY_AFTER: Duration = Duration::from_millis(20);
+
+/// A watch asks its query again at most this often, and for at most a quarter of the time.
+const WATCH_INTERVAL: Duration = Duration::from_millis(10);
+const WATCH_REST_FACTOR: u32 = 4;
+
+/// Time before the deadline at which a watch stops waiting, so that its last query can end.
+const WATCH_MARGIN: Duration = Duration::from_secs(1);
+
+impl Replica {
+    /// Answers a query. Also returns the index of the data that has answered.
+    pub(crate) async fn query(
+        self: &Arc<Self>,
+        freshness: Freshness,
+        query: Bytes,
+        hashing: Hashing,
+        deadline: Instant,
+    ) -> Result<(u64, Reply), StateError> {
+        let lowest = self.await_fresh(freshness, deadline).await?;
+        self.query_from(lowest, query, hashing, deadline).await
+    }
+
+    /// Answers a query once its reply differs from the one that the caller knows.
+    pub(crate) async fn read_changed(
+        self: &Arc<Self>,
+        reading: &Reading,
+        deadline: Instant,
+    ) -> Result<Replied, StateError> {
+        let latest = deadline.checked_sub(WATCH_MARGIN).unwrap_or(deadline);
+        let end = latest.min(Instant::now() + MAX_WAIT);
+        let mut view = self.group.view.subscribe();
+        let mut progress = self.local.progress.subscribe();
+        let mut freshness = reading.freshness;
+        loop {
+            let lowest = self.await_fresh(freshness, deadline).await?;
+            progress.mark_unchanged();
+            let began = Instant::now();
+            let asked = self.query_from(lowest, reading.query.clone(), Hashing::On, deadline);
+            let (index, reply) = asked.await?;
+            if Some(reply.hash) != reading.known {
+                return Ok(Replied::New {
+                    index,
+                    hash: reply.hash,
+                    reply: reply.bytes.into(),
+                });
+            }
+            // A waiting watch must not hold the memory of its reply.
+            drop(reply);
+            if !reading.may_wait {
+                return Ok(Replied::Unchanged);
+            }
+            let rested = began + WATCH_INTERVAL.max(began.elapsed() * WATCH_REST_FACTOR);
+            let change = async {
+                sleep_until(rested).await;
+                tokio::select! {
+                    biased;
+                    // A node that has lost its leader must fail, and not report that nothing changes.
+                    _ = view.changed() => reading.freshness,
+                    _ = progress.changed() => Freshness::AtLeast(index),
+                }
+            };
+            match timeout_at(end, change).await {
+                Ok(next) if Instant::now() < end => freshness = next,
+                Ok(_) | Err(_) => return Ok(Replied::Unchanged),
+            }
+        }
+    }
+
+    /// Asks the data, which must have the command `lowest`.
+    async fn query_from(
+        self: &Arc<Self>,
+        lowest: u64,
+        query: Bytes,
+        hashing: Hashing,
+        deadline: Instant,
+    ) -> Result<(u64, Reply), StateError> {
+        let name = &self.local.name;
+        let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
+        let asked = self.ask(query, lowest, hashing);
+        let mut asked = pin!(asked.ok_or_else(|| StateError::new("overloaded", name, crowded()))?);
+        let mut answer = timeout_at(deadline.min(Instant::now() + HURRY_AFTER), &mut asked).await;
+        if answer.is_err() {
+            self.readers.hurry(&self.local.node.tasks);
+            answer = timeout_at(deadline, asked).await;
+        }
+        let answer =
+            answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
+        let (index, reply) = answer
+            .ok()
+            .flatten()
+            .ok_or_else(|| self.unavailable("this replica loads its data"))?;
+        let reply = reply.map_err(|failure| StateError::new("query-failed", name, failure))?;
+        match reply.bytes.len() {
+            size if size > MAX_REPLY_BYTES => {
+                Err(StateError::too_large(name, "the reply", size, MAX_REPLY_BYTES))
+            }
+            _ => Ok((index, reply)),
+        }
+    }
+}

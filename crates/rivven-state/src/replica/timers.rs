@@ -1,0 +1,116 @@
+//! Commands that the leader of a state proposes by itself: the start of a new version, and those of timers.
+
+use std::{sync::Arc, time::Duration};
+
+use rivven_types::internal::Backoff;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::data::Replica;
+use crate::{error::StateError, local::Phase, machine::Timer};
+
+/// Number of the timers among the kinds of the leader's work.
+const WORK: usize = 0;
+
+/// Shortest and longest pause after a look at the state. Between them, looks take a tenth of the time.
+const MIN_REST: Duration = Duration::from_millis(10);
+const MAX_REST: Duration = Duration::from_secs(1);
+const REST_FACTOR: u32 = 10;
+
+/// Pauses after a failure, and after a command that has left its timer as it was.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+
+/// Longest sleep before the time of a timer is compared with the clocks again.
+const MAX_SLEEP: Duration = Duration::from_secs(3_600);
+
+/// Time limit of a command.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Result of one look at the state.
+enum Step {
+    /// Nothing is due before the state changes, or before this time has passed.
+    Wait(Option<Duration>),
+    /// The command of this timer was applied; `None` for the start of a version.
+    Proposed(Option<Timer>),
+}
+
+/// Runs while this node leads. Never returns.
+pub(super) async fn run(replica: &Arc<Replica>) {
+    let local = &replica.local;
+    let mut progress = local.progress.subscribe();
+    let mut records = local.node.published.subscribe_states();
+    let mut pauses = RETRY;
+    let mut last_timer = None;
+    loop {
+        progress.mark_unchanged();
+        records.mark_unchanged();
+        let mut took = Duration::ZERO;
+        let step = step(replica, &mut took).await;
+        let failure = step.as_ref().err().filter(|error| !error.is_passing());
+        // One failure may be a moment of an upgrade.
+        if failure.is_none() || pauses.pause() >= MAX_REST {
+            replica.note_work(
+                WORK,
+                failure.map(|error| format!("its timer fails: {}", error.cause())),
+            );
+        }
+        match step {
+            Ok(Step::Wait(time)) => {
+                pauses.reset();
+                let due = Instant::now() + time.unwrap_or_default().min(MAX_SLEEP);
+                sleep(rest(took)).await;
+                tokio::select! {
+                    biased;
+                    _ = progress.changed() => {}
+                    _ = records.changed() => {}
+                    () = sleep_until(due), if time.is_some() => {}
+                }
+            }
+            // Further timers may be due already.
+            Ok(Step::Proposed(timer)) if timer != last_timer => {
+                last_timer = timer;
+                pauses.reset();
+            }
+            Ok(Step::Proposed(_)) | Err(_) => sleep(pauses.advance().max(rest(took))).await,
+        }
+    }
+}
+
+/// Pause after a look at the state that took `took`, so that a busy state is not asked after each of its commands.
+pub(super) fn rest(took: Duration) -> Duration {
+    (took * REST_FACTOR).clamp(MIN_REST, MAX_REST)
+}
+
+/// Proposes what is due. Sets `took` to the time of the program's `next_timer`.
+async fn step(replica: &Arc<Replica>, took: &mut Duration) -> Result<Step, StateError> {
+    let local = &replica.local;
+    if local.progress.borrow().phase != Phase::Applying {
+        return Ok(Step::Wait(None));
+    }
+    let look = replica.read(|open| {
+        let began = Instant::now();
+        let timer = open.machine.next_timer();
+        Ok((open.mark.migrated, timer, began.elapsed()))
+    });
+    let Some(Ok((migrated, timer, time))) = look.await else {
+        return Ok(Step::Wait(None));
+    };
+    *took = time;
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    let version = local.record().map_or(0, |record| record.version);
+    if replica.program.migrations.last_up_to(version) > migrated {
+        replica.begin_version(version, deadline).await?;
+        return Ok(Step::Proposed(None));
+    }
+    let timer = timer.map_err(|failure| StateError::new("state-work-failed", &local.name, failure))?;
+    let Some(timer) = timer else {
+        return Ok(Step::Wait(None));
+    };
+    let now_ms = replica.now_ms().await?;
+    if timer.due_ms > now_ms {
+        return Ok(Step::Wait(Some(Duration::from_millis(timer.due_ms - now_ms))));
+    }
+    replica
+        .submit_own(timer.command.clone(), timer.due_ms, deadline)
+        .await?;
+    Ok(Step::Proposed(Some(timer)))
+}

@@ -1,0 +1,44 @@
+//! File with the shapes of the types that have written the data of a replica. All functions block.
+
+use std::path::Path;
+
+use rivven_cluster::disk;
+
+use crate::{
+    pin::Shapes,
+    state::{decode, encode},
+};
+
+const FILE: &str = "types";
+
+/// Maximum size of the file in bytes.
+const MAX_BYTES: u64 = 256 << 10;
+
+/// Name of a type that the program has changed since the state `id` in `dir` was written with the same version.
+///
+/// Data of release 0.1.3 has no such file, and a damaged one proves nothing.
+pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str> {
+    let bytes = disk::read(&dir.join(FILE), MAX_BYTES).ok()?;
+    let (content, checksum) = bytes.split_last_chunk()?;
+    let (stored_id, stored): (u64, Shapes) = decode(content).ok()?;
+    let counts = crc32c::crc32c(content) == u32::from_le_bytes(*checksum) && stored_id == id;
+    stored.changed_type(own).filter(|_| counts)
+}
+
+/// Records `own` as the types of the state `id`. After a failure, the next start tries again.
+pub(super) fn store(dir: &Path, id: u64, own: &Shapes) {
+    let Ok(mut bytes) = encode(&(id, own)) else { return };
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    let path = dir.join(FILE);
+    if disk::read(&path, MAX_BYTES).ok().as_ref() != Some(&bytes) {
+        drop(disk::replace(&path, &bytes, 0o600));
+    }
+}
+
+/// Cause and remedy for a program that has changed the type `what`.
+pub(super) fn refusal(what: &str, version: u32) -> String {
+    format!(
+        "the data of version {version} has another type of {what} than this program; deploy the earlier program, or raise \
+         `VERSION` and decode the old type in `upgrade` or `upgrade_command`"
+    )
+}

@@ -1,0 +1,169 @@
+//! [`Verdict`]: the judgement of a replica about itself, from the hashes of all replicas at one entry of the log.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use rivven_cluster::NodeId;
+
+use crate::wire::Digest;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// No replica differs, or a majority agrees with this one.
+    Agreed,
+    /// These nodes agree on the state that counts.
+    Outvoted(Vec<NodeId>),
+    /// The states of these nodes differ, and there is no majority.
+    Disputed(Vec<NodeId>),
+    /// These nodes have given other answers.
+    OtherAnswers(Vec<NodeId>),
+}
+
+/// Hashes of the replicas that have answered.
+///
+/// A *witness* is a replica that has computed its data itself. A copy has every fault of its source, so both are one
+/// witness until a comparison confirms the copy. Only witnesses from a majority of the voters outvote a replica.
+pub(super) struct Poll {
+    pub(super) me: NodeId,
+    /// Includes that of this node.
+    pub(super) digests: BTreeMap<NodeId, Digest>,
+    pub(super) voters: BTreeSet<NodeId>,
+    /// Source of each replica that is an unconfirmed copy.
+    pub(super) sources: BTreeMap<NodeId, NodeId>,
+}
+
+impl Poll {
+    pub(super) fn judge(&self, own: Digest) -> Verdict {
+        let others = self.nodes(|digest| digest.state != own.state);
+        if !others.is_empty() && !self.is_majority(&self.side(own.state)) {
+            let majority = self.sides().find(|side| self.is_majority(side));
+            return majority.map_or(Verdict::Disputed(others), Verdict::Outvoted);
+        }
+        let others = self.nodes(|digest| {
+            let answers = digest.answers.zip(own.answers);
+            digest.state == own.state && answers.is_some_and(|(one, other)| one != other)
+        });
+        match others.is_empty() || self.is_majority(&self.nodes(|digest| digest.answers == own.answers)) {
+            true => Verdict::Agreed,
+            false => Verdict::OtherAnswers(others),
+        }
+    }
+
+    /// Judges a replica before a new version comes into use.
+    ///
+    /// Each node has converted its data at another command, so all may differ, and each is as right as the others. They
+    /// copy the side with the most voters, and of equal sides that with the lowest id. A copy only adds to that side, so
+    /// every later comparison chooses it too.
+    pub(super) fn align(&self) -> Verdict {
+        let rank = |side: &Vec<NodeId>| {
+            let voters = side.iter().filter(|node| self.voters.contains(node)).count();
+            (voters, Reverse(side.first().copied()))
+        };
+        match self.sides().max_by_key(rank) {
+            Some(chosen) if !chosen.contains(&self.me) => Verdict::Outvoted(chosen),
+            Some(_) | None => Verdict::Agreed,
+        }
+    }
+
+    /// Whether this replica counts as a witness of its own from now on: another witness agrees, or all voters do.
+    pub(super) fn confirms(&self, own: Digest) -> bool {
+        let side = self.side(own.state);
+        let has_other_witness = side
+            .iter()
+            .any(|node| self.witness(*node) != self.witness(self.me));
+        has_other_witness || self.voters.iter().all(|voter| side.contains(voter))
+    }
+
+    fn witness(&self, node: NodeId) -> NodeId {
+        self.sources.get(&node).copied().unwrap_or(node)
+    }
+
+    fn is_majority(&self, nodes: &[NodeId]) -> bool {
+        let voters = nodes.iter().filter(|node| self.voters.contains(node));
+        let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
+        witnesses.len() > self.voters.len() / 2
+    }
+
+    fn sides(&self) -> impl Iterator<Item = Vec<NodeId>> {
+        self.digests.values().map(|digest| self.side(digest.state))
+    }
+
+    /// Nodes whose state has the hash `state`.
+    fn side(&self, state: u64) -> Vec<NodeId> {
+        self.nodes(|digest| digest.state == state)
+    }
+
+    fn nodes(&self, is_like: impl Fn(&Digest) -> bool) -> Vec<NodeId> {
+        let like = self.digests.iter().filter(|(_, digest)| is_like(digest));
+        like.map(|(node, _)| *node).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Verdict::*, *};
+
+    /// Poll of node 1 with the state and the answers of nodes 1 to 4, of which the last is a learner.
+    fn poll(hashes: &[(u64, u64)], sources: &[(NodeId, NodeId)]) -> (Poll, Digest) {
+        let digest = |&(state, answers)| Digest {
+            id: 1,
+            state,
+            answers: Some(answers),
+        };
+        let poll = Poll {
+            me: 1,
+            digests: (1..).zip(hashes.iter().map(digest)).collect(),
+            voters: [1, 2, 3].into(),
+            sources: sources.iter().copied().collect(),
+        };
+        (poll, digest(&hashes[0]))
+    }
+
+    #[test]
+    fn only_a_majority_of_the_voters_outvotes_a_replica() {
+        for (hashes, expected) in [
+            (&[(7, 0), (7, 0), (7, 0)][..], Agreed),
+            (&[(7, 0), (7, 0), (8, 0)], Agreed),
+            (&[(8, 0), (7, 0), (7, 0)], Outvoted(vec![2, 3])),
+            (&[(8, 0), (7, 0)], Disputed(vec![2])),
+            (&[(8, 0), (7, 0), (9, 0), (7, 0)], Disputed(vec![2, 3, 4])),
+            (&[(7, 1), (7, 0), (7, 0)], OtherAnswers(vec![2, 3])),
+            (&[(7, 1), (7, 1), (7, 0)], Agreed),
+        ] {
+            let (poll, own) = poll(hashes, &[]);
+            assert_eq!(poll.judge(own), expected, "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn copies_of_one_source_are_one_witness_until_another_agrees() {
+        for sources in [&[(3, 2)][..], &[(2, 4), (3, 4)]] {
+            let (poll, own) = poll(&[(8, 0), (7, 0), (7, 0)], sources);
+            assert_eq!(poll.judge(own), Disputed(vec![2, 3]));
+        }
+        for (hashes, expected) in [
+            (&[(7, 0), (7, 0)][..], false),
+            (&[(7, 0), (7, 0), (8, 0)], false),
+            (&[(7, 0), (7, 0), (8, 0), (7, 0)], true),
+            (&[(7, 0), (7, 0), (7, 0)], true),
+        ] {
+            let (poll, own) = poll(hashes, &[(1, 2), (3, 2)]);
+            assert_eq!(poll.confirms(own), expected, "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn before_an_upgrade_all_replicas_choose_one_side() {
+        for (hashes, expected) in [
+            (&[(7, 0), (8, 0), (9, 0), (9, 0)][..], Agreed),
+            (&[(7, 0), (8, 0), (8, 0)], Outvoted(vec![2, 3])),
+        ] {
+            let (mut poll, _) = poll(hashes, &[(3, 2)]);
+            assert_eq!(poll.align(), expected, "{hashes:?}");
+            poll.me = 3;
+            assert_eq!(poll.align() == Agreed, expected != Agreed, "{hashes:?}");
+        }
+    }
+}

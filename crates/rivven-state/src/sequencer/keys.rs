@@ -1,0 +1,168 @@
+//! [`Keys`]: the keys of recent commands, by which a repeated command is applied once.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    machine::ByteSum,
+    wire::{KEY_TIME, Key},
+};
+
+/// Maximum number of keys of all callers together. Replicas must agree on it, so a change needs a feature level.
+pub(crate) const MAX_KEYS: usize = 262_144;
+
+/// Result for a command with a key. Variants are appended, never reordered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Placement {
+    /// The command has this index, by this attempt or an earlier one.
+    At(u64),
+    /// The caller has used the key for another command.
+    Reused,
+    /// The caller has its share of the keys.
+    Full,
+}
+
+/// Key of one caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Id {
+    /// Hash of the name of the caller.
+    caller: u64,
+    key: Key,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Used {
+    id: Id,
+    command: ByteSum,
+    index: u64,
+    time_ms: u64,
+}
+
+/// Keys of the last [`KEY_TIME`].
+///
+/// A key is never forgotten earlier, since its command could then be applied twice. New keys are refused instead. One
+/// caller may have as many as are still free, so it can take half of the table, and the next one half of the rest.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "VecDeque<Used>", into = "VecDeque<Used>")]
+pub(super) struct Keys {
+    /// Sorted by index, and so by time.
+    used: VecDeque<Used>,
+    indexes: BTreeMap<Id, u64>,
+    counts: BTreeMap<u64, usize>,
+}
+
+impl Keys {
+    /// Finds the earlier attempt of a command, or else gives it the index `next`.
+    pub(super) fn place(
+        &mut self,
+        caller: Option<&str>,
+        key: Key,
+        command: &[u8],
+        next: u64,
+        time_ms: u64,
+    ) -> Placement {
+        let caller = xxh3_64(caller.unwrap_or_default().as_bytes());
+        let id = Id { caller, key };
+        let command = ByteSum::of(command);
+        match self.find(id) {
+            Some(earlier) if earlier.command == command => return Placement::At(earlier.index),
+            Some(_) => return Placement::Reused,
+            None => {}
+        }
+        let free = MAX_KEYS.saturating_sub(self.used.len());
+        if self.counts.get(&caller).copied().unwrap_or(0) >= free {
+            return Placement::Full;
+        }
+        self.push(Used {
+            id,
+            command,
+            index: next,
+            time_ms,
+        });
+        Placement::At(next)
+    }
+
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        let is_old = |used: &Used| u128::from(now_ms.saturating_sub(used.time_ms)) > KEY_TIME.as_millis();
+        while let Some(oldest) = self.used.front().copied().filter(is_old) {
+            self.used.pop_front();
+            self.indexes.remove(&oldest.id);
+            let count = self.counts.remove(&oldest.id.caller).unwrap_or(0);
+            if count > 1 {
+                self.counts.insert(oldest.id.caller, count - 1);
+            }
+        }
+        // Returns the memory of a burst.
+        if self.used.len() < self.used.capacity() / 4 {
+            self.used.shrink_to_fit();
+        }
+    }
+
+    fn push(&mut self, used: Used) {
+        self.indexes.insert(used.id, used.index);
+        *self.counts.entry(used.id.caller).or_default() += 1;
+        self.used.push_back(used);
+    }
+
+    fn find(&self, id: Id) -> Option<&Used> {
+        let index = self.indexes.get(&id)?;
+        let at = self.used.binary_search_by_key(index, |used| used.index).ok()?;
+        self.used.get(at)
+    }
+}
+
+impl From<VecDeque<Used>> for Keys {
+    fn from(all: VecDeque<Used>) -> Self {
+        let mut keys = Self::default();
+        all.into_iter().for_each(|used| keys.push(used));
+        keys
+    }
+}
+
+impl From<Keys> for VecDeque<Used> {
+    fn from(keys: Keys) -> Self {
+        keys.used
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Placement::*, *};
+    use crate::{sequencer::MAX_SNAPSHOT_BYTES, state::encode};
+
+    #[test]
+    fn a_key_belongs_to_one_caller_and_one_command_for_five_minutes() {
+        let mut keys = Keys::default();
+        let attempts = [
+            (None, "a", 0, At(1)),
+            (Some("ann"), "a", 0, At(2)),
+            (None, "b", 0, Reused),
+            (None, "a", 300_000, At(1)),
+            (None, "a", 300_001, At(5)),
+        ];
+        for (next, (caller, command, time_ms, expected)) in (1..).zip(attempts) {
+            keys.expire(time_ms);
+            assert_eq!(
+                keys.place(caller, [7; 16], command.as_bytes(), next, time_ms),
+                expected
+            );
+        }
+        assert_eq!((keys.indexes.len(), keys.counts.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_greedy_caller_is_refused_at_half_of_the_table_and_forgets_nothing() {
+        let mut keys = Keys::default();
+        let mut place = |caller, number: usize| {
+            let key = (number as u128).to_le_bytes();
+            keys.place(Some(caller), key, b"a", (1 << 60) + number as u64, 1 << 41)
+        };
+        let placed = (0..MAX_KEYS).take_while(|number| place("greedy", *number) != Full);
+        assert_eq!(placed.count(), MAX_KEYS / 2);
+        assert_eq!(place("greedy", 0), At(1 << 60));
+        assert_ne!(place("other", MAX_KEYS), Full);
+        assert!(2 * encode(&keys).unwrap().len() as u64 <= MAX_SNAPSHOT_BYTES / 2);
+    }
+}

@@ -1,0 +1,71 @@
+//! [`Context`]: the index, the time and the caller of a command.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+/// Facts about a command that are equal on all replicas. See [`State::apply_with`](crate::State::apply_with).
+///
+/// A command that a program without [`USES_CONTEXT`](crate::State::USES_CONTEXT) has accepted has no caller, and the time
+/// of the command before it, or else the year 1970. That concerns only commands of earlier versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Context {
+    pub(crate) index: u64,
+    pub(crate) stamp: Stamp,
+}
+
+/// Time and caller that all commands of one entry of the log share.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    /// Milliseconds since 1970.
+    pub(crate) time_ms: u64,
+    pub(crate) caller: Option<Arc<str>>,
+}
+
+impl Context {
+    /// Context of a command without a caller, for your tests.
+    #[must_use]
+    pub fn new(index: u64, time: SystemTime) -> Self {
+        let stamp = Stamp {
+            time_ms: unix_ms_of(time),
+            caller: None,
+        };
+        Self { index, stamp }
+    }
+
+    /// The same context with a caller, for your tests.
+    #[must_use]
+    pub fn with_caller(mut self, caller: &str) -> Self {
+        self.stamp.caller = Some(caller.into());
+        self
+    }
+
+    /// Index of the command, as in its [`Receipt`](crate::Receipt). It rises with each command, so it suits as an id or a
+    /// fencing token. Only a [migration](crate::State::migrations) may share its index with the next command.
+    #[must_use]
+    pub const fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// Time at which a node has accepted the command, in whole milliseconds. It never goes back, and follows the median
+    /// of the voters' clocks, so a minority of wrong clocks does not move it.
+    #[must_use]
+    pub fn time(&self) -> SystemTime {
+        let time = UNIX_EPOCH.checked_add(Duration::from_millis(self.stamp.time_ms));
+        time.unwrap_or(UNIX_EPOCH)
+    }
+
+    /// Name of the certificate or token that has sent the command, such as `client/billing` or `token/ci`. `None` for
+    /// the program of a node, which includes timers and effects.
+    #[must_use]
+    pub fn caller(&self) -> Option<&str> {
+        self.stamp.caller.as_deref()
+    }
+}
+
+/// Milliseconds since 1970, rounded up so that a timer is never early.
+pub(crate) fn unix_ms_of(time: SystemTime) -> u64 {
+    let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    u64::try_from(nanos.div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}

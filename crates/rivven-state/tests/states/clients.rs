@@ -1,0 +1,146 @@
+//! Clients of a state: their name in `apply`, their keys, and their quotas.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::select_all;
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig};
+use rivven_state::{Context, JsonHandle, Replicated, prelude::*};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::{LIMIT, code};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Notes(Vec<String>);
+
+impl State for Notes {
+    /// Adds a note, or removes all.
+    type Command = Option<String>;
+    /// The caller.
+    type Answer = Option<String>;
+    type Query = ();
+    type Reply = usize;
+
+    const USES_CONTEXT: bool = true;
+    const SERVES_JSON: bool = true;
+
+    fn apply_with(&mut self, context: &Context, note: Option<String>) -> Option<String> {
+        match note {
+            Some(note) => self.0.push(note),
+            None => self.0.clear(),
+        }
+        context.caller().map(str::to_owned)
+    }
+
+    fn query(&self, (): ()) -> usize {
+        self.0.len()
+    }
+
+    fn frees_space(note: &Option<String>) -> bool {
+        note.is_none()
+    }
+}
+
+struct Rig {
+    node: Cluster,
+    client: Client,
+    of_node: Replicated<Notes>,
+    of_client: Replicated<Notes>,
+    _dir: tempfile::TempDir,
+}
+
+impl Rig {
+    async fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+        let node = Cluster::builder(config)
+            .state("notes", Notes::default())
+            .start()
+            .await
+            .unwrap();
+        node.wait_ready(LIMIT).await.unwrap();
+        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+            .await
+            .unwrap();
+        Self {
+            of_node: node.state("notes").unwrap().with_timeout(LIMIT),
+            of_client: client.state("notes").unwrap().with_timeout(LIMIT),
+            node,
+            client,
+            _dir: dir,
+        }
+    }
+
+    async fn set(&self, setting: &str, value: &str) {
+        let settings = BTreeMap::from([(setting.to_owned(), Some(value.to_owned()))]);
+        self.node.partitions().configure(settings).await.unwrap();
+    }
+}
+
+fn note(len: usize) -> Option<String> {
+    Some("x".repeat(len)).filter(|note| !note.is_empty())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_gets_the_name_of_the_client_and_a_key_belongs_to_one_caller() {
+    let rig = Rig::start().await;
+    let first = rig.of_client.propose_once("k", note(1)).await.unwrap();
+    let name = first.answer.clone().unwrap();
+    assert!(name.starts_with("client/"), "{name}");
+    assert_eq!(rig.of_client.propose(note(1)).await.unwrap().answer, first.answer);
+    assert_eq!(rig.of_node.propose_once("k", note(1)).await.unwrap().answer, None);
+    let json = JsonHandle::new(&rig.client, "notes").unwrap();
+    let repeat = json.propose(Some("k"), r#""x""#.into()).await.unwrap();
+    assert_eq!(
+        (repeat.index, repeat.answer),
+        (first.index, format!("\"{name}\""))
+    );
+    assert_eq!(json.query(Linearizable, "null".into()).await.unwrap().answer, "3");
+    rig.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
+    let rig = Rig::start().await;
+    rig.set("state-size", "100kB").await;
+    let until_result = async |is_ok: bool| loop {
+        let result = rig.of_client.propose(note(10_000)).await;
+        if result.is_ok() == is_ok {
+            break result;
+        }
+        sleep(Duration::from_millis(20)).await;
+    };
+    assert_eq!(
+        code(timeout(LIMIT, until_result(false)).await.unwrap()),
+        "state-size-quota"
+    );
+    assert!(rig.of_client.query(Linearizable, ()).await.unwrap() >= 10);
+    rig.of_node.propose(note(1)).await.unwrap();
+    // Both are in one batch, behind the first.
+    let (_, added, removed) = tokio::join!(
+        rig.of_client.propose(note(1)),
+        rig.of_client.propose(note(1)),
+        rig.of_client.propose(note(0))
+    );
+    assert_eq!(code(added), "state-size-quota");
+    removed.unwrap();
+    timeout(LIMIT, until_result(true)).await.unwrap().unwrap();
+    rig.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_count_against_the_quota_of_their_client() {
+    let rig = Rig::start().await;
+    rig.set("client-watches", "2").await;
+    let mut watches = [(); 3].map(|()| rig.of_client.watch(()));
+    let waits = watches
+        .iter_mut()
+        .map(|watch| Box::pin(watch.until(|count| *count > 0)));
+    let (refused, _, waiting) = select_all(waits).await;
+    assert_eq!(code(refused), "watch-quota");
+    rig.of_node.propose(note(1)).await.unwrap();
+    for wait in waiting {
+        assert_eq!(wait.await.unwrap().answer, 1);
+    }
+    rig.node.shutdown().await;
+}

@@ -1,0 +1,210 @@
+//! Time, timers, effects, watches and repeated commands, through wrong clocks and lost leaders.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::{HealthState, Outcome, monitoring::unix_ms};
+use rivven_state::{Replicated, prelude::*};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    alarms::{Alarms, Command, PLAIN, Query},
+    rig::{NAME, Program, Rig, secs, seeds},
+};
+
+const DAY_MS: i64 = 86_400_000;
+
+fn now() -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_ms())
+}
+
+async fn client(rig: &Rig) -> Replicated<Alarms<PLAIN>> {
+    rig.world.client().await.state(NAME).unwrap()
+}
+
+#[test]
+fn commands_have_their_index_and_a_time_that_one_wrong_clock_does_not_move() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let mut expected = Vec::new();
+        for (wrong, days) in [(1, 1), (2, -1), (3, 1)] {
+            rig.host(wrong).set_clock_offset_ms(days * DAY_MS);
+            // No node may rely on an earlier look at the clocks.
+            rig.crash_into(Program::Alarms).await;
+            for node in 1..=3 {
+                let receipt = rig.alarms(node).propose(Command::Note).await.unwrap();
+                expected.push((receipt.index, now()));
+            }
+            rig.host(wrong).set_clock_offset_ms(0);
+        }
+        rig.crash_into(Program::Alarms).await;
+        let state = rig.alarms(1).query(Linearizable, Query::All).await.unwrap();
+        assert_eq!(state.notes.len(), expected.len());
+        assert!(state.notes.is_sorted_by_key(|note| note.time));
+        for (note, (index, time)) in state.notes.iter().zip(expected) {
+            assert_eq!((note.index, &note.caller), (index, &None));
+            assert!(time.duration_since(note.time).unwrap() < secs(1), "{note:?}");
+        }
+        for node in [2, 3] {
+            assert_eq!(
+                rig.alarms(node).query(Linearizable, Query::All).await.unwrap(),
+                state
+            );
+        }
+    });
+}
+
+#[test]
+fn a_timer_fires_at_its_time_on_the_next_leader_and_costs_nothing_before() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let [leader, other, _] = rig.roles();
+        let alarms = rig.alarms(other);
+        let set = alarms.propose(Command::Set(secs(10))).await.unwrap();
+        rig.host(leader).kill().await;
+        sleep(secs(7)).await;
+        let waiting = alarms.query_with_index(Linearizable, Query::All).await.unwrap();
+        assert_eq!((waiting.index, waiting.answer.delays.len()), (set.index, 0));
+        sleep(secs(4)).await;
+        let rung = alarms.query_with_index(Linearizable, Query::All).await.unwrap();
+        assert!(
+            matches!(rung.answer.delays[..], [delay] if delay < Duration::from_millis(100)),
+            "{rung:?}"
+        );
+        // The alarm and its mail.
+        assert_eq!(rung.index, set.index + 2);
+    });
+}
+
+#[test]
+fn timers_go_on_after_all_clocks_were_a_day_ahead() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        for offset in [DAY_MS, 0] {
+            (1..=3).for_each(|node| rig.host(node).set_clock_offset_ms(offset));
+            rig.crash_into(Program::Alarms).await;
+            rig.alarms(1).propose(Command::Note).await.unwrap();
+        }
+        rig.alarms(1).propose(Command::Set(secs(4))).await.unwrap();
+        let began = Instant::now();
+        let mut watch = rig.alarms(2).watch(Query::All);
+        let rung = timeout(secs(5), watch.until(|state| !state.delays.is_empty())).await;
+        assert!(
+            rung.unwrap()
+                .unwrap()
+                .answer
+                .notes
+                .is_sorted_by_key(|note| note.time)
+        );
+        assert!(began.elapsed() >= secs(4));
+    });
+}
+
+/// Provokes and resolves `state-work-failed`.
+#[test]
+fn an_effect_is_repeated_until_it_is_done_and_the_next_leader_has_a_higher_token() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let [leader, other, _] = rig.roles();
+        rig.mail_server.lock().unwrap().is_down = true;
+        let id = rig
+            .alarms(other)
+            .propose(Command::Set(secs(1)))
+            .await
+            .unwrap()
+            .index;
+        let cause =
+            format!("effect {id} fails: the program's `effect handler` failed: the mail server is down");
+        rig.finding("state-work-failed", &[leader], &cause).await;
+        rig.host(leader).kill().await;
+        let failed = std::mem::take(&mut *rig.mail_server.lock().unwrap()).attempts;
+        assert!(
+            failed.len() < 10 && failed.iter().all(|run| *run == failed[0]),
+            "{failed:?}"
+        );
+
+        let mut watch = rig.alarms(other).watch(Query::All);
+        watch.until(|state| state.unmailed.is_empty()).await.unwrap();
+        rig.host(leader).boot().await;
+        rig.verdict(|health| health.state == HealthState::Healthy).await;
+        let done = rig.mail_server.lock().unwrap().attempts.clone();
+        assert!(
+            matches!(done[..], [run] if run.id == id && run.token > failed[0].token),
+            "{done:?}"
+        );
+    });
+}
+
+#[test]
+fn a_watch_of_a_client_waits_for_its_own_reply_through_the_loss_of_its_node() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let [leader, other, _] = rig.roles();
+        let mut watch = client(&rig).await.watch(Query::WithoutNotes);
+        assert_eq!(watch.next().await.unwrap().answer, Alarms::default());
+        let change = async {
+            rig.alarms(other).propose(Command::Note).await.unwrap();
+            sleep(secs(22)).await;
+            rig.host(leader).kill().await;
+            sleep(secs(6)).await;
+            let set = rig.alarms(other).propose(Command::Set(secs(999))).await;
+            (set.unwrap().index, Instant::now())
+        };
+        let seen = watch.next().map(|reply| (reply.unwrap(), Instant::now()));
+        let ((index, changed_at), (reply, seen_at)) = tokio::join!(change, seen);
+        assert_eq!((reply.index, reply.answer.set.len()), (index, 1));
+        assert!(seen_at < changed_at + Duration::from_millis(100));
+    });
+}
+
+#[test]
+fn a_watch_on_a_node_without_a_quorum_fails() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let [leader, other, third] = rig.roles();
+        let mut watch = rig.alarms(other).watch(Query::All);
+        watch.next().await.unwrap();
+        world.network().partition(&[other], &[leader, third]);
+        let error = timeout(secs(90), watch.next()).await.unwrap().unwrap_err();
+        assert_eq!(error.code(), "state-unavailable");
+        rig.alarms(third).propose(Command::Note).await.unwrap();
+        world.network().heal();
+        assert_eq!(watch.next().await.unwrap().answer.notes.len(), 1);
+    });
+}
+
+#[test]
+fn a_command_of_unknown_outcome_is_applied_once_also_after_a_crash_of_all_nodes() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        let [leader, other, third] = rig.roles();
+        rig.alarms(leader).propose(Command::Note).await.unwrap();
+        // The followers get the command, and the leader does not hear of that.
+        for follower in [other, third] {
+            world.network().cut(follower, leader);
+        }
+        let hasty = rig.alarms(leader).with_timeout(secs(1));
+        let error = hasty.propose_once("order-7", Command::Note).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::Unknown);
+        world.network().heal();
+        let first = rig
+            .alarms(other)
+            .propose_once("order-7", Command::Note)
+            .await
+            .unwrap();
+        assert_eq!(first.answer, 2);
+
+        rig.crash_into(Program::Alarms).await;
+        let alarms = rig.alarms(third);
+        let (again, next) = tokio::join!(
+            alarms.propose_once("order-7", Command::Note),
+            alarms.propose_once("order-8", Command::Note)
+        );
+        assert_eq!((again, next.unwrap().answer), (Ok(first), 3));
+        let reused = alarms.propose_once("order-7", Command::Ring).await.unwrap_err();
+        assert_eq!(
+            (reused.code(), reused.outcome()),
+            ("command-key-reused", Outcome::NotDone)
+        );
+    });
+}

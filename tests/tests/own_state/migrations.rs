@@ -1,0 +1,159 @@
+//! Upgrades that derive data, programs with other types, and copies in a comparison.
+
+use rivven_cluster::{Cluster, HealthState};
+use rivven_sim::{Image, Volume};
+use rivven_state::prelude::*;
+use tokio::time::sleep;
+
+use crate::{
+    alarms::{Command, Query},
+    rig::{Program, Rig, secs, seeds},
+};
+
+/// Deploys `program` node by node, with a note after each. Returns the counts of the three replicas.
+async fn upgrade(rig: &Rig, program: Program) -> Vec<Vec<usize>> {
+    for node in 1..=3 {
+        rig.alarms(node).propose(Command::Note).await.unwrap();
+        rig.deploy(node, program).await;
+        rig.node(node).wait_ready(secs(20)).await.unwrap();
+        // Two upgraded replicas that differ at a comparison are no fault yet.
+        if node == 2 {
+            sleep(secs(12)).await;
+        }
+        assert_eq!(
+            [1, 2, 3].map(|node| rig.status(node).difference),
+            [None, None, None]
+        );
+    }
+    rig.await_version(2).await;
+    counts(rig).await
+}
+
+async fn counts(rig: &Rig) -> Vec<Vec<usize>> {
+    let mut counts = Vec::new();
+    for node in 1..=3 {
+        counts.push(
+            rig.alarms(node)
+                .query(Linearizable, Query::All)
+                .await
+                .unwrap()
+                .counts,
+        );
+    }
+    counts
+}
+
+#[test]
+fn replicas_that_derive_data_in_upgrade_copy_one_of_them_before_the_version_is_used() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        assert_eq!(
+            upgrade(&rig, Program::AlarmsCountingInUpgrade).await,
+            [[1], [1], [1]]
+        );
+        rig.crash_into(Program::AlarmsCountingInUpgrade).await;
+        assert_eq!(counts(&rig).await, [[1], [1], [1]]);
+        assert_eq!(
+            [1, 2, 3].map(|node| rig.status(node).set_aside.is_some()),
+            [false, true, true]
+        );
+    });
+}
+
+#[test]
+fn a_migration_runs_once_at_one_entry_through_crashes_refills_and_the_restore_of_an_earlier_backup() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let second = Program::AlarmsCountingInMigration;
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        rig.alarms(1).propose(Command::Note).await.unwrap();
+        let backup = rig.backup(1).await;
+        assert_eq!(upgrade(&rig, second).await, [[4], [4], [4]]);
+        assert_eq!(
+            [1, 2, 3].map(|node| rig.status(node).set_aside),
+            [None, None, None]
+        );
+
+        rig.alarms(1).propose(Command::Note).await.unwrap();
+        rig.crash_into(second).await;
+        rig.await_version(2).await;
+        rig.host(2).stop().await;
+        rig.remove(2, "data").await;
+        rig.host(2).boot().await;
+        rig.roll(second).await;
+        assert_eq!(counts(&rig).await, [[4], [4], [4]]);
+
+        for host in world.hosts::<Cluster>() {
+            host.kill().await;
+            host.replace(Volume::DataDir, &Image::default()).await;
+        }
+        rig.restore(3, backup).await;
+        rig.await_version(2).await;
+        assert_eq!(counts(&rig).await, [[1], [1], [1]]);
+    });
+}
+
+#[test]
+fn a_state_that_begins_with_a_version_needs_no_migration_to_it() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::AlarmsCountingInMigration).await;
+        sleep(secs(2)).await;
+        assert!(counts(&rig).await.iter().all(Vec::is_empty));
+    });
+}
+
+#[test]
+fn a_program_with_another_type_and_the_same_version_neither_opens_nor_receives_the_data() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        rig.add(1, 5).await;
+        let cause = "has another type of the state than this program";
+        rig.deploy(1, Program::Signed).await;
+        rig.finding("state-stopped", &[1], cause).await;
+        assert_eq!(rig.add(1, 1).await, 6);
+        rig.host(1).stop().await;
+        rig.remove(1, "").await;
+        rig.host(1).boot().await;
+        rig.finding("state-stopped", &[1], cause).await;
+        rig.deploy(1, Program::First).await;
+        rig.assert_all_have(6).await;
+    });
+}
+
+#[test]
+fn a_wrong_replica_and_its_copy_do_not_outvote_the_right_one() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        rig.add(1, 5).await;
+        // Node 1 goes wrong while node 3 is away, and node 2 then has only node 1 to copy.
+        rig.deploy(1, Program::Odd).await;
+        rig.add(1, 1).await;
+        rig.handle(3)
+            .query(Linearizable, crate::states::Query::Total)
+            .await
+            .unwrap();
+        rig.host(3).stop().await;
+        rig.deploy(1, Program::First).await;
+        rig.host(2).stop().await;
+        rig.remove(2, "data").await;
+        rig.host(2).boot().await;
+        rig.node(2).wait_ready(secs(20)).await.unwrap();
+        // The copy is remembered through a restart.
+        rig.deploy(2, Program::First).await;
+        rig.host(3).boot().await;
+        rig.finding("state-differs", &[3], "node 2 has a copy of the data of node 1")
+            .await;
+        sleep(secs(2)).await;
+        assert_eq!(rig.status(3).set_aside, None);
+
+        // The manual's advice: keep one replica, and move the data of the others away.
+        for node in [1, 2] {
+            rig.host(node).stop().await;
+            rig.remove(node, "data").await;
+        }
+        for node in [1, 2] {
+            rig.host(node).boot().await;
+        }
+        rig.verdict(|health| health.state == HealthState::Healthy).await;
+        rig.assert_all_have(6).await;
+    });
+}
