@@ -26,6 +26,29 @@ pub(crate) enum Operation {
         /// `None` if unknown.
         paid: Option<bool>,
     },
+    /// Step in the life of one job of a queue. A history has either these or operations on keys.
+    Job(JobStep),
+}
+
+/// Step in the life of a job. Times are in milliseconds since the start of the run.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum JobStep {
+    Put,
+    /// A worker has got the job for this time, counted from 1.
+    Take {
+        tries: u64,
+        answered_ms: u64,
+        /// No other worker may get it before this time.
+        hidden_until_ms: u64,
+    },
+    /// The queue has accepted the result of that worker.
+    Finish {
+        tries: u64,
+    },
+    /// The effect for dead letters has run, which it may do several times.
+    Report,
+    /// The queue is empty.
+    End,
 }
 
 /// Answer to [`Operation::Txn`].

@@ -6,7 +6,7 @@ use std::{error::Error, time::Duration};
 
 use porcupine_rs::{CheckResult, Model, check_operations_timeout};
 
-use self::history::{Operation, Record, TxnAnswer, Value};
+use self::history::{JobStep, Operation, Record, TxnAnswer, Value};
 
 /// Time limit of the search in one history. A history that exceeds it fails the check.
 const SEARCH_LIMIT: Duration = Duration::from_secs(60);
@@ -60,8 +60,37 @@ impl Model for Pair {
                 }
                 paid.is_none_or(|paid| paid == pays)
             }
+            Operation::Job(step) => return job_step(*state, step),
         };
         (legal, next)
+    }
+}
+
+/// Phases of a job. Between `QUEUED` and `FINISHED`, the phase is `QUEUED` plus the number of its last known try.
+const ABSENT: Value = 0;
+const QUEUED: Value = 1;
+const FINISHED: Value = Value::MAX - 2;
+const DEAD: Value = Value::MAX - 1;
+const ENDED: Value = Value::MAX;
+
+/// Sequential specification of one job, whose state is its phase and the time up to which it is hidden.
+fn job_step([phase, hidden_until]: [Value; 2], step: JobStep) -> (bool, [Value; 2]) {
+    let is_queued = (QUEUED..FINISHED).contains(&phase);
+    match step {
+        JobStep::Put => (phase == ABSENT, [QUEUED, 0]),
+        // A try is unknown if the answer to its worker was lost.
+        JobStep::Take {
+            tries,
+            answered_ms,
+            hidden_until_ms,
+        } => (
+            is_queued && QUEUED + tries > phase && answered_ms >= hidden_until,
+            [QUEUED + tries, hidden_until_ms],
+        ),
+        // One of unknown outcome may have been refused, and is then placed after the end.
+        JobStep::Finish { tries } => (phase == QUEUED + tries || phase == ENDED, [phase.max(FINISHED), 0]),
+        JobStep::Report => (is_queued || phase == DEAD, [DEAD, 0]),
+        JobStep::End => (!is_queued, [ENDED, 0]),
     }
 }
 
@@ -161,6 +190,29 @@ mod tests {
         ]));
         assert!(!linearizable(&[funded, pay(1, false, Some(false))]));
         assert!(!linearizable(&[pay(0, true, None), get(0, 10)]));
+    }
+
+    #[test]
+    fn a_job_is_hidden_while_it_is_taken_and_ends_in_exactly_one_way() {
+        use JobStep::{End, Finish, Report};
+        let take = |tries, answered_ms| JobStep::Take {
+            tries,
+            answered_ms,
+            hidden_until_ms: answered_ms + 10,
+        };
+        for (steps, expected) in [
+            (&[take(1, 0), take(2, 10), Finish { tries: 2 }][..], true),
+            (&[take(1, 0), take(3, 10), Report, Report], true),
+            (&[take(1, 0), take(2, 9), Finish { tries: 2 }], false),
+            (&[take(1, 0), take(1, 10), Finish { tries: 1 }], false),
+            (&[take(1, 0), take(2, 10), Finish { tries: 1 }], false),
+            (&[take(1, 0), Finish { tries: 1 }, Report], false),
+            (&[take(1, 0)], false),
+        ] {
+            let life = [&[JobStep::Put], steps, &[End]].concat();
+            let history = Vec::from_iter(life.into_iter().map(|step| (Job(step), true)));
+            assert_eq!(linearizable(&history), expected, "{steps:?}");
+        }
     }
 
     #[test]

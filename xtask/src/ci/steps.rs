@@ -126,6 +126,7 @@ const PROGRAMS: &[Row] = &[
     ("example-broker", "run --example broker"),
     ("example-ledger", "run --example ledger"),
     ("example-ledger-again", "run --example ledger"),
+    ("example-jobs", "run --example jobs"),
     ("example-python", "xtask python-example"),
 ];
 

@@ -100,7 +100,11 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
             usize::try_from(began.elapsed().as_secs())?,
         )?;
     }
-    let (histories, stored) = nemesis.workload.finish()?;
+    let jobs = nemesis.workload.jobs();
+    let (mut histories, stored) = nemesis.workload.finish()?;
+    if extra == Extra::States {
+        histories.extend(jobs.finish(context)?);
+    }
     if extra == Extra::Records {
         context.floor("records", stored, usize::try_from(began.elapsed().as_secs())?)?;
     }

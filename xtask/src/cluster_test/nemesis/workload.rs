@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     history::{Operation, Record, TxnAnswer, Value},
     records,
-    states::{self, Accounts},
+    states::{self, Accounts, STATES, jobs::Jobs},
 };
 use crate::cluster_test::{
     client::Shell,
@@ -47,7 +47,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster_test) enum Extra {
     Nothing,
-    /// The bank and the ledger of `rivven-state`.
+    /// The bank, the ledger and the job queue of `rivven-state`.
     States,
     Records,
 }
@@ -69,6 +69,7 @@ struct Shared {
     extra: Extra,
     /// Number of acknowledged writes of each state or partition; empty if the nodes have only keys.
     commands: Vec<AtomicU64>,
+    jobs: Arc<Jobs>,
 }
 
 /// Way of a worker to the cluster.
@@ -82,8 +83,8 @@ impl Workload {
     pub(super) async fn start(context: &Context<'_>, extra: Extra) -> anyhow::Result<Self> {
         let counters = match extra {
             Extra::Nothing => 0,
-            Extra::States => 2,
-            Extra::Records => PARTITIONS,
+            Extra::States => STATES,
+            Extra::Records => usize::try_from(PARTITIONS)?,
         };
         let shared = Arc::new(Shared {
             began: Instant::now(),
@@ -92,6 +93,7 @@ impl Workload {
             histories: Mutex::default(),
             extra,
             commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
+            jobs: Arc::new(Jobs::new()),
         });
         let shell = Shell::new(context)?;
         let mut addresses = Vec::new();
@@ -137,6 +139,11 @@ impl Workload {
             .collect()
     }
 
+    /// Histories of the job queue, which are complete after [`Self::finish`].
+    pub(super) fn jobs(&self) -> Arc<Jobs> {
+        Arc::clone(&self.shared.jobs)
+    }
+
     /// Stops the workers, reads every key once more, and returns the history of each pair of keys, and the number of
     /// checked records. The cluster must be healthy.
     pub(super) fn finish(mut self) -> anyhow::Result<(Vec<Vec<Record>>, usize)> {
@@ -167,9 +174,12 @@ impl Shared {
             .filter(|_| self.extra == Extra::States)
             .flat_map(|state| [state; STATE_WORKERS]);
         let records = async {
-            match self.extra {
-                Extra::Records => Box::pin(records::run(&client, &self.stopped, &self.commands)).await,
-                Extra::Nothing | Extra::States => Ok(0),
+            match (self.extra, self.commands.last()) {
+                (Extra::Records, _) => Box::pin(records::run(&client, &self.stopped, &self.commands)).await,
+                (Extra::States, Some(puts)) => Box::pin(self.jobs.run(&client, &self.stopped, puts))
+                    .await
+                    .map(|()| 0),
+                (Extra::Nothing | Extra::States, _) => Ok(0),
             }
         };
         let (records, ..) = tokio::join!(

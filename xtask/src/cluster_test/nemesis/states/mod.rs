@@ -1,11 +1,17 @@
-//! Scenario `states`: the examples of `rivven-state` under the nemesis, and through an upgrade that changes a command.
+//! Scenario `states`: the examples of `rivven-state` under the nemesis, and through an upgrade that changes a command and
+//! derives fields.
 
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../../../../crates/rivven-state/examples/bank.rs"]
 mod bank;
+pub(super) mod jobs;
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../../../../crates/rivven-state/examples/ledger.rs"]
 mod ledger;
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../../../../crates/rivven-state/examples/jobs.rs"]
+mod queue;
+mod queue_2;
 pub(crate) mod releases;
 
 use std::{path::Path, process::Command, time::Duration};
@@ -21,6 +27,12 @@ use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
     say,
 };
+
+/// Time in which the replicas of a busy state compare themselves.
+const COMPARISON_TIME: Duration = Duration::from_secs(13);
+
+/// Number of states: the bank, the ledger and the job queue.
+pub(super) const STATES: usize = 3;
 
 /// Handle of the first release, which its clients keep through the upgrade.
 pub(super) enum Accounts {
@@ -120,7 +132,8 @@ pub(super) async fn upgrade(context: &mut Context<'_>) -> Result<()> {
     for node in [1, 2] {
         deploy(context, node, &second).await?;
     }
-    await_version(context, 2).await
+    await_version(context, 2).await?;
+    await_equal_replicas(context).await
 }
 
 /// Checks the command of the second release.
@@ -134,6 +147,26 @@ pub(super) async fn charge_fees(client: &Client) -> Result<()> {
         ledger.query(Linearizable, "fees".into())
     )?;
     ensure!(fees == (7, 7), "the fees are {fees:?}");
+    Ok(())
+}
+
+/// Waits for a comparison of the upgraded replicas, and checks that only the bank has needed a copy: it derives its field in
+/// `upgrade`, and the queue in a migration.
+async fn await_equal_replicas(context: &Context<'_>) -> Result<()> {
+    tokio::time::sleep(COMPARISON_TIME).await;
+    await_version(context, 2).await?;
+    let mut aligned = Vec::new();
+    for node in context.harness.ids() {
+        let log = context.harness.node(node)?.log_text()?;
+        let lines = log
+            .lines()
+            .filter(|line| line.contains("after the upgrade, its data differs"));
+        aligned.extend(lines.map(str::to_owned));
+    }
+    ensure!(
+        !aligned.is_empty() && aligned.iter().all(|line| line.contains("state=\"bank\"")),
+        "these replicas were aligned: {aligned:#?}"
+    );
     Ok(())
 }
 
@@ -162,7 +195,7 @@ async fn await_version(context: &Context<'_>, version: u32) -> Result<()> {
                 .flat_map(|node| &node.states)
                 .map(|state| state.cluster_version),
         );
-        (versions == vec![version; 2 * probes.healthy.len()])
+        (versions == vec![version; STATES * probes.healthy.len()])
             .then_some(verdict)
             .ok_or(format!("{versions:?}"))
     })

@@ -1,4 +1,4 @@
-//! The bank and the ledger of the examples, and a second release of each whose transfers have a fee.
+//! Programs with the states of the examples. In the second release transfers have a fee, and two states have a new field.
 
 use std::{
     io::{Read, Write},
@@ -13,11 +13,16 @@ pub(crate) use super::{
     bank::Bank,
     ledger::{Ledger, Transfer},
 };
+use super::{
+    jobs::DEAD_LETTER,
+    queue::{self, Job, Queue, dead_letters},
+    queue_2::{self, CountingQueue},
+};
 
 /// Account that can always pay.
 pub(crate) const MINT: &str = "mint";
 
-/// Program with the states `bank` and `ledger`. The harness passes fixed arguments, so its file name selects it.
+/// Program with the states `bank`, `ledger` and `jobs`. The harness passes fixed arguments, so its file name selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     First,
@@ -48,10 +53,22 @@ impl Release {
         let builder = Cluster::builder(config);
         let bank = Bank([(MINT.into(), u64::MAX / 2)].into());
         let builder = match self {
-            Self::First => builder.state("bank", bank).disk_state("ledger", Ledger::open),
+            Self::First => builder
+                .state("bank", bank)
+                .disk_state("ledger", Ledger::open)
+                .state("jobs", Queue::default())
+                .effects("jobs", dead_letters, async |job, run| {
+                    report(&job).map(|()| queue::Command::Reported(run.id))
+                }),
             Self::Second => builder
-                .state("bank", WithFee(bank))
-                .disk_state("ledger", |dir| Ledger::open(dir).map(LedgerWithFee)),
+                .state("bank", WithFee { bank, accounts: 0 })
+                .disk_state("ledger", |dir| Ledger::open(dir).map(LedgerWithFee))
+                .state("jobs", CountingQueue::default())
+                .effects(
+                    "jobs",
+                    |state: &CountingQueue, most| dead_letters(&state.queue, most),
+                    async |job, run| report(&job).map(|()| queue_2::Command::Reported(run.id)),
+                ),
         };
         builder.start().await
     }
@@ -64,9 +81,19 @@ impl Release {
     }
 }
 
+/// Prints a dead letter with one write, so that no line of the log comes between its parts.
+fn report(job: &Job) -> Result<(), BoxError> {
+    let line = format!("{DEAD_LETTER}{}\n", job.body);
+    Ok(std::io::stdout().write_all(line.as_bytes())?)
+}
+
 /// Bank whose command has a further field: a fee that the mint pays to the account `fees`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WithFee(Bank);
+pub(super) struct WithFee {
+    bank: Bank,
+    /// Number of accounts at the upgrade, which each node finds at another command.
+    accounts: usize,
+}
 
 impl State for WithFee {
     type Command = (String, String, u64, u64);
@@ -77,11 +104,17 @@ impl State for WithFee {
     const VERSION: u32 = 2;
 
     fn apply(&mut self, (from, to, cents, fee): Self::Command) -> bool {
-        self.0.apply((from, to, cents)) && (fee == 0 || self.0.apply((MINT.into(), "fees".into(), fee)))
+        self.bank.apply((from, to, cents)) && (fee == 0 || self.bank.apply((MINT.into(), "fees".into(), fee)))
     }
 
     fn query(&self, account: String) -> u64 {
-        self.0.query(account)
+        self.bank.query(account)
+    }
+
+    fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
+        let bank: Bank = old.decode()?;
+        let accounts = bank.0.len();
+        Ok(Self { bank, accounts })
     }
 
     fn upgrade_command(old: Encoded<'_>) -> Result<Self::Command, BoxError> {
