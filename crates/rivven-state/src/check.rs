@@ -33,6 +33,7 @@ impl fmt::Debug for CheckError {
 /// | is restarted after each command | data that is not stored, such as a field that serde skips |
 /// | crashes after each command | a mark that is not stored with its commands |
 /// | is refilled after each command | a table that the image lacks, a row that `open` creates |
+/// | fires its timer after each command | a timer whose command leaves it due |
 ///
 /// It sees only what the samples reach: give it commands that change and delete, and a query for each table.
 ///
@@ -102,7 +103,7 @@ impl<M: Messages> StateCheck<M> {
     }
 
     /// Adds sample commands, which are applied in this order. Their [`Context`](crate::Context) has the indexes from 1
-    /// on, times that are a minute apart, and no caller. Timers do not fire, so add their commands too.
+    /// on, times that are a minute apart, and no caller. Add the commands of timers where they would fire.
     pub fn commands(mut self, commands: impl IntoIterator<Item = M::Command>) -> Self {
         let encode = |command| EncodedCommand::of::<M>(&command);
         self.samples.commands.extend(commands.into_iter().map(encode));

@@ -62,7 +62,7 @@ impl StateError {
 
     /// Failure to encode or decode `what`.
     pub(crate) fn encoding(name: &str, what: &str, cause: impl fmt::Display) -> Self {
-        let remedy = "use the types of the nodes, without `flatten`, `untagged` or `skip_serializing_if`";
+        let remedy = "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or `serde_json::Value`";
         Self::new(
             "state-encoding",
             name,

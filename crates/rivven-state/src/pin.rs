@@ -97,7 +97,7 @@ fn compare(dir: &Path, version: u32, lines: &[String]) -> Result<(), PinError> {
                 .to_owned()
         } else if pinned == version && !gone.iter().chain(&new).all(is_unversioned) {
             format!(
-                "raise `VERSION` to {}, and decode the old types in `upgrade_command` and `upgrade`",
+                "raise `VERSION` to {}, and decode changed types in `upgrade_command` and `upgrade`",
                 version.saturating_add(1)
             )
         } else {

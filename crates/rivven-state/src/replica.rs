@@ -13,6 +13,7 @@ mod mend;
 mod offline;
 mod pace;
 mod query;
+mod quota;
 mod readers;
 mod serve;
 mod size;

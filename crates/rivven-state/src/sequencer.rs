@@ -17,7 +17,7 @@ pub(crate) use self::keys::{MAX_KEYS, Placement};
 use crate::{
     queue::{Feed, Kind, Work},
     state::{Stamp, decode, encode},
-    wire::{Batch, Commands, Submission},
+    wire::{Batch, Commands, Key, Submission},
 };
 
 /// Number of handles whose last batch is remembered at least. Up to twice as many are.
@@ -126,6 +126,11 @@ impl Sequencer {
     /// Index of the last command.
     pub(crate) const fn last(&self) -> u64 {
         self.numbering.last
+    }
+
+    /// Result for a command whose key is in use.
+    pub(crate) fn earlier(&self, caller: Option<&str>, key: Key, command: &[u8]) -> Option<Placement> {
+        self.timed.keys.earlier(caller, key, command)
     }
 
     /// Raises the time to `time_ms`; it never goes back.

@@ -267,6 +267,15 @@ pub(crate) struct Answered {
     pub(crate) answer: Result<Bytes, StateError>,
 }
 
+impl Answered {
+    pub(crate) const fn refused(error: StateError) -> Self {
+        Self {
+            index: 0,
+            answer: Err(error),
+        }
+    }
+}
+
 impl From<Submitted> for Proposed {
     fn from(submitted: Submitted) -> Self {
         match submitted {

@@ -9,10 +9,12 @@ use std::{
 use rivven_state::{BoxError, Context, EffectRun, Encoded, State};
 use serde::{Deserialize, Serialize};
 
-/// Releases of [`Alarms`]. Both later ones have version 2, and count the notes that the state had at the upgrade.
+/// Releases of [`Alarms`]. The later ones have version 2, and count the notes that the state had at the upgrade.
 pub(crate) const PLAIN: u8 = 0;
 pub(crate) const COUNTS_IN_UPGRADE: u8 = 1;
 pub(crate) const COUNTS_IN_MIGRATION: u8 = 2;
+/// Like the one before, but its migration panics.
+pub(crate) const CANNOT_COUNT: u8 = 3;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
@@ -81,6 +83,7 @@ impl<const RELEASE: u8> State for Alarms<RELEASE> {
                 false
             }),
             Command::Mailed(id) => drop(self.unmailed.remove(&id)),
+            Command::Count if RELEASE == CANNOT_COUNT => panic!("cannot count"),
             Command::Count => self.counts.push(self.notes.len()),
         }
         self.notes.len()
@@ -109,7 +112,7 @@ impl<const RELEASE: u8> State for Alarms<RELEASE> {
     }
 
     fn migrations() -> Vec<(u32, Command)> {
-        Vec::from_iter((RELEASE == COUNTS_IN_MIGRATION).then_some((2, Command::Count)))
+        Vec::from_iter((RELEASE >= COUNTS_IN_MIGRATION).then_some((2, Command::Count)))
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     alarms::{Command, Query},
-    rig::{Program, Rig, secs, seeds},
+    rig::{NAME, Program, Rig, secs, seeds},
 };
 
 /// Deploys `program` node by node, with a note after each. Returns the counts of the three replicas.
@@ -89,6 +89,26 @@ fn a_migration_runs_once_at_one_entry_through_crashes_refills_and_the_restore_of
         rig.restore(3, backup).await;
         rig.await_version(2).await;
         assert_eq!(counts(&rig).await, [[1], [1], [1]]);
+    });
+}
+
+#[test]
+fn a_migration_that_panics_is_named_and_a_skip_leaves_it_out() {
+    rivven_sim::run(0, |world| async move {
+        world.allow_panics("cannot count");
+        let rig = Rig::start(&world, 3, Program::Alarms).await;
+        rig.alarms(1).propose(Command::Note).await.unwrap();
+        rig.roll(Program::AlarmsThatCannotCount).await;
+        for text in [
+            "at command 2, with the migration to version 2",
+            "left out for good",
+        ] {
+            rig.finding("state-stopped", &[1, 2, 3], text).await;
+        }
+        rig.node(1).skip_command(NAME, 2).await.unwrap();
+        rig.await_version(2).await;
+        assert_eq!(rig.alarms(1).propose(Command::Note).await.unwrap().answer, 2);
+        assert!(counts(&rig).await.iter().all(Vec::is_empty));
     });
 }
 

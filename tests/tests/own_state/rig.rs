@@ -15,7 +15,7 @@ use rivven_state::{Replicated, StateBuilder, prelude::*};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    alarms::{self, Alarms, COUNTS_IN_MIGRATION, COUNTS_IN_UPGRADE, MailServer, PLAIN},
+    alarms::{self, Alarms, CANNOT_COUNT, COUNTS_IN_MIGRATION, COUNTS_IN_UPGRADE, MailServer, PLAIN},
     states::{Command, FIRST, FIXED, Knobs, ODD, Query, SECOND, Signed, Stored, Sum},
 };
 
@@ -43,6 +43,7 @@ pub(crate) enum Program {
     Alarms,
     AlarmsCountingInUpgrade,
     AlarmsCountingInMigration,
+    AlarmsThatCannotCount,
 }
 
 impl Program {
@@ -93,6 +94,7 @@ async fn start(
         Program::Alarms => with_alarms::<PLAIN>(builder.into(), server),
         Program::AlarmsCountingInUpgrade => with_alarms::<COUNTS_IN_UPGRADE>(builder.into(), server),
         Program::AlarmsCountingInMigration => with_alarms::<COUNTS_IN_MIGRATION>(builder.into(), server),
+        Program::AlarmsThatCannotCount => with_alarms::<CANNOT_COUNT>(builder.into(), server),
         Program::Disk => builder.disk_state(NAME, move |dir| Stored::open(dir, &knobs)),
     };
     builder.start().await

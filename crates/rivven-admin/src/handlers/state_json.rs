@@ -74,7 +74,8 @@ impl From<StateError> for ApiError {
     fn from(error: StateError) -> Self {
         let status = match (error.outcome(), error.code()) {
             (Outcome::Unknown, _) => StatusCode::GATEWAY_TIMEOUT,
-            (_, "state-encoding" | "query-failed") => StatusCode::BAD_REQUEST,
+            (_, "state-encoding") => StatusCode::BAD_REQUEST,
+            (_, "query-failed") => StatusCode::INTERNAL_SERVER_ERROR,
             (_, "state-not-granted") => StatusCode::FORBIDDEN,
             (_, "state-unknown") => StatusCode::NOT_FOUND,
             (_, "state-message-too-large") => StatusCode::PAYLOAD_TOO_LARGE,
@@ -91,6 +92,7 @@ impl From<StateError> for ApiError {
         };
         let remedy = match status {
             StatusCode::GATEWAY_TIMEOUT => "repeat the command with the same `key`, or query the state first",
+            StatusCode::INTERNAL_SERVER_ERROR => "mend the program of the state",
             _ if status.is_client_error() => "correct the request",
             _ => "look at /v1/health and repeat",
         };

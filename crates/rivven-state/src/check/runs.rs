@@ -81,6 +81,7 @@ pub(super) fn all(samples: Samples, previous: Option<Samples>) -> Result<(), Str
     if let Some(last) = expected.last() {
         check_one_batch(subject, &last.view)?;
     }
+    check_timers(subject)?;
     previous.map_or(Ok(()), |previous| check_upgrades(subject, previous))
 }
 
@@ -143,6 +144,27 @@ fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
              effects of earlier commands in the same call"
         ))
     })
+}
+
+/// Checks after each sample that the command of the timer has an effect.
+fn check_timers(subject: &Subject) -> Result<(), String> {
+    let first_stuck = || {
+        let mut replica = Replica::new(subject)?;
+        for command in &subject.commands {
+            replica.apply(slice::from_ref(command))?;
+            if replica.has_stuck_timer()? {
+                return Ok(Some(command.index()));
+            }
+        }
+        Ok(None)
+    };
+    match first_stuck().map_err(|failure: Failure| format!("in the command of a timer, {failure}"))? {
+        Some(index) => Err(format!(
+            "after command {index}, the command of the timer changes nothing at its time. Likely cause: it does not remove \
+             what `next_timer` has found, or compares the time with `<` in place of `<=`"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn check_upgrades(subject: &Subject, previous: Samples) -> Result<(), String> {

@@ -153,6 +153,21 @@ impl<'a> Replica<'a> {
         })
     }
 
+    /// Whether the command of the timer, at its time, leaves a copy of this replica as it is.
+    pub(super) fn has_stuck_timer(&self) -> Result<bool, Failure> {
+        let Some(timer) = self.machine.next_timer()? else {
+            return Ok(false);
+        };
+        let mut command = logged(self.mark.index + 1, timer.command, Kind::Plain);
+        let time_ms = &mut command.context.stamp.time_ms;
+        *time_ms = timer.due_ms.max(*time_ms - STEP_SECONDS * 1_000);
+        let mut copy = self.refilled()?;
+        let before = copy.view()?;
+        copy.apply(&[command])?;
+        let after = copy.view()?;
+        Ok(before.data == after.data && before.timer == after.timer)
+    }
+
     pub(super) fn sync(&self) -> Result<(), Failure> {
         self.machine.sync(self.mark)
     }

@@ -217,27 +217,27 @@ impl Batcher {
 
     /// Sends `commands`, and answers their callers.
     async fn complete(&self, mut commands: Vec<Waiting>) {
-        loop {
-            let error = match self.send(&commands).await {
-                Ok(results) => return self.deliver(commands, results).await,
-                Err(error) => error,
-            };
+        while !commands.is_empty() {
+            let results = self.send(&commands).await.unwrap_or_else(|error| {
+                let refused = |_| Answered::refused(error.clone());
+                commands.iter().map(refused).collect()
+            });
             // A state at its quota refuses the whole request, and takes the commands that free space alone.
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
-            let may_split = error.code() == SIZE_QUOTA && !error.may_have_acted() && is_mixed;
-            let refused = commands.extract_if(.., |command| !(may_split && command.proposal.frees_space));
-            refused.for_each(|command| command.answer(Err(error.clone())));
-            if commands.is_empty() {
-                return;
-            }
+            let goes_again = |(command, result): &(Waiting, Answered)| {
+                let is_refused = |error: &StateError| error.code() == SIZE_QUOTA && !error.may_have_acted();
+                is_mixed && command.proposal.frees_space && result.answer.as_ref().is_err_and(is_refused)
+            };
+            let deadline = latest_deadline(&commands);
+            let (again, ended): (Vec<_>, Vec<_>) = commands.into_iter().zip(results).partition(goes_again);
+            self.deliver(ended, deadline).await;
+            commands = again.into_iter().map(|(command, _)| command).collect();
         }
     }
 
-    /// Gives the callers of `commands` their `results`. Fetches the answers that did not fit into the reply.
-    async fn deliver(&self, commands: Vec<Waiting>, results: Vec<Answered>) {
-        let count = commands.len();
-        let deadline = latest_deadline(&commands);
-        let mut open = Vec::from_iter(commands.into_iter().zip(results));
+    /// Gives callers their results. Fetches the answers that did not fit into the reply.
+    async fn deliver(&self, mut open: Vec<(Waiting, Answered)>, deadline: Instant) {
+        let count = open.iter().filter(|(_, result)| result.index > 0).count();
         let mut largest_answer = 0;
         loop {
             let is_lacking =
@@ -316,13 +316,19 @@ impl Batcher {
         let call = self
             .route
             .call::<Submit, _>(&request, Use::Typed(Half::Commands), deadline, failed);
-        match call.await?.0 {
-            Submitted::Done(results) => Ok(results),
-            Submitted::Expired(_) => Err(StateError::unavailable(
+        let (Submitted::Done(mut results), may_have_acted) = call.await? else {
+            return Err(StateError::unavailable(
                 &self.route.name,
                 "the node has refused the keys",
-            )),
+            ));
+        };
+        // An earlier attempt may still arrive behind a refusal.
+        for result in &mut results {
+            if let Err(error) = &mut result.answer {
+                *error = error.clone().or_acted(may_have_acted && result.index == 0);
+            }
         }
+        Ok(results)
     }
 
     async fn send_batch(

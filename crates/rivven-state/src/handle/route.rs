@@ -37,6 +37,9 @@ const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_
 /// Time for which one such check holds for all calls of a handle, such as many watches.
 const CHECK_AGE: Duration = Duration::from_millis(500);
 
+/// Time limit for one search of a node.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Kind of a call, which decides what precedes it and whether it is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
@@ -201,6 +204,8 @@ impl Route {
     /// Chooses the node that a client talks to. A failure has no effect.
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
+        // The search does not notice that its client has shut down, and the retry around it does.
+        let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;
         self.chosen.store(node, Ordering::Relaxed);

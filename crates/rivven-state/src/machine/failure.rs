@@ -18,6 +18,8 @@ pub(crate) struct Failure {
     message: String,
     /// Whether the program has panicked, which another attempt would repeat.
     pub(crate) is_panic: bool,
+    /// Version whose migration was being applied.
+    pub(crate) migration: Option<u32>,
 }
 
 impl Failure {
@@ -26,6 +28,7 @@ impl Failure {
         Self {
             message: message.to_string(),
             is_panic: false,
+            migration: None,
         }
     }
 
@@ -49,12 +52,16 @@ impl Failure {
         Self {
             message: format!("the program's `{method}` {verb}: {text}"),
             is_panic,
+            migration: None,
         }
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(version) = self.migration {
+            write!(f, "with the migration to version {version}, ")?;
+        }
         f.write_str(&self.message)
     }
 }

@@ -56,6 +56,7 @@ impl Shape {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shapes {
     pub(crate) version: u32,
+    uses_context: bool,
     pub(crate) command: Shape,
     pub(crate) answer: Shape,
     pub(crate) query: Shape,
@@ -75,6 +76,7 @@ impl Shapes {
         }
         let mut shapes = Self {
             version: M::VERSION,
+            uses_context: M::USES_CONTEXT,
             command: Shape::of::<M::Command>(),
             answer: Shape::of::<M::Answer>(),
             query: Shape::of::<M::Query>(),
@@ -95,14 +97,18 @@ impl Shapes {
         })
     }
 
-    /// Name of a stored type that `other` has changed without raising its version.
+    /// Name of a stored type, or of a setting, that `other` has changed without raising its version.
     pub(crate) fn changed_type(&self, other: &Self) -> Option<&'static str> {
         if self.version != other.version {
             None
         } else if self.state.contradicts(&other.state) {
-            Some("the state")
+            Some("type of the state")
+        } else if self.uses_context != other.uses_context {
+            Some("`USES_CONTEXT`")
         } else {
-            self.command.contradicts(&other.command).then_some("`Command`")
+            self.command
+                .contradicts(&other.command)
+                .then_some("type of `Command`")
         }
     }
 }

@@ -14,6 +14,9 @@ use crate::{
 const LASTING_BYTES: usize = 16 << 20;
 const OVERHEAD: usize = 128;
 
+/// Memory in bytes that they may take for a moment, however large the budget of the node is.
+const MAX_BURST_BYTES: usize = 1 << 30;
+
 /// Maximum number of answers in one list.
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
@@ -109,7 +112,7 @@ impl Answers {
 
     /// Drops the answers that are too old, or too many for a share of the memory budget of `share` bytes.
     pub(super) fn trim(&mut self, share: usize) {
-        let burst = share.max(MAX_REPLY_BYTES);
+        let burst = share.clamp(MAX_REPLY_BYTES, MAX_BURST_BYTES);
         let limit = |age| match age < FETCH_TIME {
             true => burst,
             false => burst.min(LASTING_BYTES),
@@ -136,8 +139,8 @@ impl Answers {
             )),
             Some(Kept::Answer(_) | Kept::Lost) | None => {
                 let cause = format!(
-                    "command {index} was applied, but its answer is too old, cannot be encoded, or exceeds the fixed limit of \
-                     {} MiB; query the state",
+                    "command {index} was applied, but its answer is too old, is from before a restart, cannot be encoded, \
+                     or exceeds the fixed limit of {} MiB; query the state",
                     MAX_REPLY_BYTES >> 20
                 );
                 Err(StateError::answer_lost(name, cause))

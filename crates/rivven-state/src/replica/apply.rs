@@ -316,7 +316,8 @@ impl Applier {
                 .insert_into(commands, &mut mark.migrated);
             let answers = match open.machine.apply(&commands, mark) {
                 Ok(answers) => answers,
-                Err(failure) => {
+                Err(mut failure) => {
+                    failure.migration = (mark.migrated != open.mark.migrated).then_some(mark.migrated);
                     // No query may see half a command.
                     *data = None;
                     return Err(failure);

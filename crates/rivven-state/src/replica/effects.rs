@@ -22,8 +22,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pauses between the attempts of an effect.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
-/// Number of attempts from which on an effect is reported.
-const REPORTED_ATTEMPTS: u32 = 5;
+/// Time after its first attempt began from which on a failed effect is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
 
 /// Pause before a result is proposed again, or the state is asked again after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -33,9 +33,9 @@ struct Begun {
     /// `None` while an attempt runs.
     next_at: Option<Instant>,
     pauses: Backoff,
-    /// Attempts that have ended, and the reason why the last has not completed the effect.
-    attempts: u32,
-    cause: String,
+    since: Instant,
+    /// Reason why the last attempt has not completed the effect, once that is to be reported.
+    cause: Option<String>,
 }
 
 /// Effects that this leader has begun, by id.
@@ -55,8 +55,8 @@ impl Schedule {
             let begun = self.0.entry(effect.id).or_insert(Begun {
                 next_at: Some(now),
                 pauses: RETRY,
-                attempts: 0,
-                cause: String::new(),
+                since: now,
+                cause: None,
             });
             begun.next_at.take_if(|at| *at <= now).is_some()
         });
@@ -67,10 +67,10 @@ impl Schedule {
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
         if let Some(begun) = self.0.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());
-            begun.attempts += 1;
-            begun.cause = result
+            let cause = result
                 .err()
                 .unwrap_or_else(|| "its command leaves it pending".into());
+            begun.cause = Some(cause).filter(|_| now >= begun.since + REPORT_AFTER);
         }
     }
 
@@ -79,12 +79,9 @@ impl Schedule {
     }
 
     fn lasting_failure(&self) -> Option<String> {
-        let mut failing = self
-            .0
-            .iter()
-            .filter(|(_, begun)| begun.attempts >= REPORTED_ATTEMPTS);
-        let (id, begun) = failing.next()?;
-        Some(format!("effect {id} fails: {}", begun.cause))
+        let failure =
+            |(id, begun): (&u64, &Begun)| Some(format!("effect {id} fails: {}", begun.cause.as_ref()?));
+        self.0.iter().find_map(failure)
     }
 }
 

@@ -9,7 +9,7 @@ use super::data::Replica;
 use crate::{
     error::StateError,
     machine::{EncodedCommand, Failure, Hashing, JsonCodec},
-    wire::{Answered, Commands, Freshness, JsonCommand, MAX_REPLY_BYTES, Submission, Submitted, check_size},
+    wire::{Answered, Commands, Freshness, JsonCommand, MAX_REPLY_BYTES, Submission, Submitted},
 };
 
 impl Replica {
@@ -42,7 +42,6 @@ impl Replica {
         let encoded = self.local.blocking(move || (codec.command)(&json)).await;
         let EncodedCommand { version, bytes } =
             encoded.map_err(|failure| self.bad_json("command", &failure))?;
-        check_size(name, "the command", &bytes)?;
         let commands = match key {
             Some(key) => Commands::Keyed {
                 version,

@@ -211,7 +211,13 @@ impl Applier {
             (Trouble::OtherType(_), _) => "the data is unchanged".to_owned(),
             (_, Some(index)) => {
                 let risk = self.replica.risk(self.record.generation, index).await;
-                remedy_for_command(&local.name, index, risk)
+                let remedy = remedy_for_command(&local.name, index, risk);
+                match trouble {
+                    Trouble::Failed(failure, _) if failure.migration.is_some() => {
+                        format!("{remedy}. A skipped migration is left out for good")
+                    }
+                    _ => remedy,
+                }
             }
             (_, None) => "mend the cause; the replica then goes on or is refilled by itself".to_owned(),
         };
@@ -375,6 +381,6 @@ fn reason(trouble: &Trouble) -> String {
         Trouble::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
         Trouble::Failed(failure, _) => failure.to_string(),
         Trouble::TooOld(needed) => format!("it needs version {needed}"),
-        Trouble::OtherType(what) => format!("the program has another type of {what}"),
+        Trouble::OtherType(what) => format!("the program has another {what}"),
     }
 }

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use rivven_cluster::{
-    Outcome, RaftNode,
+    Consistency, Outcome, RaftNode,
     raft::{ProposeError, ProposeOptions},
 };
 use rivven_transport_rpc::internal::lock;
@@ -16,7 +16,7 @@ use crate::{
     local::Phase,
     machine::EncodedCommand,
     sequencer::{Entry, MAX_KEYS, Placement, Sequenced, Sequencer},
-    wire::{Answered, Commands, KEY_TIME, MAX_BATCH, MAX_REPLY_BYTES, Submission, Submitted},
+    wire::{Answered, Commands, KEY_TIME, MAX_BATCH, MAX_REPLY_BYTES, Submission, Submitted, check_size},
 };
 
 /// Permission to add an entry to the log.
@@ -25,6 +25,15 @@ struct Admitted {
     /// Lowest index of a command.
     lowest: u64,
 }
+
+struct CheckedCommands {
+    count: usize,
+    /// Whether one of them may add to the state.
+    may_grow: bool,
+}
+
+/// Index of a command, or the reason why it has got none.
+type Place = Result<u64, StateError>;
 
 impl Replica {
     /// Applies commands, and returns their answers.
@@ -93,19 +102,70 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Submitted, StateError> {
         let Admitted { raft, lowest } = self.admit(submission.commands.version())?;
-        let count = self.check(&submission)?;
-        let entry = self.entry(submission, lowest, earliest_ms).await?;
-        let placements = match self.sequence(&raft, entry, deadline).await? {
-            Sequenced::At(first) => (first..).take(count).map(Placement::At).collect(),
-            Sequenced::Each(placements) => placements,
-            Sequenced::Expired(last) => return Ok(Submitted::Expired(last)),
+        let checked = self.check(&submission)?;
+        let places = match self.check_room(checked.may_grow && submission.caller.is_some()) {
+            Err(refusal) => self.find_repeats(&raft, submission, refusal, deadline).await?,
+            Ok(()) => {
+                let entry = self.entry(submission, lowest, earliest_ms).await?;
+                match self.sequence(&raft, entry, deadline).await? {
+                    Sequenced::At(first) => (first..).take(checked.count).map(Ok).collect(),
+                    Sequenced::Each(placements) => {
+                        placements.into_iter().map(|one| self.place_of(one)).collect()
+                    }
+                    Sequenced::Expired(last) => return Ok(Submitted::Expired(last)),
+                }
+            }
         };
-        self.await_answers(&placements, deadline)
-            .await
-            .map(Submitted::Done)
+        self.await_answers(places, deadline).await.map(Submitted::Done)
     }
 
-    /// Checks that every replica can read commands of `version`, and that this one has room for them.
+    /// Refuses commands while the disk is full, and with `is_limited` also at the quota of the state.
+    fn check_room(self: &Arc<Self>, is_limited: bool) -> Result<(), StateError> {
+        let local = &self.local;
+        match local.free_space.shortage(&local.node.tasks) {
+            Some(cause) => Err(StateError::new("state-disk-full", &local.name, cause)),
+            None if is_limited => self.check_quota(),
+            None => Ok(()),
+        }
+    }
+
+    /// Places of commands that get no entry for a lack of room. A repeat needs none, and its caller must not be told that
+    /// it was not done.
+    async fn find_repeats(
+        &self,
+        raft: &RaftNode<Sequencer>,
+        submission: Submission,
+        refusal: StateError,
+        deadline: Instant,
+    ) -> Result<Vec<Place>, StateError> {
+        let Commands::Keyed { commands, .. } = submission.commands else {
+            return Err(refusal);
+        };
+        let find = |sequencer: &Sequencer| {
+            let earlier =
+                |(key, command): &(_, Bytes)| sequencer.earlier(submission.caller.as_deref(), *key, command);
+            Vec::from_iter(commands.iter().map(earlier))
+        };
+        let found = raft.read_within(Consistency::Linearizable, remaining(deadline), find);
+        let found = self
+            .doubting(found)
+            .await
+            .map_err(|error| self.unavailable(error))?;
+        let place = |earlier: Option<Placement>| {
+            earlier.map_or_else(|| Err(refusal.clone()), |one| self.place_of(one))
+        };
+        Ok(found.value.into_iter().map(place).collect())
+    }
+
+    fn place_of(&self, placement: Placement) -> Place {
+        match placement {
+            Placement::At(index) => Ok(index),
+            Placement::Reused => Err(key_reused(&self.local.name)),
+            Placement::Full => Err(too_many_keys(&self.local.name)),
+        }
+    }
+
+    /// Checks that every replica can read commands of `version`, and that this one serves.
     fn admit(&self, version: u32) -> Result<Admitted, StateError> {
         let local = &self.local;
         let raft = self.current_raft()?;
@@ -128,17 +188,14 @@ impl Replica {
         if progress.phase != Phase::Applying {
             return Err(self.trouble(&progress));
         }
-        if let Some(cause) = local.free_space.shortage(&local.node.tasks) {
-            return Err(StateError::new("state-disk-full", name, cause));
-        }
         Ok(Admitted {
             raft,
             lowest: record.first_index,
         })
     }
 
-    /// Checks that the commands can be decoded, and that their caller may send them. Returns their number.
-    fn check(self: &Arc<Self>, submission: &Submission) -> Result<usize, StateError> {
+    /// Checks the size of the commands, and that they can be decoded.
+    fn check(&self, submission: &Submission) -> Result<CheckedCommands, StateError> {
         let name = &self.local.name;
         let commands = submission.commands.each();
         if !(1..=MAX_BATCH).contains(&commands.len()) {
@@ -146,14 +203,15 @@ impl Replica {
         }
         let mut may_grow = false;
         for command in &commands {
+            check_size(name, "the command", command)?;
             let checked = self.program.check(submission.commands.version(), command);
             let checked = checked.map_err(|failure| StateError::encoding(name, "a command", failure))?;
             may_grow |= !checked.frees_space;
         }
-        if may_grow && submission.caller.is_some() {
-            self.check_size()?;
-        }
-        Ok(commands.len())
+        Ok(CheckedCommands {
+            count: commands.len(),
+            may_grow,
+        })
     }
 
     /// Entry of the log for `submission`. Only one that needs a time or a caller has the form of feature level 8.
@@ -197,14 +255,11 @@ impl Replica {
     /// Waits until this replica has applied the commands, or has stopped at one of them.
     async fn await_answers(
         &self,
-        placements: &[Placement],
+        places: Vec<Place>,
         deadline: Instant,
     ) -> Result<Vec<Answered>, StateError> {
         let name = &self.local.name;
-        let indexes = placements.iter().filter_map(|placement| match placement {
-            Placement::At(index) => Some(*index),
-            Placement::Reused | Placement::Full => None,
-        });
+        let indexes = places.iter().flatten().copied();
         let first = indexes.clone().min();
         let last = indexes.max().unwrap_or(0);
         let progress = self.await_index(last, deadline).await;
@@ -219,26 +274,18 @@ impl Replica {
             return Err(self.unavailable("this replica lacks the answers").or_acted(true));
         }
         let mut room = MAX_REPLY_BYTES;
-        let answered = |placement: &Placement| match (*placement, &failure) {
-            (Placement::At(index), Some(failure)) if index > progress.index => Answered {
+        let answered = |place: Place| match (place, &failure) {
+            (Ok(index), Some(failure)) if index > progress.index => Answered {
                 index,
                 answer: Err(failure.clone()),
             },
-            (Placement::At(index), _) => Answered {
+            (Ok(index), _) => Answered {
                 index,
                 answer: answers.get(name, index, &mut room),
             },
-            (Placement::Reused, _) => refused(key_reused(name)),
-            (Placement::Full, _) => refused(too_many_keys(name)),
+            (Err(refusal), _) => Answered::refused(refusal),
         };
-        Ok(placements.iter().map(answered).collect())
-    }
-}
-
-const fn refused(error: StateError) -> Answered {
-    Answered {
-        index: 0,
-        answer: Err(error),
+        Ok(places.into_iter().map(answered).collect())
     }
 }
 

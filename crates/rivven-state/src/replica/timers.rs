@@ -16,7 +16,11 @@ const MIN_REST: Duration = Duration::from_millis(10);
 const MAX_REST: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 10;
 
-/// Pauses after a failure, and after a command that has left its timer as it was.
+/// Number of equal timers in a row from which on their command counts as having no effect. Fewer are usual, because the
+/// commands of one entry share their time.
+const MAX_EQUAL_TIMERS: u32 = 4_096;
+
+/// Pauses after a failure.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// Longest sleep before the time of a timer is compared with the clocks again.
@@ -40,11 +44,26 @@ pub(super) async fn run(replica: &Arc<Replica>) {
     let mut records = local.node.published.subscribe_states();
     let mut pauses = RETRY;
     let mut last_timer = None;
+    let mut equal_timers = 0_u32;
     loop {
         progress.mark_unchanged();
         records.mark_unchanged();
         let mut took = Duration::ZERO;
-        let step = step(replica, &mut took).await;
+        let mut step = step(replica, &mut took).await;
+        if let Ok(Step::Proposed(timer)) = &step {
+            equal_timers = if *timer == last_timer {
+                equal_timers.saturating_add(1)
+            } else {
+                0
+            };
+            last_timer.clone_from(timer);
+            if equal_timers >= MAX_EQUAL_TIMERS {
+                let cause = format!(
+                    "its command has left it due {MAX_EQUAL_TIMERS} times; let that command remove it"
+                );
+                step = Err(StateError::new("state-work-failed", &local.name, cause));
+            }
+        }
         let failure = step.as_ref().err().filter(|error| !error.is_passing());
         // One failure may be a moment of an upgrade.
         if failure.is_none() || pauses.pause() >= MAX_REST {
@@ -66,11 +85,8 @@ pub(super) async fn run(replica: &Arc<Replica>) {
                 }
             }
             // Further timers may be due already.
-            Ok(Step::Proposed(timer)) if timer != last_timer => {
-                last_timer = timer;
-                pauses.reset();
-            }
-            Ok(Step::Proposed(_)) | Err(_) => sleep(pauses.advance().max(rest(took))).await,
+            Ok(Step::Proposed(_)) => pauses.reset(),
+            Err(_) => sleep(pauses.advance().max(rest(took))).await,
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn store(dir: &Path, id: u64, own: &Shapes) {
 /// Cause and remedy for a program that has changed the type `what`.
 pub(super) fn refusal(what: &str, version: u32) -> String {
     format!(
-        "the data of version {version} has another type of {what} than this program; deploy the earlier program, or raise \
-         `VERSION` and decode the old type in `upgrade` or `upgrade_command`"
+        "the data of version {version} has another {what} than this program; deploy the earlier program, or raise \
+         `VERSION`, and decode a changed type in `upgrade` or `upgrade_command`"
     )
 }

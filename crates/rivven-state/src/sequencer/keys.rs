@@ -32,6 +32,13 @@ struct Id {
     key: Key,
 }
 
+impl Id {
+    fn new(caller: Option<&str>, key: Key) -> Self {
+        let caller = xxh3_64(caller.unwrap_or_default().as_bytes());
+        Self { caller, key }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Used {
     id: Id,
@@ -63,25 +70,30 @@ impl Keys {
         next: u64,
         time_ms: u64,
     ) -> Placement {
-        let caller = xxh3_64(caller.unwrap_or_default().as_bytes());
-        let id = Id { caller, key };
-        let command = ByteSum::of(command);
-        match self.find(id) {
-            Some(earlier) if earlier.command == command => return Placement::At(earlier.index),
-            Some(_) => return Placement::Reused,
-            None => {}
+        if let Some(earlier) = self.earlier(caller, key, command) {
+            return earlier;
         }
+        let id = Id::new(caller, key);
         let free = MAX_KEYS.saturating_sub(self.used.len());
-        if self.counts.get(&caller).copied().unwrap_or(0) >= free {
+        if self.counts.get(&id.caller).copied().unwrap_or(0) >= free {
             return Placement::Full;
         }
         self.push(Used {
             id,
-            command,
+            command: ByteSum::of(command),
             index: next,
             time_ms,
         });
         Placement::At(next)
+    }
+
+    /// Result for a command whose key is in use.
+    pub(super) fn earlier(&self, caller: Option<&str>, key: Key, command: &[u8]) -> Option<Placement> {
+        let earlier = self.find(Id::new(caller, key))?;
+        Some(match earlier.command == ByteSum::of(command) {
+            true => Placement::At(earlier.index),
+            false => Placement::Reused,
+        })
     }
 
     pub(super) fn expire(&mut self, now_ms: u64) {

@@ -8,7 +8,8 @@ use std::{
 /// Facts about a command that are equal on all replicas. See [`State::apply_with`](crate::State::apply_with).
 ///
 /// A command that a program without [`USES_CONTEXT`](crate::State::USES_CONTEXT) has accepted has no caller, and the time
-/// of the command before it, or else the year 1970. That concerns only commands of earlier versions.
+/// of the command before it, or else the year 1970. That concerns only commands of earlier versions, up to the end of the
+/// upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub(crate) index: u64,

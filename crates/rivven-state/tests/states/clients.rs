@@ -1,10 +1,13 @@
 //! Clients of a state: their name in `apply`, their keys, and their quotas.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
 use futures_util::future::select_all;
 use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig};
-use rivven_state::{Context, JsonHandle, Replicated, prelude::*};
+use rivven_state::{Context, JsonHandle, Replicated, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -103,6 +106,7 @@ async fn apply_gets_the_name_of_the_client_and_a_key_belongs_to_one_caller() {
 async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
     let rig = Rig::start().await;
     rig.set("state-size", "100kB").await;
+    let first = rig.of_client.propose_once("first", note(1)).await;
     let until_result = async |is_ok: bool| loop {
         let result = rig.of_client.propose(note(10_000)).await;
         if result.is_ok() == is_ok {
@@ -116,6 +120,14 @@ async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
     );
     assert!(rig.of_client.query(Linearizable, ()).await.unwrap() >= 10);
     rig.of_node.propose(note(1)).await.unwrap();
+    let (repeat, new) = tokio::join!(
+        rig.of_client.propose_once("first", note(1)),
+        rig.of_client.propose_once("new", note(1))
+    );
+    assert_eq!(
+        (repeat.unwrap(), &*code(new)),
+        (first.unwrap(), "state-size-quota")
+    );
     // Both are in one batch, behind the first.
     let (_, added, removed) = tokio::join!(
         rig.of_client.propose(note(1)),
@@ -143,4 +155,71 @@ async fn watches_count_against_the_quota_of_their_client() {
         assert_eq!(wait.await.unwrap().answer, 1);
     }
     rig.node.shutdown().await;
+}
+
+/// Timers that are all due, and whose command handles one.
+#[derive(Serialize, Deserialize)]
+struct Due {
+    count: u32,
+    /// Size of that command. With 0, it changes nothing.
+    command_bytes: usize,
+}
+
+impl State for Due {
+    type Command = String;
+    type Answer = ();
+    type Query = ();
+    type Reply = u32;
+
+    fn apply(&mut self, command: String) {
+        self.count = self.count.saturating_sub((!command.is_empty()).into());
+    }
+
+    fn query(&self, (): ()) -> u32 {
+        self.count
+    }
+
+    fn next_timer(&self) -> Option<(SystemTime, String)> {
+        (self.count > 0).then(|| (SystemTime::UNIX_EPOCH, "x".repeat(self.command_bytes)))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn equal_timers_fire_without_pauses_and_one_that_cannot_fire_is_reported() {
+    let due = |command_bytes| Due {
+        count: 200,
+        command_bytes,
+    };
+    let stuck = StateCheck::in_memory(due(0)).commands([String::new()]).run();
+    assert!(
+        stuck
+            .unwrap_err()
+            .to_string()
+            .contains("the command of the timer changes nothing")
+    );
+
+    let dir = tempfile::tempdir().unwrap();
+    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let builder = Cluster::builder(config).state("equal", due(1));
+    let node = builder.state("large", due(2 << 20)).start().await.unwrap();
+    let mut left = node.state::<Due>("equal").unwrap().with_timeout(LIMIT).watch(());
+    timeout(LIMIT, left.until(|count| *count == 0))
+        .await
+        .unwrap()
+        .unwrap();
+    let is_reported = || {
+        let mut problems = node.status().problems.into_iter();
+        problems.any(|problem| {
+            problem
+                .message
+                .starts_with("state large: its timer fails: the command has")
+        })
+    };
+    let report = async {
+        while !is_reported() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(LIMIT, report).await.unwrap();
+    node.shutdown().await;
 }

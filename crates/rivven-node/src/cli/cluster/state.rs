@@ -133,7 +133,7 @@ fn propose(
     let mut is_unknown = false;
     let proposed = change.ask(async |client| {
         let proposed = client.propose_command(name, json, &key).await;
-        is_unknown = proposed.as_ref().is_err_and(ClientError::may_have_happened);
+        is_unknown = proposed.as_ref().is_err_and(needs_repeat);
         proposed
     });
     proposed.map_err(|failure| match is_unknown {
@@ -142,6 +142,12 @@ fn propose(
         )),
         false => failure,
     })
+}
+
+/// Whether only a repeat can tell if the command was applied. One whose answer is lost was.
+fn needs_repeat(error: &ClientError) -> bool {
+    let is_applied = matches!(error, ClientError::Refused { body, .. } if body.code == "answer-lost");
+    error.may_have_happened() && !is_applied
 }
 
 /// The argument, or standard input for `-`.

@@ -1,0 +1,48 @@
+//! The setting `state-size`. Without it, nothing is measured.
+
+use std::sync::Arc;
+
+use rivven_transport_rpc::internal::lock;
+use tokio::time::Instant;
+
+use super::data::Replica;
+use crate::error::{SIZE_QUOTA, StateError};
+
+const SETTING: &str = "state-size";
+
+impl Replica {
+    /// Refuses a command of a client that may add to a state which has reached its quota.
+    pub(super) fn check_quota(self: &Arc<Self>) -> Result<(), StateError> {
+        let local = &self.local;
+        let quota = local
+            .node
+            .published
+            .read(|state| state.map().settings().quantity(SETTING));
+        let Some(quota) = quota.filter(|quota| *quota < u64::MAX) else {
+            return Ok(());
+        };
+        let index = local.progress.borrow().index;
+        let mut size = lock(&self.size);
+        if size.begin(index, Instant::now()) {
+            local.node.tasks.spawn(Arc::clone(self).measure_size(index));
+        }
+        if size.bytes < quota {
+            return Ok(());
+        }
+        let cause = format!(
+            "it has {} bytes, and `{SETTING}` allows clients {quota}; send commands that delete, or run `rivven-node \
+             settings set {SETTING} SIZE`",
+            size.bytes
+        );
+        Err(StateError::new(SIZE_QUOTA, &local.name, cause))
+    }
+
+    async fn measure_size(self: Arc<Self>, index: u64) {
+        let bytes = match self.read(|open| open.machine.size()).await {
+            Some(Ok(measure)) => self.local.blocking(measure).await.ok(),
+            // The comparison of the replicas reports an image that cannot be written.
+            Some(Err(_)) | None => None,
+        };
+        lock(&self.size).end(index, bytes, Instant::now());
+    }
+}
