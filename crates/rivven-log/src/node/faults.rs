@@ -15,6 +15,14 @@ use super::{
 /// Maximum number of holes that one message offers to accept.
 const MAX_OFFERED: usize = 8;
 
+impl Faults {
+    /// Stops reporting the writes that a full disk has refused.
+    pub(super) const fn end_refusals(&mut self) {
+        self.refused_append = None;
+        self.refused_piece = None;
+    }
+}
+
 impl Node {
     pub(super) fn note_refused_append(&self) {
         self.change_faults(|faults| faults.refused_append = Some(Instant::now()));

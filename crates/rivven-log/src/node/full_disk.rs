@@ -7,7 +7,7 @@ use rivven_cluster::NodeStatus;
 
 use super::{
     capacity::Capacity,
-    state::{Key, Node, Replica, lock},
+    state::{Faults, Key, Node, Replica, lock},
 };
 
 /// Number of upkeep intervals for which a replica must have had no room.
@@ -51,10 +51,7 @@ impl Node {
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {
-            self.change_faults(|faults| {
-                faults.refused_append = None;
-                faults.refused_piece = None;
-            });
+            self.change_faults(Faults::end_refusals);
         }
         let has_refused = lock(&self.faults).refused_append.is_some();
         let is_needed = |replica: &Arc<Replica>| self.is_last_copy(replica.key);

@@ -53,7 +53,13 @@ impl Report {
         store.bytes = topics.values().map(|topic| topic.bytes).sum();
         (store.free_bytes, store.disk_bytes) = space.map(|space| (space.free, space.size)).unzip();
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
-        node.change_faults(|faults| faults.warning.clone_from(&warning));
+        node.change_faults(|faults| {
+            // A store can refuse a write without ever being measured as full. It has room once the warning ends.
+            if faults.warning.is_some() && warning.is_none() {
+                faults.end_refusals();
+            }
+            faults.warning.clone_from(&warning);
+        });
         let service = &node.service;
         service.note(ProblemKind::StoreNearlyFull, warning);
         service.note(

@@ -217,7 +217,6 @@ impl State for Viewed {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::await_holding_lock, reason = "it stands for slow work")]
 async fn slow_queries_of_a_view_delay_nothing_and_a_handle_of_another_type_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
