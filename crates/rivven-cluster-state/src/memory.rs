@@ -37,7 +37,7 @@ pub struct MemoryLimit {
     pub bytes: u64,
     /// Origin of the limit, for messages, such as `cgroup`.
     pub source: String,
-    /// Largest state that the node can hold, in bytes as [`needed`] counts them.
+    /// Largest state that the node can hold, in bytes as `Published::memory_needed` counts them.
     pub capacity: u64,
 }
 

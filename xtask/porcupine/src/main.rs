@@ -88,7 +88,10 @@ fn job_step([phase, hidden_until]: [Value; 2], step: JobStep) -> (bool, [Value; 
             [QUEUED + tries, hidden_until_ms],
         ),
         // One of unknown outcome may have been refused, and is then placed after the end.
-        JobStep::Finish { tries } => (phase == QUEUED + tries || phase == ENDED, [phase.max(FINISHED), 0]),
+        JobStep::Finish { tries } => (
+            phase == QUEUED + tries || phase == ENDED,
+            [phase.max(FINISHED), 0],
+        ),
         JobStep::Report => (is_queued || phase == DEAD, [DEAD, 0]),
         JobStep::End => (!is_queued, [ENDED, 0]),
     }

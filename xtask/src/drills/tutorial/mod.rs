@@ -67,6 +67,7 @@ const STEPS: &[Step] = &[
         "the bank pays twice",
         &["bob has 30", "command 2 paid: true", "bob has 60"],
     ),
+    Page("test the bank", &["test replicas_agree ... ok"]),
 ];
 /// State of the hosts, for failure reports.
 const REPORT: &str = "tail logs/*; for id in 1 2 3; do ssh node$id tail ticker/log || true; done";
