@@ -78,9 +78,11 @@ impl<D> StateBuilder<D> {
     /// Carries out work that commands of the state `name` have queued, such as mails. `apply` stores each effect in the
     /// state under an id, and one node runs it at least once: the leader of the state.
     ///
-    /// `pending` returns up to so many of the oldest effects, with their ids. `run` carries one out, and returns the
-    /// command that removes it from the state. Up to 64 run at a time, on the runtime. After an error, a panic or 60 s
-    /// the effect runs again, with pauses of up to 30 s. A node that loses the lead drops its futures.
+    /// `pending` gets the state and a maximum count, and returns at most that many of the oldest effects with their ids.
+    /// `run` carries out one effect, and returns the command that removes it from the state.
+    ///
+    /// Up to 64 effects run at a time, on the runtime, so `run` must not block. An effect runs again after an error, a
+    /// panic or 60 s, with pauses of up to 30 s. A node that is the leader no longer drops the futures of `run`.
     pub fn effects<S, E, F>(
         mut self,
         name: &str,
