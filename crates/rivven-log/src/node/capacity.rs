@@ -1,6 +1,9 @@
 //! [`Capacity`]: how much a store has, and how much more it may take. No I/O happens here.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use rivven_cluster::disk::Space;
 
@@ -92,6 +95,9 @@ impl Capacity {
 pub(super) struct Usage {
     used: AtomicU64,
     limit: AtomicU64,
+    /// Held while `used` changes together with the sizes of the replicas. Otherwise a measurement could miss a write,
+    /// or count it twice. Locked before the state of a replica.
+    counting: Mutex<()>,
 }
 
 impl Usage {
@@ -99,15 +105,23 @@ impl Usage {
         Self {
             used: AtomicU64::new(0),
             limit: AtomicU64::new(u64::MAX),
+            counting: Mutex::new(()),
         }
     }
 
-    pub(super) fn set(&self, capacity: &Capacity) {
+    /// Replaces the count with the result of `measure`, which sums the sizes of the replicas and does no I/O.
+    pub(super) fn recount(&self, measure: impl FnOnce() -> Capacity) -> Capacity {
+        let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
+        let capacity = measure();
         self.used.store(capacity.used, Relaxed);
         self.limit.store(capacity.limit, Relaxed);
+        capacity
     }
 
-    pub(super) fn add(&self, bytes: u64) {
+    /// Counts a write of `bytes`, synced or not. `grow_replica` adds it to the size that [`Self::recount`] reads.
+    pub(super) fn add(&self, bytes: u64, grow_replica: impl FnOnce()) {
+        let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
+        grow_replica();
         self.used.fetch_add(bytes, Relaxed);
     }
 

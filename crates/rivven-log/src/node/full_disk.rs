@@ -28,20 +28,16 @@ impl Node {
             store.limit_memory(memory_bytes);
             let raft_bytes = store.dir().map_or(0, |dir| raft_reserve.bytes_at(dir));
             let space = store.space();
-            let size =
-                |replica: &Arc<Replica>| lock(&replica.state).summary.map_or(0, |summary| summary.bytes);
-            let capacity = Capacity::new(
-                replicas.all().iter().map(size).sum(),
-                max_bytes,
-                space,
-                raft_bytes,
-            );
-            store.keep_free(capacity.reserve);
-            capacity
+            let empty = Capacity::new(0, max_bytes, space, raft_bytes);
+            store.keep_free(empty.reserve);
+            empty
         };
-        let capacity = self.tasks.blocking(measure).await.ok()?;
-        self.usage.set(&capacity);
-        Some(capacity)
+        let empty = self.tasks.blocking(measure).await.ok()?;
+        let size = |replica: &Arc<Replica>| lock(&replica.state).summary.map_or(0, |summary| summary.bytes);
+        Some(self.usage.recount(|| Capacity {
+            used: self.replicas.all().iter().map(size).sum(),
+            ..empty
+        }))
     }
 
     /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it. Ends

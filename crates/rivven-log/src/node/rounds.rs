@@ -247,8 +247,12 @@ impl Stored {
             Ok((answers, appended.transpose()?.flatten()))
         });
         storage.is_at_limit = false;
-        node.usage
-            .add(storage.summary().bytes.saturating_sub(bytes_before));
+        let bytes = storage.summary().bytes;
+        node.usage.add(bytes.saturating_sub(bytes_before), || {
+            if let Some(summary) = &mut lock(&replica.state).summary {
+                summary.bytes = bytes;
+            }
+        });
         let (answers, appended) = written.map_err(|error| node.fail(replica, &error)).ok()?;
         Some(Self {
             has_changed: storage.last() != before,

@@ -336,7 +336,7 @@ pub(super) struct State {
     pub(super) is_closing: bool,
     /// Beginning of the last scrub that included it.
     pub(super) scrubbed: Option<Instant>,
-    /// State of the storage after its last synced change.
+    /// State of the storage after its last synced change. Its size includes writes that are not synced yet.
     pub(super) summary: Option<Summary>,
     pub(super) leading: Option<Leading>,
     /// Last leadership that was given up because of a full disk, and the time of that.

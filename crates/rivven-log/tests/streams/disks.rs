@@ -152,6 +152,31 @@ async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_write_counts_against_the_limit_while_it_waits_for_its_sync() {
+    let rig = Rig::start_with(3, |options| options.max_bytes = Some(200_000)).await;
+    rig.has_level_7().await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    rig.whole(10).await;
+    let set_hanging = |hangs| {
+        rig.nodes
+            .values()
+            .for_each(|node| node.disk.hangs.store(hangs, SeqCst))
+    };
+    set_hanging(true);
+    let measured = async {
+        until("a measurement has the write", || rig.problem("store-nearly-full")).await;
+        set_hanging(false);
+    };
+    tokio::join!(append(&log, 10..20), measured);
+    rig.whole(20).await;
+    assert_eq!(
+        log.append("refused").await.unwrap_err().outcome(),
+        Outcome::NotDone
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
     let rig = Rig::start(3).await;
     let log = rig.create(&[]).await;
