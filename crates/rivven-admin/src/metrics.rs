@@ -46,6 +46,12 @@ const MAX_TOPICS_OR_GROUPS: usize = MAX_SERIES / 4;
 /// Time after its last report at which the series of a topic or group is removed.
 const EXPIRY: Duration = Duration::from_secs(300);
 
+/// The same time while a new series needs the room. Reports come at least once a minute.
+const CROWDED_EXPIRY: Duration = Duration::from_secs(90);
+
+/// Shortest pause between two searches for room, each of which visits all series of topics and groups.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+
 /// Recorder of the metrics that libraries report to the `metrics` facade. Clones share their state.
 ///
 /// Call [`MetricsRecorder::install`] before starting any library that reports metrics, because libraries take their
@@ -67,21 +73,34 @@ struct State {
     /// Series by name, then by labels in the Prometheus format.
     series: BTreeMap<String, BTreeMap<String, Entry>>,
     count: usize,
+    /// Time of the last search for room.
+    searched: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Entry {
     series: Series,
-    expires: Option<Instant>,
+    /// Time of the last report of a topic or group.
+    reported: Option<Instant>,
 }
 
 impl State {
-    /// Removes the series of topics and groups that are no longer reported.
-    fn remove_expired(&mut self, now: Instant) {
+    /// Whether the metric `name` can have the series of another topic or group, if need be in place of one that is gone.
+    fn makes_room(&mut self, name: &str, now: Instant) -> bool {
+        let has_room = |state: &Self| state.series.get(name).map_or(0, BTreeMap::len) < MAX_TOPICS_OR_GROUPS;
+        if !has_room(self) && self.searched.is_none_or(|at| now - at >= SEARCH_PAUSE) {
+            self.searched = Some(now);
+            self.remove_unreported(now, CROWDED_EXPIRY);
+        }
+        has_room(self)
+    }
+
+    /// Removes the series of topics and groups that were not reported for `expiry`.
+    fn remove_unreported(&mut self, now: Instant, expiry: Duration) {
         for name in PER_TOPIC_OR_GROUP {
             if let Some(entries) = self.series.get_mut(name) {
                 let before = entries.len();
-                entries.retain(|_, entry| entry.expires.is_none_or(|at| now < at));
+                entries.retain(|_, entry| entry.reported.is_none_or(|at| now - at < expiry));
                 self.count -= before - entries.len();
             }
         }
@@ -123,7 +142,7 @@ impl MetricsRecorder {
     fn render_if(&self, is_shown: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
         let mut state = self.state();
-        state.remove_expired(Instant::now());
+        state.remove_unreported(Instant::now(), EXPIRY);
         for (name, series) in state.series.iter().filter(|(name, _)| is_shown(name)) {
             if let Some(metric) = names::of_library(name) {
                 let prefixed = names::prefixed(name);
@@ -152,19 +171,17 @@ impl MetricsRecorder {
     fn series(&self, key: &Key, make: impl FnOnce(Option<Unit>) -> Series) -> Option<Series> {
         let name = plain(key.name());
         let labels = labels(key);
-        let is_per_topic_or_group = PER_TOPIC_OR_GROUP.contains(&name.as_str());
-        let expires = is_per_topic_or_group.then(|| Instant::now() + EXPIRY);
+        let reported = PER_TOPIC_OR_GROUP.contains(&name.as_str()).then(Instant::now);
         let mut state = self.state();
         let known = state
             .series
             .get_mut(&name)
             .and_then(|entries| entries.get_mut(&labels));
         if let Some(known) = known {
-            known.expires = expires;
+            known.reported = reported;
             return Some(known.series.clone());
         }
-        let of_name = state.series.get(&name).map_or(0, BTreeMap::len);
-        if state.count >= MAX_SERIES || (is_per_topic_or_group && of_name >= MAX_TOPICS_OR_GROUPS) {
+        if reported.is_some_and(|now| !state.makes_room(&name, now)) || state.count >= MAX_SERIES {
             self.0.refused.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -173,7 +190,7 @@ impl MetricsRecorder {
         state.count += 1;
         let same_name = state.series.entry(name).or_default();
         let series = made.clone();
-        same_name.insert(labels, Entry { series, expires });
+        same_name.insert(labels, Entry { series, reported });
         Some(made)
     }
 }

@@ -24,7 +24,7 @@ use self::group::Group;
 pub(crate) use self::{timers::Timers, usage::Room};
 use crate::{
     assign::Lookup,
-    record::{Record, active_key, encode, member_key, quota_bytes},
+    record::{Record, active_key, encode, idle_key, member_key, quota_bytes},
     wire::{Answer, Request, Step},
 };
 
@@ -138,8 +138,8 @@ impl Coordinator {
         }
         let mut ops = Vec::new();
         let mut bytes = 0;
-        // There must be room for a record, and for the key `active`.
-        let has_room = |ops: &[KvOp], bytes| ops.len() + 2 <= MAX_WRITE_OPS && bytes < MAX_WRITE_BYTES;
+        // There must be room for a record, and for the keys `idle` and `active`.
+        let has_room = |ops: &[KvOp], bytes| ops.len() + 3 <= MAX_WRITE_OPS && bytes < MAX_WRITE_BYTES;
         while has_room(&ops, bytes)
             && let Some(name) = self.queue.pop_front()
         {
@@ -161,6 +161,10 @@ impl Coordinator {
                 });
             }
             if ops.len() > before {
+                // A member that commits nothing and leaves at once has still used the group.
+                if !std::mem::replace(&mut group.is_unmarked, true) {
+                    ops.push(KvOp::delete(idle_key(&name)));
+                }
                 ops.push(match group.is_empty() {
                     true => KvOp::delete(active_key(&name)),
                     false => KvOp::put(active_key(&name), encode(&())),
@@ -241,13 +245,6 @@ impl Coordinator {
 
     pub(crate) fn members(&self) -> usize {
         self.groups.values().map(Group::members).sum()
-    }
-
-    /// Groups with their numbers of members.
-    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&str, usize)> {
-        self.groups
-            .iter()
-            .map(|(name, group)| (name.as_str(), group.members()))
     }
 
     fn enqueue(&mut self, name: &str) {

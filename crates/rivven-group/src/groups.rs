@@ -4,17 +4,20 @@
     reason = "`Group` describes the errors of all methods"
 )]
 
+pub(crate) mod scan;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use rivven_cluster::{
-    Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn, WriteError,
+    Client, Cluster, Consistency, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn, TopicId, WriteError,
 };
 
+use self::scan::{GroupInfo, GroupScan};
 use crate::{
     error::GroupError,
     link::Link,
     offsets::{MAX_TXN_OPS, puts},
-    record::{self, GROUPS, Record, decode_offset},
+    record::{self, Record, decode_offset},
     types::{Assignment, Offset, PartitionId, check_group_name},
 };
 
@@ -47,27 +50,31 @@ impl Groups {
         Ok(Group { name, link })
     }
 
-    /// Names of all groups, sorted. Takes one read for each, and the permission to read `rivven/groups/`.
+    /// Names of all groups, sorted. Takes the permission to read `rivven/groups/`.
     pub async fn list(&self) -> Result<Vec<String>, GroupError> {
-        group_names(&self.0.kv, Consistency::Linearizable).await
+        let mut names = Vec::new();
+        let mut scan = self.scan("");
+        while let Some((key, _)) = scan.next_key().await? {
+            if let Some((name, _)) = record::split_key(&key) {
+                scan.skip_past(name);
+                names.push(name.to_owned());
+            }
+        }
+        names.sort();
+        Ok(names)
     }
-}
 
-/// Names of all groups, sorted. Reads only the first key of each.
-pub(crate) async fn group_names(kv: &Kv, consistency: Consistency) -> Result<Vec<String>, GroupError> {
-    let mut names = Vec::new();
-    let mut range = KeyRange::prefix(GROUPS);
-    while let Some((key, _)) = kv.range(&range, None, 1, consistency).await?.entries.pop() {
-        let (name, rest) = record::group_and_rest(&key);
-        names.extend(
-            name.filter(|name| check_group_name(name).is_ok())
-                .map(str::to_owned),
-        );
-        range = rest;
-        tokio::task::coop::consume_budget().await;
+    /// Subscriptions and offsets of the groups whose names begin with `prefix`. Takes the permission to read
+    /// `rivven/groups/PREFIX`.
+    #[must_use]
+    pub fn scan(&self, prefix: &str) -> GroupScan {
+        let mut scan = GroupScan::new(&self.0.kv, prefix, Consistency::Linearizable);
+        // No name has a slash, but the keys of a group do.
+        if let Some((group, _)) = prefix.split_once('/') {
+            scan.skip_past(group);
+        }
+        scan
     }
-    names.sort();
-    Ok(names)
 }
 
 /// One group. From [`Groups::group`]; cheap to clone.
@@ -132,7 +139,7 @@ impl Group {
         }
         let mut has_offsets = false;
         if let Some(id) = last.and_then(|last| last.topic) {
-            let prefix = format!("{}{}/", record::offsets_prefix(&self.name), id.0);
+            let prefix = record::topic_offsets_prefix(&self.name, id);
             has_offsets = !kv.list(&prefix, 1, Consistency::Linearizable).await?.is_empty();
         }
         let last = last.filter(|_| !has_offsets);
@@ -151,6 +158,14 @@ impl Group {
             Err(WriteError::Refused(_)) if has_offsets => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Subscriptions and offsets; `None` if the group does not exist.
+    pub async fn info(&self) -> Result<Option<GroupInfo>, GroupError> {
+        let prefix = format!("{}/", self.name);
+        GroupScan::new(&self.link.kv, &prefix, Consistency::Linearizable)
+            .next()
+            .await
     }
 
     /// Members at one moment, sorted by name.
@@ -181,7 +196,7 @@ impl Group {
         entry.map(|entry| decode_offset(&key, &entry.value)).transpose()
     }
 
-    /// All committed offsets at one moment, including those of deleted topics.
+    /// All committed offsets at one moment. Those of a deleted topic are deleted within three minutes.
     pub async fn offsets(&self) -> Result<BTreeMap<PartitionId, Offset>, GroupError> {
         let prefix = record::offsets_prefix(&self.name);
         let entries = self
@@ -201,7 +216,17 @@ impl Group {
 
     /// Sets offsets of a group without members, or fails with [`GroupError::NotEmpty`]. Each 128 are set atomically.
     pub async fn reset(&self, offsets: &[(PartitionId, Offset)]) -> Result<(), GroupError> {
-        for puts in puts(&self.name, offsets)?.chunks(MAX_TXN_OPS) {
+        let mut puts = puts(&self.name, offsets)?;
+        if puts.is_empty() {
+            return Ok(());
+        }
+        // An expiry that is under way fails without its mark, so it cannot delete the new offsets.
+        let unmark = KvOp::delete(record::idle_key(&self.name));
+        match puts.len() < MAX_TXN_OPS {
+            true => puts.push(unmark),
+            false => self.while_empty(vec![unmark]).await?,
+        }
+        for puts in puts.chunks(MAX_TXN_OPS) {
             self.while_empty(puts.to_vec()).await?;
         }
         Ok(())
@@ -212,22 +237,53 @@ impl Group {
     /// Each 10,000 offsets are deleted atomically. If it fails in between, the group still exists with the rest.
     pub async fn delete(&self) -> Result<(), GroupError> {
         let range = KeyRange::prefix(record::group_prefix(&self.name));
-        loop {
-            let range = range.clone();
-            let results = self.while_empty(vec![KvOp::DeleteRange { range }]).await?;
-            if !matches!(results.first(), Some(KvOpResult::Deleted { more: true, .. })) {
-                return Ok(());
-            }
-        }
+        self.while_empty(vec![KvOp::DeleteRange { range }]).await
     }
 
-    async fn while_empty(&self, ops: Vec<KvOp>) -> Result<Vec<KvOpResult>, GroupError> {
+    /// Deletes the offsets in the topic with this name and id, as if the group had never read it. The group may have
+    /// members that read other topics.
+    ///
+    /// Fails with [`GroupError::NotEmpty`] if a member subscribes to the topic, or the members change meanwhile.
+    pub async fn delete_offsets(&self, topic: &str, id: TopicId) -> Result<(), GroupError> {
+        let kv = &self.link.kv;
+        // Every write of a member replaces this key.
+        let active_key = record::active_key(&self.name);
+        let active = kv.get(&active_key, Consistency::Linearizable).await?;
+        let reads_topic = |member: &MemberInfo| {
+            let mut owned = member.assignment.partitions.keys().chain(&member.revoking);
+            member.topics.iter().any(|name| name == topic)
+                || owned.any(|partition| partition.topic == Some(id))
+        };
+        if active.is_some() && self.describe().await?.iter().any(reads_topic) {
+            return Err(GroupError::NotEmpty);
+        }
+        let revision = active.map_or(0, |entry| entry.mod_revision);
+        let range = KeyRange::prefix(record::topic_offsets_prefix(&self.name, id));
+        let txn = KvTxn::new()
+            .when(KvCompare::mod_revision(active_key, revision))
+            .then(KvOp::DeleteRange { range })
+            .then(KvOp::delete(record::began_key(&self.name, topic)));
+        complete(kv, txn).await
+    }
+
+    async fn while_empty(&self, ops: Vec<KvOp>) -> Result<(), GroupError> {
         let mut txn = KvTxn::new().when(KvCompare::absent(record::active_key(&self.name)));
         txn.then = ops;
-        let committed = self.link.kv.txn(txn).await?;
-        committed
-            .succeeded
-            .then_some(committed.results)
-            .ok_or(GroupError::NotEmpty)
+        complete(&self.link.kv, txn).await
+    }
+}
+
+/// Commits `txn`, and repeats it until the ranges that it deletes are empty. Its condition is about the members, so it
+/// fails with [`GroupError::NotEmpty`].
+pub(crate) async fn complete(kv: &Kv, txn: KvTxn) -> Result<(), GroupError> {
+    loop {
+        let committed = kv.txn(txn.clone()).await?;
+        if !committed.succeeded {
+            return Err(GroupError::NotEmpty);
+        }
+        let has_more = |result: &KvOpResult| matches!(result, KvOpResult::Deleted { more: true, .. });
+        if !committed.results.iter().any(has_more) {
+            return Ok(());
+        }
     }
 }

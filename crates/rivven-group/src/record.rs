@@ -3,14 +3,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use rivven_cluster::{KeyRange, KvCompare, KvOp, KvTxn, LeaderEpoch, NodeId, TopicId};
+use rivven_cluster::{KvCompare, KvOp, KvTxn, LeaderEpoch, NodeId, TopicId};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use crate::{
     error::GroupError,
     planted::is_planted,
     types::{
-        Assignment, Grants, MAX_NAME_BYTES, MAX_SHARE, Offset, PartitionId, Sources, TIMEOUTS, check_topics,
+        Assignment, Grants, MAX_NAME_BYTES, MAX_SHARE, Offset, PartitionId, Sources, TIMEOUTS,
+        check_group_name, check_topics,
     },
 };
 
@@ -74,6 +75,13 @@ impl Record {
             && record.sources.check().is_ok()
             && check_topics(record.topics.values().map(String::as_str)).is_ok();
         is_valid.then_some(record).ok_or_else(|| unreadable(key))
+    }
+
+    /// Decodes only the subscription, which precedes the partitions.
+    pub(crate) fn decode_sources(key: &str, value: &[u8]) -> Result<Sources, GroupError> {
+        let (_id, _attempt, sources): (Option<String>, u64, Sources) = decode(key, value)?;
+        sources.check().map_err(|_| unreadable(key))?;
+        Ok(sources)
     }
 
     pub(crate) fn assignment(&self) -> Assignment {
@@ -198,6 +206,11 @@ pub(crate) fn active_key(group: &str) -> String {
     format!("{GROUPS}{group}/active")
 }
 
+/// Key of the time at which the coordinator has found `group` without members. Written only while groups expire.
+pub(crate) fn idle_key(group: &str) -> String {
+    format!("{GROUPS}{group}/idle")
+}
+
 /// Key of a [`Record`]. An empty `name` gives the prefix of all.
 pub(crate) fn member_key(group: &str, name: &str) -> String {
     format!("{GROUPS}{group}/members/{name}")
@@ -212,9 +225,13 @@ pub(crate) fn offsets_prefix(group: &str) -> String {
     format!("{GROUPS}{group}/offsets/")
 }
 
+pub(crate) fn topic_offsets_prefix(group: &str, TopicId(topic): TopicId) -> String {
+    format!("{}{topic}/", offsets_prefix(group))
+}
+
 pub(crate) fn offset_key(group: &str, PartitionId { topic, number }: PartitionId) -> String {
     match topic {
-        Some(TopicId(topic)) => format!("{}{topic}/{number}", offsets_prefix(group)),
+        Some(topic) => format!("{}{number}", topic_offsets_prefix(group, topic)),
         None => format!("{}shards/{number}", offsets_prefix(group)),
     }
 }
@@ -229,15 +246,8 @@ pub(crate) fn partition_of(suffix: &str) -> Option<PartitionId> {
     })
 }
 
-/// Group of `key` if it has one, and the keys of all groups that follow.
-pub(crate) fn group_and_rest(key: &str) -> (Option<&str>, KeyRange) {
-    let all = KeyRange::prefix(GROUPS);
-    match key.strip_prefix(GROUPS).and_then(|rest| rest.split_once('/')) {
-        // `0` is the character after `/`.
-        Some((group, _)) => {
-            let rest = KeyRange::from_to(format!("{GROUPS}{group}0"), all.end().unwrap_or_default());
-            (Some(group), rest)
-        }
-        None => (None, all.after(key)),
-    }
+/// Group of `key`, and the rest of the key after [`group_prefix`]. `None` for a stray key.
+pub(crate) fn split_key(key: &str) -> Option<(&str, &str)> {
+    let parts = key.strip_prefix(GROUPS)?.split_once('/');
+    parts.filter(|(group, _)| check_group_name(group).is_ok())
 }

@@ -1,5 +1,6 @@
 //! [`serve`]: the handler of heartbeats on a node.
 
+mod cleanup;
 mod report;
 pub(crate) mod state;
 mod writer;

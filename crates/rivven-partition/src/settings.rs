@@ -12,8 +12,9 @@ use thiserror::Error;
 
 use self::{
     keys::{
-        CLIENT_APPENDS, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key, LEADER_LEASE, MIN_IN_SYNC,
-        REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD, STATE_SIZE, Scope, ZONES,
+        CLIENT_APPENDS, GROUP_RETENTION, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key,
+        LEADER_LEASE, MIN_IN_SYNC, REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD,
+        STATE_SIZE, Scope, ZONES,
     },
     policy::InSyncRule,
 };
@@ -180,7 +181,7 @@ impl Settings {
     #[must_use]
     pub fn quantity(&self, key: &str) -> Option<u64> {
         match key {
-            RETENTION_TIME => units::millis(self.get(key)?),
+            RETENTION_TIME | GROUP_RETENTION => units::millis(self.get(key)?),
             RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE => units::bytes(self.get(key)?),
             _ => None,
         }

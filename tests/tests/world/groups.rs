@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{Cluster, Consistency, StartError, TopicSpec};
-use rivven_group::{Claim, GroupError, Groups, MemberId, Subscription};
+use rivven_group::{Claim, GroupError, Groups, MemberId, PartitionId, Subscription};
 use rivven_sim::{Faults, Host, World, run};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -291,5 +291,63 @@ fn a_dead_member_expires_although_the_coordinator_restarts_within_each_session()
             seen = group.heartbeat(&alive, seen.epoch, None, None).await.unwrap();
         }
         assert_eq!(seen.partitions.len(), 2, "{:?}", group.describe().await);
+    });
+}
+
+#[test]
+fn offsets_go_with_their_topic_and_idle_groups_expire_once_an_operator_opts_in() {
+    run(0, |world| async move {
+        let nodes = world.cluster(3, |node| async move {
+            let cluster = Cluster::start(node.config()).await?;
+            rivven_group::serve(&cluster).unwrap();
+            Ok::<_, StartError>(cluster)
+        });
+        let nodes = nodes.await;
+        let topics = nodes[0].cluster().unwrap().partitions();
+        let groups = Groups::from(&world.client().await);
+        let group = |name: &str| groups.group(name).unwrap();
+        let kept = topics.create_topic("kept", TopicSpec::new(1)).await.unwrap();
+        let gone = topics.create_topic("gone", TopicSpec::new(1)).await.unwrap();
+        let offsets = [kept, gone].map(|topic| (PartitionId::of(topic, 0), 7.into()));
+        for name in ["idle", "nightly", "reset", "running"] {
+            group(name).reset(&offsets).await.unwrap();
+        }
+        group("orphan").reset(&offsets[1..]).await.unwrap();
+        let mut running = group("running")
+            .join(Subscription::topics(["kept"]))
+            .await
+            .unwrap();
+        let _claim = running.next().await.unwrap();
+
+        topics.delete_topic("gone").await.unwrap();
+        sleep(15 * SECOND).await;
+        let all = ["idle", "nightly", "reset", "running"];
+        assert_eq!(groups.list().await.unwrap(), all);
+        for name in all {
+            assert_eq!(Vec::from_iter(group(name).offsets().await.unwrap()), offsets[..1]);
+        }
+
+        let setting = ("group-retention-time".to_owned(), Some("30s".to_owned()));
+        topics.configure([setting].into()).await.unwrap();
+        sleep(10 * SECOND).await;
+        // The next coordinator continues with the marks, and one wrong clock expires nothing.
+        let first = coordinator(&nodes).await;
+        nodes[first].kill().await;
+        nodes[first].boot().await;
+        sleep(10 * SECOND).await;
+        nodes[coordinator(&nodes).await].set_clock_offset_ms(3_600_000);
+        sleep(6 * SECOND).await;
+        assert_eq!(groups.list().await.unwrap(), all);
+        nodes.iter().for_each(|node| node.set_clock_offset_ms(0));
+        let nightly = group("nightly")
+            .join(Subscription::topics(["kept"]))
+            .await
+            .unwrap();
+        nightly.leave().await.unwrap();
+        group("reset").reset(&offsets[..1]).await.unwrap();
+        sleep(20 * SECOND).await;
+        assert_eq!(groups.list().await.unwrap(), ["nightly", "reset", "running"]);
+        sleep(25 * SECOND).await;
+        assert_eq!(groups.list().await.unwrap(), ["running"]);
     });
 }

@@ -215,7 +215,7 @@ pub struct GroupSummaryBody {
     pub topics: Vec<String>,
     /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
     pub lag: Option<u64>,
-    /// Reason why the keys of this group cannot be read, with the remedy. The other figures are then missing.
+    /// Reason why the keys of this group cannot be read, with the remedy. The other figures are then incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -232,6 +232,9 @@ pub struct GroupBody {
     pub lag: Option<u64>,
     /// Partitions or shards with an owner or an offset.
     pub partitions: Vec<GroupPartitionBody>,
+    /// Topics of `partitions` to which none of its members subscribes. They do not count in `lag`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_topics: Vec<String>,
 }
 
 /// Progress of a group in one partition or shard.
@@ -284,4 +287,20 @@ pub struct ResetPartitionBody {
 pub struct DeletedGroupBody {
     /// Name of the group.
     pub name: String,
+}
+
+/// Answer of `DELETE /v1/groups`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedGroupsBody {
+    /// Groups that were deleted, or with `topic` those whose offsets in it were.
+    pub deleted: Vec<String>,
+    /// Number of their offsets that were deleted.
+    pub offsets: u64,
+    /// Groups that were kept, because they have members, or with `topic` members that subscribe to it.
+    pub in_use: Vec<String>,
+    /// Value of `start_after` for the next request, if further groups may match.
+    pub next: Option<String>,
+    /// Whether nothing was changed, because of `plan=true`.
+    pub is_plan: bool,
 }

@@ -1,5 +1,7 @@
 //! Consumer groups of `rivven-group`, with their lag in the partitions of `rivven-log`.
 
+pub(crate) mod bulk;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -9,14 +11,15 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
-use rivven_cluster::TopicId;
-use rivven_group::{Group, GroupError, Groups, PartitionId};
+use rivven_cluster::{PartitionMap, TopicId};
+use rivven_group::{Group, GroupError, GroupInfo, Groups, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
 
+use self::bulk::unknown_group;
 use super::{Api, Params, Prepared, answer, records};
 use crate::{
     access::check::check_keys,
@@ -28,7 +31,7 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Number of partitions or groups that are asked at a time.
+/// Number of partitions that are asked at a time.
 const AT_ONCE: usize = 64;
 
 /// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
@@ -66,63 +69,70 @@ pub(crate) fn list(_: &mut Params<'_>) -> Prepared<GroupsBody> {
 
 async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
     let groups = Groups::from(&api.cluster);
-    let names = groups.list().await?.into_iter().map(|name| groups.group(name));
-    let reads = names
-        .collect::<Result<Vec<_>, _>>()?
-        .into_iter()
-        .map(|group| listed(Arc::clone(&api), group));
-    let rows: Vec<_> = stream::iter(Vec::from_iter(reads))
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
-    let mut all = Vec::new();
-    let mut unreadable = Vec::new();
-    for row in rows {
-        match row {
-            Listed::Read(group) => all.push(group),
-            Listed::Unreadable(summary) => unreadable.push(summary),
-        }
+    let map = api.cluster.partitions().assignments();
+    // The groups are read twice, so that the offsets of only one are in memory.
+    let mut topics = BTreeSet::new();
+    let mut scan = groups.scan("");
+    while let Some(group) = scan.next().await? {
+        topics.extend(topics_of(&group, &map));
     }
-    add_lag(&api, &mut all).await;
-    let summary = |group: GroupBody| {
-        let topics: BTreeSet<_> = group
-            .partitions
-            .into_iter()
-            .filter_map(|partition| partition.topic)
-            .collect();
-        let members = group.members.len() as u64;
-        let topics = topics.into_iter().collect();
-        GroupSummaryBody {
-            name: group.name,
-            members,
-            topics,
-            lag: group.lag,
-            error: None,
-        }
-    };
-    let mut groups: Vec<_> = all.into_iter().map(summary).chain(unreadable).collect();
+    let partitions = topics.iter().flat_map(|name| {
+        let count = map.topic(name).map_or(0, |topic| topic.partition_count());
+        (0..count).map(|number| (name.clone(), number))
+    });
+    let partitions = partitions.collect();
+    let ranges = ask_leaders(&api, partitions).await;
+    let mut scan = groups.scan("");
+    let mut groups = Vec::new();
+    while let Some(group) = scan.next().await? {
+        groups.push(summary(group, &map, &ranges));
+    }
     groups.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(GroupsBody { groups })
 }
 
-/// Group in a listing. A client may write the keys of its group, so one that is unreadable must not hide the others.
-enum Listed {
-    Read(GroupBody),
-    Unreadable(GroupSummaryBody),
+/// Existing topics that `group` subscribes to, or has offsets in.
+fn topics_of(group: &GroupInfo, map: &PartitionMap) -> BTreeSet<String> {
+    let ids: BTreeSet<_> = group.offsets.keys().filter_map(|id| id.topic).collect();
+    let with_offsets = ids.into_iter().filter_map(|id| map.topic_of(id));
+    let subscribed = group.topics.iter().filter_map(|name| map.topic(name));
+    with_offsets
+        .chain(subscribed)
+        .map(|topic| topic.name.to_string())
+        .collect()
 }
 
-async fn listed(api: Arc<Api>, group: Group) -> Result<Listed, GroupError> {
-    let name = group.name().to_owned();
-    match progress(api, group).await {
-        Err(error @ GroupError::Unreadable { .. }) => Ok(Listed::Unreadable(GroupSummaryBody {
-            name,
-            members: 0,
-            topics: Vec::new(),
-            lag: None,
-            error: Some(error.to_string()),
-        })),
-        read => read.map(Listed::Read),
+/// Row of a listing. A client may write the keys of its group, so one that is unreadable must not hide the others.
+fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummaryBody {
+    let topics = topics_of(&group, map);
+    let lag_in = |name: &String| {
+        let topic = map.topic(name)?;
+        let lags = (0..topic.partition_count()).map(|number| {
+            let range = ranges.get(&(name.clone(), number))?.as_ref()?;
+            lag_of(
+                range,
+                group.offsets.get(&PartitionId::of(topic.id, number)).copied(),
+            )
+        });
+        lags.sum::<Option<u64>>()
+    };
+    let lag: Option<u64> = topics
+        .iter()
+        .filter(|name| !group.has_left(name))
+        .map(lag_in)
+        .sum();
+    GroupSummaryBody {
+        lag: lag.filter(|_| !group.has_shards && group.unreadable.is_none()),
+        name: group.name,
+        members: group.members,
+        topics: topics.into_iter().collect(),
+        error: group.unreadable.map(|error| error.to_string()),
     }
+}
+
+/// Records of `range` after `offset`, deleted ones too. `None` if the offset is beyond the end.
+fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
+    range.end.checked_sub(offset.unwrap_or(range.start))
 }
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
@@ -133,7 +143,7 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
         view_as_node(&api, async move {
             require_existing(&group).await?;
             let mut body = progress(Arc::clone(&node), group).await?;
-            add_lag(&node, std::slice::from_mut(&mut body)).await;
+            add_lag(&node, &mut body).await;
             Ok(body)
         })
         .await
@@ -141,15 +151,11 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<GroupBody> {
 }
 
 async fn require_existing(group: &Group) -> Result<(), ApiError> {
-    if !group.exists().await? {
-        let message = format!("there is no group {}", group.name());
-        return Err(ApiError::not_found(
-            "unknown-group",
-            message,
-            "`rivven-node group list` shows which there are",
-        ));
-    }
-    Ok(())
+    group
+        .exists()
+        .await?
+        .then_some(())
+        .ok_or_else(|| unknown_group(group.name()))
 }
 
 /// Members and offsets of a group, without those of deleted topics. Lists all partitions of its topics, because those that
@@ -168,6 +174,10 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
     }
     let map = api.cluster.partitions().assignments();
     let topics: BTreeSet<TopicId> = partitions.keys().filter_map(|id| id.topic).collect();
+    let names = topics.iter().filter_map(|topic| name_of(&api, *topic));
+    let has_left =
+        |name: &String| !members.is_empty() && members.iter().all(|member| !member.topics.contains(name));
+    let former_topics = names.filter(has_left).collect();
     for topic in topics {
         for number in 0..map.topic_of(topic).map_or(0, |found| found.partition_count()) {
             partitions.entry(PartitionId::of(topic, number)).or_default();
@@ -189,6 +199,7 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
         members: members.into_iter().map(|member| member.name).collect(),
         lag: None,
         partitions: partitions.collect(),
+        former_topics,
     })
 }
 
@@ -203,33 +214,33 @@ fn name_of(api: &Api, topic: TopicId) -> Option<String> {
     )
 }
 
-/// Asks the leader of each partition once for its offsets.
-async fn add_lag(api: &Api, groups: &mut [GroupBody]) {
-    let partitions = groups.iter().flat_map(|group| &group.partitions);
-    let keys: BTreeSet<_> = partitions
-        .filter_map(|of| Some((of.topic.clone()?, of.partition)))
-        .collect();
+async fn add_lag(api: &Api, group: &mut GroupBody) {
+    let key = |of: &GroupPartitionBody| Some((of.topic.clone()?, of.partition));
+    let partitions = group.partitions.iter().filter_map(key).collect();
+    let ranges = ask_leaders(api, partitions).await;
+    for of in &mut group.partitions {
+        if let Some(Some(range)) = key(of).and_then(|key| ranges.get(&key)) {
+            of.start = Some(range.start);
+            of.end = Some(range.end);
+            of.lag = lag_of(range, of.offset);
+        }
+    }
+    let counts = |of: &&GroupPartitionBody| {
+        of.topic
+            .as_ref()
+            .is_none_or(|topic| !group.former_topics.contains(topic))
+    };
+    group.lag = group.partitions.iter().filter(counts).map(|of| of.lag).sum();
+}
+
+/// Offsets of the records by topic and partition; `None` if the leader has not answered.
+type Ranges = BTreeMap<(String, u32), Option<Range<u64>>>;
+
+async fn ask_leaders(api: &Api, partitions: Vec<(String, u32)>) -> Ranges {
     let client = records::client(api);
     let deadline = Instant::now() + OFFSETS_TIME;
-    let asks: Vec<_> = keys
-        .into_iter()
-        .map(|key| offsets_of(client.clone(), key, deadline))
-        .collect();
-    let known: BTreeMap<_, _> = stream::iter(asks).buffer_unordered(AT_ONCE).collect().await;
-    for group in groups {
-        for of in &mut group.partitions {
-            if let Some(Some(Range { start, end })) = of
-                .topic
-                .clone()
-                .and_then(|topic| known.get(&(topic, of.partition)))
-            {
-                let lag = end.checked_sub(of.offset.unwrap_or(*start));
-                (of.start, of.end, of.lag) = (Some(*start), Some(*end), lag);
-            }
-        }
-        let lags = group.partitions.iter().map(|partition| partition.lag);
-        group.lag = lags.sum();
-    }
+    let asks = stream::iter(partitions).map(move |key| offsets_of(client.clone(), key, deadline));
+    asks.buffer_unordered(AT_ONCE).collect().await
 }
 
 async fn offsets_of(

@@ -118,6 +118,15 @@ async fn groups_that_are_no_longer_reported_give_their_room_to_new_ones() {
     assert!(text.contains("\nown{group=\"of the program\"} 3\n"), "{text}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_group_replaces_those_that_are_gone_before_they_expire() {
+    let recorder = MetricsRecorder::default();
+    with_local_recorder(&recorder, || (0..MAX_SERIES).for_each(report_lag));
+    tokio::time::advance(CROWDED_EXPIRY).await;
+    with_local_recorder(&recorder, || report_lag("billing"));
+    assert!(recorder.render().contains("{group=\"billing\"} 7\n"));
+}
+
 #[test]
 fn one_name_is_of_one_kind() {
     let text = recorded(|| {

@@ -20,6 +20,10 @@ pub(super) const RECORD_APPEND: Cost = Cost::APPEND.expanding(16);
 #[cfg(feature = "streams")]
 pub(super) const GROUP_READ: Cost = Cost::READ.building(4 << 20);
 
+/// Deletes a page of groups: their names, and the offsets of the one that is being read.
+#[cfg(feature = "streams")]
+pub(super) const GROUPS_DELETE: Cost = Cost::WRITE.building(1 << 20);
+
 /// Changes a group, or deletes records.
 #[cfg(feature = "streams")]
 pub(super) const SERVICE_WRITE: Cost = Cost::WRITE;

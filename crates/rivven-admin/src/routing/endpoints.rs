@@ -272,6 +272,10 @@ endpoints! {
     #[cfg(feature = "streams")]
     DELETE_GROUP: DELETE "/v1/groups/{*name}", ChangeKeys, SERVICE_WRITE,
         () => DeletedGroupBody, groups::delete, "group.delete";
+    /// Delete many consumer groups without members, or their offsets in one topic.
+    #[cfg(feature = "streams")]
+    DELETE_GROUPS: DELETE "/v1/groups", ChangeKeys, GROUPS_DELETE,
+        () => DeletedGroupsBody, groups::bulk::delete, "group.delete";
 
     // Keys.
     /// List a page of the keys with a prefix, and their values.

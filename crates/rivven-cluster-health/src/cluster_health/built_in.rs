@@ -24,6 +24,7 @@ pub(super) fn groups(survey: &Survey) -> Vec<GroupStatus> {
         let sum = sums.entry(&part.name).or_default();
         sum.name.clone_from(&part.name);
         sum.members = sum.members.max(part.members);
+        sum.summed_groups = sum.summed_groups.max(part.summed_groups);
         sum.lag = sum.lag.saturating_add(part.lag);
     }
     sums.into_values().collect()

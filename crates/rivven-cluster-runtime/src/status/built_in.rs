@@ -13,7 +13,7 @@ use super::{
 const MAX_ROWS: usize = 200;
 
 /// Rows of `rivven-state`, `rivven-log` and `rivven-group` on one node, or of services like them. A node keeps the 200
-/// topics and groups with the most lag.
+/// topics and groups with the most lag, and groups with members before those without.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -47,8 +47,10 @@ impl BuiltInRows {
         self.states.truncate(MAX_ROWS);
         self.topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
         self.topics.truncate(MAX_ROWS);
-        self.groups
-            .sort_by_key(|group| Reverse((group.lag, group.members)));
+        self.groups.sort_by_key(|group| {
+            let is_sum = group.summed_groups.is_some();
+            Reverse((is_sum, group.members > 0, group.lag, group.members))
+        });
         self.groups.truncate(MAX_ROWS);
     }
 }

@@ -37,8 +37,11 @@ pub struct TopicStatus {
 pub struct GroupStatus {
     /// Name of the group.
     pub name: String,
-    /// Number of members. Only the coordinator of the groups counts them.
+    /// Number of members.
     pub members: u64,
     /// Records after its committed offsets. A node counts the partitions that it leads.
     pub lag: u64,
+    /// Set in the one row that sums the groups without members which have no row of their own: their number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summed_groups: Option<u64>,
 }

@@ -37,6 +37,8 @@ pub(super) struct Group {
     /// Whether an unsettled member may be able to advance.
     may_advance: bool,
     pub(super) is_queued: bool,
+    /// Whether a write has deleted the idle mark. None is set while the group has members.
+    pub(super) is_unmarked: bool,
 }
 
 impl Group {

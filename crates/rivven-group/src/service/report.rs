@@ -1,8 +1,10 @@
 //! Figures of the groups for the status and the metrics. Each node counts the lag of the partitions that it leads, from
 //! its own copy of the keys, so no call is needed.
 
+mod rows;
+
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -13,17 +15,9 @@ use rivven_cluster::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::state::{LAG, Service};
-use crate::{
-    error::GroupError,
-    groups::group_names,
-    lock,
-    record::{active_key, decode_offset, offsets_prefix, partition_of},
-};
-
-/// Shortest pause between two reports, and its multiple of the time that one takes.
-const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_FACTOR: u32 = 100;
+use self::rows::{Row, Rows};
+use super::state::{IDLE, LAG, SUMMED_LAG, Service, pause_after_scan};
+use crate::{error::GroupError, groups::scan::GroupScan, lock, types::PartitionId};
 
 /// Time after which a group with members is named, if it has not committed waiting records.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
@@ -90,36 +84,39 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         tracing::warn!(%error, "the status will lack the groups");
     }
     let mut waiting = Waiting::default();
-    let mut gauges = Vec::new();
-    let mut pause = PAUSE;
+    let mut with_series = BTreeSet::new();
+    let mut took = Duration::ZERO;
     loop {
-        sleep(pause).await;
+        sleep(pause_after_scan(took)).await;
         let began = Instant::now();
-        // The figures of a node that cannot read its keys are left out.
-        let (mut groups, offsets) = lags(&service, &partitions).await.unwrap_or_default();
-        pause = (PAUSE_FACTOR * began.elapsed()).clamp(PAUSE, 12 * PAUSE);
-        let gone = gauges
-            .drain(..)
-            .filter(|name| !groups.contains_key(name))
-            .map(|name| (name, 0));
-        for (name, lag) in gone.chain(groups.iter().map(|(name, group)| (name.clone(), group.lag))) {
-            metrics::gauge!(LAG, "group" => name).set(lag as f64);
-        }
-        gauges.extend(groups.keys().cloned());
-        let stalled = waiting.update(Instant::now(), offsets).and_then(|(group, topic, partition)| {
+        let is_coordinator = lock(&service.active).is_some();
+        let has_figures =
+            is_coordinator || partitions.assignments().leaders_of(service.cluster.me().node) > 0;
+        let Lags { rows, behind } = match has_figures {
+            // The figures of a node that cannot read its keys are left out.
+            true => lags(&service, &partitions).await.unwrap_or_default(),
+            false => Lags::default(),
+        };
+        took = began.elapsed();
+        metrics::gauge!(IDLE).set(if is_coordinator {
+            rows.idle_groups() as f64
+        } else {
+            0.0
+        });
+        let (mut named, sum) = rows.finish();
+        named.retain(|row| row.lag.is_some() || (is_coordinator && row.members > 0));
+        metrics::gauge!(SUMMED_LAG).set(sum.as_ref().map_or(0, |sum| sum.lag) as f64);
+        with_series = set_series(&named, with_series);
+        let stalled = waiting.update(Instant::now(), behind).and_then(|(group, topic, partition)| {
             let topic = partitions.assignments().topic_of(*topic)?.name.to_string();
             Some(format!(
                 "group {group} has members, but its offset of {topic}/{partition} is not at the end, and has not moved \
                  for five minutes; `rivven-node group describe {group}` names the owner"
             ))
         });
-        let stalled = add_members(&service, &mut groups).or(stalled);
-        let named = groups.into_iter().map(|(name, mut group)| {
-            group.name = name;
-            group
-        });
+        let stalled = untaken_claims(&service).or(stalled);
         let mut report = ServiceReport::default();
-        report.built_in.groups = named.collect();
+        report.built_in.groups = named.into_iter().map(GroupStatus::from).chain(sum).collect();
         report.built_in.limit();
         report
             .findings
@@ -128,63 +125,76 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
     }
 }
 
-/// Lag of each group in the partitions that this node leads, and the offsets that members should move.
-async fn lags(
-    service: &Service,
-    partitions: &PartitionManager,
-) -> Result<(BTreeMap<String, GroupStatus>, Vec<(Key, u64)>), GroupError> {
-    let kv = &service.kv;
-    let me = service.cluster.me().node;
-    let mut groups = BTreeMap::<_, GroupStatus>::new();
-    let mut waiting = Vec::new();
-    if partitions.assignments().leaders_of(me) == 0 {
-        return Ok((groups, waiting));
+/// Sets the series of `rows`, and the others of `before` to 0. Returns the groups that have a series now.
+fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for row in rows {
+        let Some(lag) = row.lag else { continue };
+        metrics::gauge!(LAG, "group" => row.name.clone()).set(lag as f64);
+        before.remove(&row.name);
+        names.insert(row.name.clone());
     }
-    for name in group_names(kv, Consistency::Stale).await? {
-        let prefix = offsets_prefix(&name);
-        let entries = kv.list(&prefix, usize::MAX, Consistency::Stale).await?;
-        let has_members = kv.get(&active_key(&name), Consistency::Stale).await?.is_some();
-        let map = partitions.assignments();
-        let cluster = service.cluster.upgrade();
-        let mut topics = BTreeMap::<TopicId, BTreeMap<u32, u64>>::new();
-        for (key, entry) in &entries {
-            if let Some(partition) = key.strip_prefix(&prefix).and_then(partition_of)
-                && let Some(topic) = partition.topic
-                && let Ok(offset) = decode_offset(key, &entry.value)
-            {
-                topics
-                    .entry(topic)
-                    .or_default()
-                    .insert(partition.number, offset.position);
-            }
-        }
-        for (topic, offsets) in topics {
-            let count = map.topic_of(topic).map_or(0, |found| found.partition_count());
-            let led_end = |number| {
-                map.partition_of(topic, number)
-                    .filter(|found| found.leader() == Some(me))?;
-                Some(cluster.as_ref()?.extent((topic, number))?.acknowledged.offset)
-            };
-            for number in 0..count {
-                let Some(end) = led_end(number) else { continue };
-                // A partition without an offset, such as one that was added, is unread.
-                let offset = offsets.get(&number).copied();
-                groups.entry(name.clone()).or_default().lag += end.saturating_sub(offset.unwrap_or(0));
-                let behind = offset.filter(|offset| has_members && *offset != end);
-                waiting.extend(behind.map(|offset| ((name.clone(), topic, number), offset)));
-            }
-        }
+    for name in before {
+        metrics::gauge!(LAG, "group" => name).set(0);
     }
-    Ok((groups, waiting))
+    names
 }
 
-/// Adds the numbers of members, if this node is the coordinator. Returns the message about one that takes no claims.
-fn add_members(service: &Service, groups: &mut BTreeMap<String, GroupStatus>) -> Option<String> {
+/// Progress of the groups in the partitions that this node leads.
+#[derive(Default)]
+struct Lags {
+    rows: Rows,
+    /// Offsets that members should move.
+    behind: Vec<(Key, u64)>,
+}
+
+async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, GroupError> {
+    let me = service.cluster.me().node;
+    let map = partitions.assignments();
+    let led_end = |topic, number| {
+        map.partition_of(topic, number)
+            .filter(|found| found.leader() == Some(me))?;
+        let extent = service.cluster.upgrade()?.extent((topic, number))?;
+        Some((number, extent.acknowledged.offset))
+    };
+    let mut ends_by_topic = BTreeMap::<TopicId, Vec<_>>::new();
+    let mut lags = Lags::default();
+    let mut scan = GroupScan::new(&service.kv, "", Consistency::Stale);
+    while let Some(group) = scan.next().await? {
+        let mut lag = None;
+        for id in group.topics_with_offsets() {
+            let Some(topic) = map
+                .topic_of(id)
+                .filter(|topic| !group.has_left(topic.name.as_str()))
+            else {
+                continue;
+            };
+            let read_ends = || {
+                (0..topic.partition_count())
+                    .filter_map(|number| led_end(id, number))
+                    .collect()
+            };
+            for &mut (number, end) in ends_by_topic.entry(id).or_insert_with(read_ends) {
+                // A partition without an offset, such as one that was added, is unread.
+                let offset = group.offsets.get(&PartitionId::of(id, number)).copied();
+                lag = Some(
+                    end.saturating_sub(offset.unwrap_or(0))
+                        .saturating_add(lag.unwrap_or(0)),
+                );
+                if let Some(offset) = offset.filter(|offset| group.members > 0 && *offset != end) {
+                    lags.behind.push(((group.name.clone(), id, number), offset));
+                }
+            }
+        }
+        lags.rows.add(group, lag);
+    }
+    Ok(lags)
+}
+
+/// Message about a member that takes no claims, if this node is the coordinator.
+fn untaken_claims(service: &Service) -> Option<String> {
     let active = lock(&service.active).clone()?;
     let state = lock(&active.state);
-    for (name, members) in state.core.sizes() {
-        groups.entry(name.to_owned()).or_default().members = members as u64;
-    }
     let ((group, member), count) = state.untaken.first_key_value()?;
     Some(format!(
         "worker {member} of group {group} leaves {count} of its claims untaken, so nobody works on them; restart it, or \

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use rivven_cluster::{Kv, NodeId, SingletonRun, WeakCluster, transport::Rejection};
@@ -22,7 +23,16 @@ rivven_types::define_metrics! {
     MEMBERS = "rivven_group_members", Gauge, &[], "Members of all groups, on the node that coordinates them.";
     LAG = "rivven_group_lag_records", Gauge, &["group"],
         "Records after the committed offsets of a group, summed over the partitions that this node leads.";
+    IDLE = "rivven_group_idle", Gauge, &[], "Groups without members, on the node that coordinates them.";
+    SUMMED_LAG = "rivven_group_summed_lag_records", Gauge, &[],
+        "Lag of the groups without members that have no series of their own, in the partitions that this node leads.";
     EXPIRED = "rivven_group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
+}
+
+/// Pause after a scan of all groups that `took` this long. Scans get a hundredth of the time, between 5 s and a minute.
+pub(super) fn pause_after_scan(took: Duration) -> Duration {
+    took.saturating_mul(100)
+        .clamp(Duration::from_secs(5), Duration::from_secs(60))
 }
 
 pub(super) struct Service {

@@ -16,13 +16,16 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::state::{Active, EXPIRED, MEMBERS, Service, State};
+use super::{
+    cleanup,
+    state::{Active, EXPIRED, MEMBERS, Service, State},
+};
 use crate::{
     coordinator::Coordinator,
     error::GroupError,
-    groups::group_names,
+    groups::scan::GroupScan,
     lock,
-    record::{HEAD, Head, Record, decode, encode, member_key},
+    record::{HEAD, Head, Record, decode, encode, split_key},
     types::TIMEOUTS,
 };
 
@@ -95,7 +98,11 @@ async fn take_over(
     });
     *lock(&service.active) = Some(Arc::clone(&active));
     let _serving = Serving(service);
-    write_changes(&active, kv, partitions, head).await
+    tokio::select! {
+        biased;
+        ended = write_changes(&active, kv, partitions, head) => ended,
+        never = Box::pin(cleanup::run(service, partitions)) => Ok(never),
+    }
 }
 
 /// Stops serving when the job ends or is dropped.
@@ -117,18 +124,20 @@ impl Drop for Serving<'_> {
 async fn load(kv: &Kv, mut core: Coordinator) -> Result<Coordinator, GroupError> {
     kv.get(HEAD, Consistency::Linearizable).await?;
     let mut members = Vec::new();
-    for group in group_names(kv, Consistency::Stale).await? {
-        let prefix = member_key(&group, "");
-        for (key, entry) in kv.list(&prefix, usize::MAX, Consistency::Stale).await? {
+    let mut scan = GroupScan::new(kv, "", Consistency::Stale);
+    while let Some((key, entry)) = scan.next_key().await? {
+        let Some((group, suffix)) = split_key(&key) else {
+            continue;
+        };
+        if let Some(name) = suffix.strip_prefix("members/") {
             let record = Record::decode(&key, &entry.value).ok();
             if record.is_none() {
                 tracing::error!(key, "deleting a member of a group whose record cannot be decoded");
             }
-            let name = key.strip_prefix(&prefix).unwrap_or_default();
-            members.push((group.clone(), name.to_owned(), record));
+            members.push((group.to_owned(), name.to_owned(), record));
+        } else if suffix > "members/" {
+            scan.skip_past(group);
         }
-        // The singleton must be able to renew meanwhile.
-        tokio::task::coop::consume_budget().await;
     }
     let now = Instant::now();
     for (group, name, record) in members {

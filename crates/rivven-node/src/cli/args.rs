@@ -1,6 +1,7 @@
 //! Arguments that several commands share, and requests to the node that they name.
 
 mod admin_address;
+pub(crate) mod confirm;
 pub(crate) mod server;
 
 use std::{

@@ -20,6 +20,7 @@ mod drills;
 mod finalize;
 #[cfg(target_os = "linux")]
 mod full_disk;
+mod groups;
 mod health;
 mod https;
 mod kv;

@@ -18,7 +18,7 @@ pub(crate) struct Shell(pub(crate) Harness);
 
 impl Shell {
     /// Starts nodes with records, the topic `orders` of two partitions, and the clients `app` and `eyes`.
-    async fn start(nodes: u64) -> Self {
+    pub(crate) async fn start(nodes: u64) -> Self {
         Self::start_prepared(Self::prepare(nodes)).await
     }
 
@@ -65,7 +65,7 @@ impl Shell {
         ))
     }
 
-    fn server(&self) -> String {
+    pub(crate) fn server(&self) -> String {
         let config = ClusterConfig::from_yaml_file(&self.0.node(1).unwrap().spec().config);
         config.unwrap().bind_address.to_string()
     }
@@ -479,6 +479,9 @@ async fn routes_check_permissions_and_quotas() {
         (&viewer, "GET records/orders?partition=1", "", 403),
         (&viewer, "DELETE groups/billing", "", 403),
         (&viewer, "GET groups", "", 200),
+        (&viewer, "DELETE groups?all=true", "", 403),
+        (&shop, "DELETE groups?all=true&plan=true", "", 403),
+        (&shop, "DELETE groups?name=billing&topic=orders", "", 403),
         (&shop, "POST records/orders-2", body, 403),
         (&shop, "DELETE records/orders?partition=1&before=1", "", 403),
         (&shop, "POST groups/billing?to=earliest&topic=orders", "", 403),

@@ -67,6 +67,7 @@ pub(super) const TOTAL_KEYS: &str = "total-keys";
 pub(super) const TOTAL_BYTES: &str = "total-bytes";
 pub(super) const RETENTION_TIME: &str = "retention-time";
 pub(super) const RETENTION_SIZE: &str = "retention-size";
+pub(super) const GROUP_RETENTION: &str = "group-retention-time";
 pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
 pub(super) const STATE_SIZE: &str = "state-size";
 
@@ -251,6 +252,15 @@ const TABLE: &[Key] = &[
              client may append at one node in a second",
         default: "unlimited",
         check: |text| units::bytes(text).is_some(),
+    },
+    Key {
+        name: GROUP_RETENTION,
+        level: 8,
+        scope: Scope::Cluster,
+        values: "unlimited, or a number with s, m (minutes), h or d, such as 30d: time without members after which a \
+             consumer group and its offsets are deleted",
+        default: "unlimited",
+        check: |text| units::millis(text).is_some(),
     },
     Key {
         name: STATE_SIZE,

@@ -1,7 +1,7 @@
 //! `rivven-node kv put` and `delete`.
 
 use std::{
-    io::{self, IsTerminal as _, Read as _, Write as _},
+    io::{self, Read as _},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::connection::{ConnectArgs, no_such_key, with_kv, with_session, write_once};
 use crate::cli::{
-    args::duration,
+    args::{confirm::is_confirmed, duration},
     failure::Failure,
     output::{Output, printable},
     runtime::block_on,
@@ -152,17 +152,8 @@ fn delete_prefix(
         found.entries.len(),
         printable(first)
     );
-    let typed = match confirm {
-        Some(confirm) => confirm.to_owned(),
-        None if io::stdin().is_terminal() => {
-            let _ = write!(io::stderr(), "{count}\nType the prefix to delete them: ");
-            let mut line = String::new();
-            io::stdin().read_line(&mut line)?;
-            line.trim_end_matches(['\n', '\r']).to_owned()
-        }
-        None => String::new(),
-    };
-    if typed != prefix {
+    let question = format!("{count}\nType the prefix to delete them: ");
+    if !is_confirmed(prefix, confirm, &question)? {
         let message = format!("{count}, and nothing was deleted; confirm with --confirm {prefix}");
         return Err(Failure::usage("not-confirmed", message));
     }

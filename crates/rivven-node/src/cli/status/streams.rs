@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use comfy_table::Table;
 use rivven_admin::HealthBody;
+use rivven_cluster::GroupStatus;
 
 use crate::cli::output::{joined, printable, table};
 
@@ -19,9 +20,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
         Some([joined(node.node_id, ""), size(store.bytes), free, disk])
     });
     let mut topics = health.topics.clone();
-    let mut groups = health.groups.clone();
     topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
-    groups.sort_by_key(|group| Reverse(group.lag));
     let topics = topics.iter().map(|of| {
         [
             printable(&of.name),
@@ -30,9 +29,6 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
             of.lag.to_string(),
         ]
     });
-    let groups = groups
-        .iter()
-        .map(|of| [printable(&of.name), of.members.to_string(), of.lag.to_string()]);
     let most = if is_wide { usize::MAX } else { MAX_ROWS };
     let tables = [
         filled(
@@ -45,9 +41,39 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
             topics.collect(),
             most,
         ),
-        filled(["GROUP", "MEMBERS", "LAG"], groups.collect(), most),
+        filled(
+            ["GROUP", "MEMBERS", "LAG"],
+            group_rows(&health.groups, most),
+            usize::MAX,
+        ),
     ];
     tables.into_iter().flatten()
+}
+
+/// The first `most` groups, those with members first, and then the sums of the others.
+fn group_rows(groups: &[GroupStatus], most: usize) -> Vec<[String; 3]> {
+    let mut groups: Vec<_> = groups.iter().collect();
+    groups.sort_by_key(|group| Reverse((group.summed_groups.is_none(), group.members > 0, group.lag)));
+    let named = groups
+        .iter()
+        .filter(|group| group.summed_groups.is_none())
+        .count();
+    let (shown, others) = groups.split_at(named.min(most));
+    let row = |of: &&GroupStatus| [printable(&of.name), of.members.to_string(), of.lag.to_string()];
+    let mut rows: Vec<_> = shown.iter().map(row).collect();
+    for (has_members, label) in [(true, "more with -o wide"), (false, "more without members")] {
+        let sum = |figure: fn(&GroupStatus) -> u64| {
+            let alike = others.iter().filter(|group| (group.members > 0) == has_members);
+            alike.map(|group| figure(group)).fold(0, u64::saturating_add)
+        };
+        let count = sum(|group| group.summed_groups.unwrap_or(1));
+        if count > 0 {
+            let members = sum(|group| group.members);
+            let lag = sum(|group| group.lag);
+            rows.push([format!("{count} {label}"), members.to_string(), lag.to_string()]);
+        }
+    }
+    rows
 }
 
 fn filled<const N: usize>(header: [&str; N], rows: Vec<[String; N]>, most: usize) -> Option<Table> {

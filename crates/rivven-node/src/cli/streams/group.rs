@@ -1,9 +1,12 @@
 //! `rivven-node group`: consumer groups, their lag and their offsets.
 
+mod delete;
+
 use clap::{Args, Subcommand};
 use rivven_admin::{GroupBody, GroupsBody, ResetBody, internal::endpoints};
 use rivven_consumer::StartAt;
 
+use self::delete::DeleteArgs;
 use super::place::Place;
 use crate::{
     cli::{
@@ -27,13 +30,8 @@ pub(crate) enum GroupCommand {
     },
     /// Set the offsets of a group without members.
     Reset(ResetArgs),
-    /// Delete a group without members, and its offsets.
-    Delete {
-        /// Name of the group.
-        name: String,
-        #[command(flatten)]
-        change: ChangeArgs,
-    },
+    /// Delete groups without members, or the offsets of groups in one topic.
+    Delete(DeleteArgs),
 }
 
 #[derive(Debug, Args)]
@@ -72,11 +70,7 @@ pub(crate) fn run(command: GroupCommand, out: &mut Output) -> Result<(), Failure
                 .query(query(&args)?);
             reset(&args.change.ask(async |client| client.call(endpoint).await)?, out);
         }
-        GroupCommand::Delete { name, change } => {
-            let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(&name));
-            let done = change.ask(async |client| client.call(endpoint).await)?;
-            out.done(&done, format!("deleted group {name}"));
-        }
+        GroupCommand::Delete(args) => delete::run(&args, out)?,
     }
     Ok(())
 }
@@ -155,6 +149,12 @@ fn describe(group: &GroupBody, out: &mut Output) {
         rows.add_row([topic, of.partition.to_string(), start, offset, end, lag, owner]);
     }
     out.table(rows);
+    for topic in &group.former_topics {
+        out.line(format_args!(
+            "\nno member reads {topic}, so it does not count as lag; to delete its offsets: \
+             `rivven-node group delete {name} --topic {topic}`"
+        ));
+    }
     if (group.partitions.iter())
         .any(|of| of.offset.and(of.end).is_some() && !(of.start..=of.end).contains(&of.offset))
     {

@@ -1,0 +1,163 @@
+//! `DELETE /v1/groups`: deletes many groups, or their offsets in one topic.
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::{LeaderError, TopicId};
+use rivven_group::{GroupError, GroupInfo, Groups};
+use rivven_log::LogError;
+
+use crate::{
+    api::DeletedGroupsBody,
+    error::ApiError,
+    handlers::{Api, Params, Prepared, answer},
+    query::bad_parameter,
+};
+
+/// Most groups that one request looks at.
+const PAGE_GROUPS: usize = 500;
+
+/// Most groups that are written at a time.
+const MAX_WRITES: usize = 32;
+
+/// Topic whose offsets are deleted.
+#[derive(Clone)]
+struct Topic {
+    name: String,
+    id: TopicId,
+}
+
+/// Group that has something to delete.
+struct Candidate {
+    name: String,
+    offsets: u64,
+    is_in_use: bool,
+}
+
+pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupsBody> {
+    let query = &mut params.query;
+    let name = query.take("name");
+    let prefix = query.take("prefix");
+    let wants_all = query.take_flag("all")?;
+    let topic = query.take("topic");
+    let start_after = query.take("start_after");
+    let is_plan = query.take_flag("plan")?;
+    params.rules.keys = match &name {
+        Some(name) => format!("rivven/groups/{name}/"),
+        None => format!("rivven/groups/{}", prefix.as_deref().unwrap_or_default()),
+    };
+    answer(async move |api| {
+        let groups = Groups::from(&api.cluster);
+        let topic = topic.map(|name| find_topic(&api, name)).transpose()?;
+        let (candidates, next) = match (name, prefix, wants_all) {
+            (Some(name), None, false) => {
+                let group = groups
+                    .group(&name)?
+                    .info()
+                    .await?
+                    .ok_or_else(|| unknown_group(&name))?;
+                (Vec::from_iter(Candidate::of(&group, topic.as_ref())), None)
+            }
+            // An unset variable of a script must not select all groups.
+            (None, Some(prefix), false) if !prefix.is_empty() => {
+                page(&groups, &prefix, start_after, topic.as_ref()).await?
+            }
+            (None, None, true) => page(&groups, "", start_after, topic.as_ref()).await?,
+            _ => {
+                return Err(bad_parameter(
+                    "exactly one of `name`, `all=true` and a `prefix` that is not empty is needed",
+                ));
+            }
+        };
+        let candidates = match is_plan {
+            true => candidates,
+            false => {
+                let writes =
+                    stream::iter(candidates).map(move |one| one.delete(groups.clone(), topic.clone()));
+                writes.buffered(MAX_WRITES).try_collect().await?
+            }
+        };
+        let (in_use, deleted): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|one| one.is_in_use);
+        Ok(DeletedGroupsBody {
+            offsets: deleted.iter().map(|one| one.offsets).sum(),
+            deleted: deleted.into_iter().map(|one| one.name).collect(),
+            in_use: in_use.into_iter().map(|one| one.name).collect(),
+            next,
+            is_plan,
+        })
+    })
+}
+
+pub(super) fn unknown_group(name: &str) -> ApiError {
+    let message = format!("there is no group {name}");
+    ApiError::not_found(
+        "unknown-group",
+        message,
+        "`rivven-node group list` shows which there are",
+    )
+}
+
+fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
+    let id = api
+        .cluster
+        .partitions()
+        .assignments()
+        .topic(&name)
+        .map(|topic| topic.id);
+    match id {
+        Some(id) => Ok(Topic { name, id }),
+        None => Err(LogError::from(LeaderError::UnknownTopic { topic: name }).into()),
+    }
+}
+
+/// Candidates among the next groups with `prefix`, and the last of these groups if further ones may follow.
+async fn page(
+    groups: &Groups,
+    prefix: &str,
+    mut last: Option<String>,
+    topic: Option<&Topic>,
+) -> Result<(Vec<Candidate>, Option<String>), GroupError> {
+    let mut scan = groups.scan(prefix);
+    if let Some(last) = &last {
+        scan.skip_past(last);
+    }
+    let mut candidates = Vec::new();
+    for _ in 0..PAGE_GROUPS {
+        let Some(group) = scan.next().await? else {
+            return Ok((candidates, None));
+        };
+        candidates.extend(Candidate::of(&group, topic));
+        last = Some(group.name);
+    }
+    Ok((candidates, last))
+}
+
+impl Candidate {
+    /// `None` if `group` has no offset in `topic`.
+    fn of(group: &GroupInfo, topic: Option<&Topic>) -> Option<Self> {
+        let partitions = group.offsets.keys();
+        let offsets = partitions
+            .filter(|of| topic.is_none_or(|topic| of.topic == Some(topic.id)))
+            .count();
+        (topic.is_none() || offsets > 0).then(|| Self {
+            name: group.name.clone(),
+            offsets: offsets as u64,
+            is_in_use: topic.map_or(group.members > 0, |topic| group.topics.contains(&topic.name)),
+        })
+    }
+
+    async fn delete(mut self, groups: Groups, topic: Option<Topic>) -> Result<Self, GroupError> {
+        if self.is_in_use {
+            return Ok(self);
+        }
+        let group = groups.group(&self.name)?;
+        let deleted = match topic {
+            Some(topic) => group.delete_offsets(&topic.name, topic.id).await,
+            None => group.delete().await,
+        };
+        match deleted {
+            // A member has joined since the scan.
+            Err(GroupError::NotEmpty) => self.is_in_use = true,
+            other => other?,
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,175 @@
+//! [`GroupScan`]: reads many groups with one call for each page of their keys.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use rivven_cluster::{Consistency, KeyRange, Kv, KvEntry, TopicId};
+
+use crate::{
+    error::GroupError,
+    record::{GROUPS, Record, decode, decode_offset, partition_of, split_key, unreadable},
+    types::{PartitionId, Sources},
+};
+
+/// Most keys of one read.
+const PAGE_KEYS: usize = 256;
+
+/// Groups in the order of their keys, from [`Groups::scan`](crate::Groups::scan). They are not of one moment.
+#[derive(Debug)]
+pub struct GroupScan {
+    kv: Kv,
+    consistency: Consistency,
+    page: VecDeque<(String, KvEntry)>,
+    /// Keys after the page; `None` after the last one.
+    rest: Option<KeyRange>,
+    /// Group whose keys are being read. It is kept here, so that a cancelled or failed read loses none.
+    current: Option<GroupInfo>,
+}
+
+/// Subscriptions and offsets of one group.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupInfo {
+    /// Name of the group.
+    pub name: String,
+    /// Number of members.
+    pub members: u64,
+    /// Topics that a member subscribes to.
+    pub topics: BTreeSet<String>,
+    /// Whether it has an offset of a shard, or a member subscribes to shards.
+    pub has_shards: bool,
+    /// Committed positions.
+    pub offsets: BTreeMap<PartitionId, u64>,
+    /// Error about the first member or offset that cannot be decoded. The other fields lack its content.
+    pub unreadable: Option<GroupError>,
+    /// Topics that it has [begun](crate::Group::begin).
+    pub(crate) begun: Vec<String>,
+    /// Revision of the key `active`; 0 without members.
+    pub(crate) active_revision: u64,
+    /// Highest revision of its keys, apart from the idle mark; 0 if it has no other.
+    pub(crate) last_revision: u64,
+    /// Most commits to one partition.
+    pub(crate) commits: u64,
+    pub(crate) idle: Option<IdleMark>,
+}
+
+/// Content of the key `idle`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IdleMark {
+    /// `None` if it cannot be decoded.
+    pub(crate) since_ms: Option<u64>,
+    pub(crate) revision: u64,
+}
+
+impl GroupScan {
+    /// Scan of the groups whose names begin with `prefix`.
+    pub(crate) fn new(kv: &Kv, prefix: &str, consistency: Consistency) -> Self {
+        Self {
+            kv: kv.clone(),
+            consistency,
+            page: VecDeque::new(),
+            rest: Some(KeyRange::prefix(format!("{GROUPS}{prefix}"))),
+            current: None,
+        }
+    }
+
+    /// Skips all groups up to and including `group`, as to continue an earlier scan.
+    pub fn skip_past(&mut self, group: &str) {
+        // `0` is the character after `/`.
+        let next = format!("{GROUPS}{group}0");
+        self.current
+            .take_if(|current| format!("{GROUPS}{}/", current.name) < next);
+        let skipped = self.page.partition_point(|(key, _)| *key < next);
+        self.page.drain(..skipped);
+        self.rest = self.rest.take().and_then(|rest| {
+            let start = rest.start().max(&next);
+            let end = rest.end().filter(|end| start < *end)?;
+            Some(KeyRange::from_to(start, end))
+        });
+    }
+
+    /// Next group, or `None` after the last. Cancel safe.
+    ///
+    /// # Errors
+    /// [`GroupError::Read`]. The call can be repeated.
+    pub async fn next(&mut self) -> Result<Option<GroupInfo>, GroupError> {
+        while let Some((key, entry)) = self.next_key().await? {
+            let Some((name, suffix)) = split_key(&key) else {
+                continue;
+            };
+            let complete = self.current.take_if(|current| current.name != name);
+            let current = self.current.get_or_insert_with(|| GroupInfo::named(name));
+            if let Err(error) = current.add(&key, suffix, &entry) {
+                current.unreadable.get_or_insert(error);
+            }
+            if complete.is_some() {
+                return Ok(complete);
+            }
+        }
+        Ok(self.current.take())
+    }
+
+    pub(crate) async fn next_key(&mut self) -> Result<Option<(String, KvEntry)>, GroupError> {
+        if let Some(rest) = self.rest.as_ref().filter(|_| self.page.is_empty()) {
+            // A local read never waits, and the singleton of the coordinator must be able to renew meanwhile.
+            tokio::task::yield_now().await;
+            let page = self.kv.page(rest, None, PAGE_KEYS, self.consistency).await?;
+            let last = page.entries.last().filter(|_| page.more);
+            self.rest = last.map(|(key, _)| rest.after(key));
+            self.page = page.entries.into();
+        }
+        Ok(self.page.pop_front())
+    }
+}
+
+impl GroupInfo {
+    pub(crate) fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the group has members, of which none subscribes to `topic`. Its records are then no lag of the group.
+    #[must_use]
+    pub fn has_left(&self, topic: &str) -> bool {
+        self.members > 0 && !self.topics.contains(topic)
+    }
+
+    pub(crate) fn topics_with_offsets(&self) -> BTreeSet<TopicId> {
+        self.offsets
+            .keys()
+            .filter_map(|partition| partition.topic)
+            .collect()
+    }
+
+    /// Adds `key`, which is the prefix of the group and `suffix`.
+    fn add(&mut self, key: &str, suffix: &str, entry: &KvEntry) -> Result<(), GroupError> {
+        if suffix == "idle" {
+            self.idle = Some(IdleMark {
+                since_ms: decode(key, &entry.value).ok(),
+                revision: entry.mod_revision,
+            });
+            return Ok(());
+        }
+        self.last_revision = self.last_revision.max(entry.mod_revision);
+        match suffix.split_once('/') {
+            None if suffix == "active" => self.active_revision = entry.mod_revision,
+            Some(("began", topic)) => self.begun.push(topic.to_owned()),
+            Some(("members", _)) => {
+                self.members += 1;
+                let sources = Record::decode_sources(key, &entry.value)?;
+                self.has_shards |= matches!(sources, Sources::Shards(_));
+                self.topics.extend(sources.topics().map(str::to_owned));
+            }
+            Some(("offsets", partition)) => {
+                let partition = partition_of(partition).ok_or_else(|| unreadable(key))?;
+                let offset = decode_offset(key, &entry.value)?;
+                self.has_shards |= partition.topic.is_none();
+                self.offsets.insert(partition, offset.position);
+                self.commits = self.commits.max(entry.version);
+            }
+            Some(_) | None => {}
+        }
+        Ok(())
+    }
+}

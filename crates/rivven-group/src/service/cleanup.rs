@@ -1,0 +1,280 @@
+//! Deletes the keys of groups that nothing needs. Runs beside the coordinator.
+//!
+//! | Keys | Deleted |
+//! |---|---|
+//! | offsets in a topic | once two scans have not found its id, which is never used again |
+//! | the beginning of a topic | once no topic has had its name for [`NAME_HOLD`], unless a member subscribes to it |
+//! | all of a group | once it has been idle for `group-retention-time` |
+//!
+//! Keys have no times, so a scan gives a group without members an *idle mark* with the time of the cluster. A member or
+//! a reset deletes the mark, and any later write to the group voids it. Marks exist only while the setting does: an
+//! operator who sets it has that long before the first group goes.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_cluster::{
+    Consistency, KeyRange, Kv, KvCompare, KvOp, KvTxn, PartitionManager, PartitionMap, TopicId,
+};
+use tokio::time::{Instant, sleep};
+
+use super::state::{Service, pause_after_scan};
+use crate::{
+    error::GroupError,
+    groups::{
+        complete,
+        scan::{GroupInfo, GroupScan},
+    },
+    offsets::MAX_TXN_OPS,
+    record::{active_key, began_key, encode, group_prefix, idle_key, offsets_prefix, topic_offsets_prefix},
+};
+
+const SETTING: &str = "group-retention-time";
+
+/// Time for which a group remembers a missing topic. If one of that name is created meanwhile, the group reads it from
+/// its beginning.
+const NAME_HOLD: Duration = Duration::from_secs(3_600);
+
+/// Most groups that are written at a time, so that callers keep their share of the Raft log.
+const MAX_WRITES: usize = 32;
+
+/// Runs until it is dropped.
+pub(super) async fn run(service: &Service, partitions: &PartitionManager) -> Infallible {
+    let mut missing = MissingTopics::default();
+    let mut took = Duration::ZERO;
+    loop {
+        sleep(pause_after_scan(took)).await;
+        match clean_all(service, partitions, &mut missing).await {
+            Ok(reading) => took = reading,
+            Err(error) => tracing::debug!(%error, "cannot clean up the groups; the next scan tries again"),
+        }
+    }
+}
+
+/// Scans all groups once. Returns the time that it has spent on reading.
+async fn clean_all(
+    service: &Service,
+    partitions: &PartitionManager,
+    missing: &mut MissingTopics,
+) -> Result<Duration, GroupError> {
+    let kv = &service.kv;
+    let time_ms = match retention_ms(&partitions.assignments()) {
+        Some(_) => service.cluster.agreed_time_ms().await,
+        None => None,
+    };
+    let mut scan = GroupScan::new(kv, "", Consistency::Stale);
+    let mut writes = FuturesUnordered::new();
+    let mut writing = Duration::ZERO;
+    let began = Instant::now();
+    missing.begin_scan();
+    while let Some(group) = scan.next().await? {
+        // Read after the keys, so it has each of their topics that still exists.
+        let map = partitions.assignments();
+        let expiry = match (retention_ms(&map), &time_ms) {
+            (None, _) => group.idle.map(|_| Expiry::Unmark),
+            (Some(retention_ms), Some(time_ms)) => {
+                // The group may have had a member since the clocks were read.
+                let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let latest_ms = time_ms.end().saturating_add(elapsed_ms);
+                Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
+            }
+            // No majority has told its time.
+            (Some(_), None) => None,
+        };
+        let obsolete = missing.obsolete_keys(began, &group, &map);
+        if expiry.is_some() || !obsolete.is_empty() {
+            writes.push(clean(kv, group, obsolete, expiry));
+        }
+        if writes.len() >= MAX_WRITES {
+            let waiting_since = Instant::now();
+            writes.next().await.transpose()?;
+            writing += waiting_since.elapsed();
+        }
+    }
+    let reading = began.elapsed().saturating_sub(writing);
+    while writes.next().await.transpose()?.is_some() {}
+    Ok(reading)
+}
+
+fn retention_ms(map: &PartitionMap) -> Option<u64> {
+    map.settings().quantity(SETTING).filter(|ms| *ms != u64::MAX)
+}
+
+/// Writes the changes of one group, unless it was used since the scan.
+async fn clean(
+    kv: &Kv,
+    group: GroupInfo,
+    obsolete: Vec<KvOp>,
+    expiry: Option<Expiry>,
+) -> Result<(), GroupError> {
+    let name = &group.name;
+    let mark_revision = group.idle.map_or(0, |mark| mark.revision);
+    let mut writes: Vec<_> = obsolete.chunks(MAX_TXN_OPS).map(<[KvOp]>::to_vec).collect();
+    match expiry {
+        None => {}
+        Some(Expiry::Mark { since_ms }) => writes.push(vec![KvOp::put(idle_key(name), encode(&since_ms))]),
+        Some(Expiry::Unmark) => writes.push(vec![KvOp::delete(idle_key(name))]),
+        // The offsets may take several commands, each of which needs the mark.
+        Some(Expiry::Delete) => {
+            writes = vec![
+                vec![delete_prefix(offsets_prefix(name))],
+                vec![delete_prefix(group_prefix(name))],
+            ];
+        }
+    }
+    for ops in writes {
+        let mut txn = KvTxn::new()
+            .when(KvCompare::mod_revision(active_key(name), group.active_revision))
+            .when(KvCompare::mod_revision(idle_key(name), mark_revision));
+        txn.then = ops;
+        match complete(kv, txn).await {
+            Ok(()) => {}
+            Err(GroupError::NotEmpty) => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
+    if expiry == Some(Expiry::Delete) {
+        tracing::info!(
+            group = name,
+            setting = SETTING,
+            "deleted an idle group and its offsets"
+        );
+    }
+    Ok(())
+}
+
+fn delete_prefix(prefix: String) -> KvOp {
+    let range = KeyRange::prefix(prefix);
+    KvOp::DeleteRange { range }
+}
+
+/// Next step of a group towards its expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expiry {
+    Mark { since_ms: u64 },
+    Unmark,
+    Delete,
+}
+
+impl Expiry {
+    /// Time by which a mark may be ahead. One that is further ahead was set by wrong clocks, and would never expire.
+    const MAX_AHEAD_MS: u64 = 60_000;
+
+    /// Step for `group` at `now_ms`, if marks from before `limit_ms` have expired.
+    fn of(group: &GroupInfo, limit_ms: u64, now_ms: u64) -> Option<Self> {
+        let has_members = group.members > 0 || group.active_revision > 0;
+        let has_only_mark = group.last_revision == 0;
+        if has_members || has_only_mark {
+            return group.idle.map(|_| Self::Unmark);
+        }
+        let since_ms = group
+            .idle
+            .filter(|mark| mark.revision > group.last_revision)
+            .and_then(|mark| mark.since_ms)
+            .filter(|since_ms| since_ms.saturating_sub(now_ms) <= Self::MAX_AHEAD_MS);
+        match since_ms {
+            Some(since_ms) => (since_ms < limit_ms).then_some(Self::Delete),
+            None => Some(Self::Mark { since_ms: now_ms }),
+        }
+    }
+}
+
+/// Topic that a key of a group refers to.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum TopicRef {
+    Id(TopicId),
+    Name(String),
+}
+
+/// Topics that keys refer to and that do not exist, each with the time of the first scan that has missed it.
+#[derive(Default)]
+struct MissingTopics {
+    in_last_scan: BTreeMap<TopicRef, Instant>,
+    in_this_scan: BTreeMap<TopicRef, Instant>,
+}
+
+impl MissingTopics {
+    fn begin_scan(&mut self) {
+        self.in_last_scan = std::mem::take(&mut self.in_this_scan);
+    }
+
+    /// Deletions of the keys of `group` whose topics have been missing for long enough. The scan began at `now`.
+    fn obsolete_keys(&mut self, now: Instant, group: &GroupInfo, map: &PartitionMap) -> Vec<KvOp> {
+        let mut deletions = Vec::new();
+        for id in group.topics_with_offsets() {
+            if map.topic_of(id).is_none() && !self.note(now, TopicRef::Id(id)).is_zero() {
+                deletions.push(delete_prefix(topic_offsets_prefix(&group.name, id)));
+            }
+        }
+        for name in &group.begun {
+            let is_needed = map.topic(name).is_some() || group.topics.contains(name);
+            if !is_needed && self.note(now, TopicRef::Name(name.clone())) >= NAME_HOLD {
+                deletions.push(KvOp::delete(began_key(&group.name, name)));
+            }
+        }
+        deletions
+    }
+
+    /// Notes that `topic` is missing, and returns for how long it has been.
+    fn note(&mut self, now: Instant, topic: TopicRef) -> Duration {
+        let since = self.in_last_scan.get(&topic).copied().unwrap_or(now);
+        self.in_this_scan.insert(topic, since);
+        now - since
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::partition::PartitionState;
+
+    use super::*;
+    use crate::{groups::scan::IdleMark, types::PartitionId};
+
+    #[test]
+    fn only_a_group_that_was_unused_since_an_old_mark_is_deleted() {
+        let step = |members, last_revision, since_ms: Option<u64>| {
+            let group = GroupInfo {
+                members,
+                last_revision,
+                idle: Some(IdleMark {
+                    since_ms,
+                    revision: 7,
+                }),
+                ..GroupInfo::default()
+            };
+            Expiry::of(&group, 500, 900)
+        };
+        let mark = Some(Expiry::Mark { since_ms: 900 });
+        assert_eq!(step(0, 6, Some(499)), Some(Expiry::Delete));
+        assert_eq!(step(0, 6, Some(500)), None);
+        assert_eq!(step(0, 8, Some(499)), mark, "written after the mark");
+        assert_eq!(step(0, 6, None), mark, "an unreadable mark");
+        assert_eq!(step(0, 6, Some(u64::MAX)), mark, "a mark from the future");
+        assert_eq!(step(1, 6, Some(499)), Some(Expiry::Unmark));
+        assert_eq!(step(0, 0, Some(800)), Some(Expiry::Unmark));
+    }
+
+    #[test]
+    fn offsets_of_a_missing_topic_go_in_the_second_scan_and_its_name_after_the_hold() {
+        let group = GroupInfo {
+            offsets: [(PartitionId::of(TopicId(4), 0), 1), (PartitionId::shard(0), 1)].into(),
+            begun: vec!["gone".into(), "awaited".into()],
+            topics: ["awaited".into()].into(),
+            ..GroupInfo::named("g")
+        };
+        let state = PartitionState::default();
+        let began = Instant::now();
+        let mut missing = MissingTopics::default();
+        let mut scan = |after| {
+            missing.begin_scan();
+            missing.obsolete_keys(began + after, &group, state.map())
+        };
+        let offsets = || delete_prefix("rivven/groups/g/offsets/4/".into());
+        assert_eq!(scan(Duration::ZERO), []);
+        assert_eq!(scan(NAME_HOLD / 2), [offsets()]);
+        assert_eq!(
+            scan(NAME_HOLD),
+            [offsets(), KvOp::delete("rivven/groups/g/began/gone")]
+        );
+    }
+}

@@ -1,0 +1,171 @@
+//! `rivven-node group delete`.
+
+use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
+use rivven_admin::internal::endpoints;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        args::{ChangeArgs, confirm::is_confirmed},
+        failure::Failure,
+        output::{Output, joined},
+    },
+    client::percent_encoded,
+};
+
+/// Most names in a sentence.
+const MAX_NAMES: usize = 10;
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("groups").required(true).args(["names", "prefix", "all"])))]
+pub(crate) struct DeleteArgs {
+    /// Names of the groups.
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Choose the groups whose names begin with this text. Those in use are kept.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Choose all groups. Those in use are kept.
+    #[arg(long)]
+    all: bool,
+    /// Delete only the offsets in this topic. The groups may have members that read other topics.
+    #[arg(long)]
+    topic: Option<String>,
+    /// List the groups, and change nothing.
+    #[arg(long)]
+    plan: bool,
+    /// The prefix once more, or `all`, for scripts that cannot be asked.
+    #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
+    confirm: Option<String>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+/// Sum of the answers to all requests.
+#[derive(Default, Serialize)]
+struct Outcome {
+    deleted: Vec<String>,
+    offsets: u64,
+    in_use: Vec<String>,
+    is_plan: bool,
+}
+
+pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
+    // Nodes of earlier releases have only this route.
+    if let ([name], None, false) = (&args.names[..], &args.topic, args.plan) {
+        let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(name));
+        let done = args.change.ask(async |client| client.call(endpoint).await)?;
+        out.done(&done, format!("deleted group {name}"));
+        return Ok(());
+    }
+    // The plan finds a wrong name before anything is deleted.
+    let mut outcome = args.request(true)?;
+    if !args.plan {
+        args.require_named_unused(&outcome)?;
+        if !outcome.deleted.is_empty() {
+            args.require_confirmation(&outcome)?;
+            outcome = args.request(false)?;
+            args.require_named_unused(&outcome)?;
+        }
+    }
+    outcome.is_plan = args.plan;
+    if out.json(&outcome) {
+        return Ok(());
+    }
+    if args.plan {
+        outcome.deleted.iter().for_each(|name| out.line(name));
+        out.line(format_args!(
+            "would delete {}; nothing was changed",
+            args.extent(&outcome)
+        ));
+    } else {
+        out.line(format_args!("deleted {}", args.extent(&outcome)));
+    }
+    if !outcome.in_use.is_empty() {
+        out.line(format_args!("in use, and kept: {}", some_of(&outcome.in_use)));
+    }
+    Ok(())
+}
+
+impl DeleteArgs {
+    /// Sends a request for each name, or for each page of the chosen groups.
+    fn request(&self, is_plan: bool) -> Result<Outcome, Failure> {
+        let parameter = |name: &str, value: &String| format!("&{name}={}", percent_encoded(value));
+        let mut choices: Vec<_> = self.names.iter().map(|name| parameter("name", name)).collect();
+        choices.extend(self.prefix.iter().map(|prefix| parameter("prefix", prefix)));
+        choices.extend(self.all.then(|| "&all=true".to_owned()));
+        choices.sort();
+        choices.dedup();
+        let topic: String = self.topic.iter().map(|topic| parameter("topic", topic)).collect();
+        let mut outcome = Outcome::default();
+        let asked = self.change.ask(async |client| {
+            for choice in choices {
+                let mut next = Some(String::new());
+                while let Some(start) = next {
+                    let query = format!("plan={is_plan}{choice}{topic}{start}");
+                    let page = client.call(endpoints::DELETE_GROUPS.query(query)).await?;
+                    next = page.next.map(|last| parameter("start_after", &last));
+                    outcome.deleted.extend(page.deleted);
+                    outcome.offsets += page.offsets;
+                    outcome.in_use.extend(page.in_use);
+                }
+            }
+            Ok(())
+        });
+        match asked {
+            Ok(()) => Ok(outcome),
+            Err(failure) if is_plan => Err(failure),
+            Err(failure) => {
+                Err(failure.after(&format!("after deleting at least {}: ", self.extent(&outcome))))
+            }
+        }
+    }
+
+    fn require_named_unused(&self, outcome: &Outcome) -> Result<(), Failure> {
+        if self.names.is_empty() || outcome.in_use.is_empty() {
+            return Ok(());
+        }
+        let activity = self
+            .topic
+            .as_ref()
+            .map_or_else(|| "are running".to_owned(), |topic| format!("read {topic}"));
+        let message = format!(
+            "members of {} {activity}; stop them, and wait until their sessions have ended",
+            some_of(&outcome.in_use)
+        );
+        Err(Failure::runtime("group-not-empty", message))
+    }
+
+    fn require_confirmation(&self, plan: &Outcome) -> Result<(), Failure> {
+        let word = self.prefix.as_deref().unwrap_or("all");
+        let effect = format!(
+            "this would delete {} ({})",
+            self.extent(plan),
+            some_of(&plan.deleted)
+        );
+        let question = format!("{effect}\nType `{word}` to go on: ");
+        if !self.names.is_empty() || is_confirmed(word, self.confirm.as_deref(), &question)? {
+            return Ok(());
+        }
+        let message = format!("{effect}; confirm with --confirm {word}");
+        Err(Failure::usage("not-confirmed", message))
+    }
+
+    fn extent(&self, outcome: &Outcome) -> String {
+        let counted = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        let groups = counted(outcome.deleted.len() as u64, "group");
+        let offsets = counted(outcome.offsets, "offset");
+        match &self.topic {
+            Some(topic) => format!("{offsets} of {groups} in {topic}"),
+            None => format!("{groups} with {offsets}"),
+        }
+    }
+}
+
+fn some_of(names: &[String]) -> String {
+    let first = joined(names.iter().take(MAX_NAMES), ", ");
+    match names.len().saturating_sub(MAX_NAMES) {
+        0 => first,
+        others => format!("{first} and {others} more"),
+    }
+}
