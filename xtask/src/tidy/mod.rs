@@ -14,6 +14,7 @@ mod problems;
 mod sizes;
 mod sources;
 mod tiers;
+mod timers;
 
 use std::path::{Path, PathBuf};
 
@@ -67,6 +68,7 @@ pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(tiers::check(root)?);
     findings.extend(sources::check(&files));
     findings.extend(bindings::check(&files));
+    findings.extend(timers::check(&files));
     findings.extend(methods::check(&files));
     findings.extend(modules::check(&files));
     findings.extend(sizes::check(root, &files)?);

@@ -10,7 +10,7 @@ use rivven_cluster_runtime::{
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, interval, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
 
 use crate::reach::{Check, Finding, PINGS, ProbeResult, Tally, Timing};
 
@@ -165,6 +165,8 @@ async fn repeat<F: Future<Output = bool>>(patience: Duration, call: impl Fn() ->
     let mut calls = FuturesUnordered::new();
     // `interval` panics if the period is zero.
     let mut next = interval((patience / PINGS).max(RETRY_PAUSE));
+    // After a long pause of the process, a call for each missed tick would exhaust the memory.
+    next.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
             biased;

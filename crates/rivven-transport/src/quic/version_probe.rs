@@ -81,11 +81,10 @@ async fn probe(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Opt
     let socket = connect_udp_from(local, remote).await.ok()?;
     let ids = Ids(random_bytes().ok()?);
     let mut answer = [0; MAX_ANSWER];
-    let mut next = Instant::now();
     for number in 0..=u16::MAX {
         // May fail instead of being lost silently, if the port is closed.
         let _ = socket.send(&ids.packet(number)).await;
-        next += interval;
+        let next = Instant::now() + interval;
         loop {
             match timeout_at(next, socket.recv(&mut answer)).await {
                 Ok(Ok(len)) => match ids.answered_number(answer.get(..len)?) {
