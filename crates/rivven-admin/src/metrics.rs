@@ -1,7 +1,7 @@
 //! Recorder for the `metrics` facade with bounded memory, rendered in the Prometheus text format.
 //!
-//! Counting uses only atomics, and only the series of topics and groups are ever removed. Histograms have fixed buckets,
-//! so they need no memory between scrapes.
+//! Counting uses only atomics, and only the series of topics, groups and peers are ever removed. Histograms have fixed
+//! buckets, so they need no memory between scrapes.
 
 pub(crate) mod facade;
 pub(crate) mod names;
@@ -12,7 +12,7 @@ mod tests;
 mod text;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -82,6 +82,8 @@ struct Entry {
     series: Series,
     /// Time of the last report of a topic or group.
     reported: Option<Instant>,
+    /// Node that the series is about, if one of the node's libraries reports it.
+    peer: Option<u64>,
 }
 
 impl State {
@@ -93,6 +95,19 @@ impl State {
             self.remove_unreported(now, CROWDED_EXPIRY);
         }
         has_room(self)
+    }
+
+    /// Removes the series of the nodes that have left the cluster. The libraries drop all handles of such a peer. One
+    /// series without a handle tells nothing, because rare events are counted without keeping one.
+    fn remove_former_peers(&mut self) {
+        let entries = self.series.values().flat_map(BTreeMap::values);
+        let held = entries.filter(|entry| entry.series.has_handle());
+        let current: BTreeSet<_> = held.filter_map(|entry| entry.peer).collect();
+        for entries in self.series.values_mut() {
+            let before = entries.len();
+            entries.retain(|_, entry| entry.peer.is_none_or(|peer| current.contains(&peer)));
+            self.count -= before - entries.len();
+        }
     }
 
     /// Removes the series of topics and groups that were not reported for `expiry`.
@@ -143,6 +158,7 @@ impl MetricsRecorder {
         let mut text = String::new();
         let mut state = self.state();
         state.remove_unreported(Instant::now(), EXPIRY);
+        state.remove_former_peers();
         for (name, series) in state.series.iter().filter(|(name, _)| is_shown(name)) {
             if let Some(metric) = names::of_library(name) {
                 let prefixed = names::prefixed(name);
@@ -188,9 +204,19 @@ impl MetricsRecorder {
         let unit = state.described.get(&name).and_then(|(_, unit)| *unit);
         let made = make(unit);
         state.count += 1;
+        let peer = key.labels().find(|label| label.key() == "peer");
+        let peer = peer.filter(|_| names::of_library(&name).is_some());
+        let peer = peer.and_then(|label| label.value().parse().ok());
         let same_name = state.series.entry(name).or_default();
         let series = made.clone();
-        same_name.insert(labels, Entry { series, reported });
+        same_name.insert(
+            labels,
+            Entry {
+                series,
+                reported,
+                peer,
+            },
+        );
         Some(made)
     }
 }

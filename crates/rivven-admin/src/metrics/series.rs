@@ -115,6 +115,14 @@ impl HistogramFn for Buckets {
 }
 
 impl Series {
+    /// Whether anything but the recorder holds this series.
+    pub(super) fn has_handle(&self) -> bool {
+        match self {
+            Self::Counter(value) | Self::Gauge(value) => Arc::strong_count(value) > 1,
+            Self::Histogram(buckets) => Arc::strong_count(buckets) > 1,
+        }
+    }
+
     pub(super) const fn kind(&self) -> &'static str {
         match self {
             Self::Counter(_) => "counter",

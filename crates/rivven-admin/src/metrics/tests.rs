@@ -128,6 +128,22 @@ async fn a_new_group_replaces_those_that_are_gone_before_they_expire() {
 }
 
 #[test]
+fn the_series_of_a_peer_go_with_its_last_handle() {
+    let recorder = MetricsRecorder::default();
+    let handle = with_local_recorder(&recorder, || {
+        counter!("transport_transfer_bytes_total", "peer" => "4").increment(1);
+        gauge!("raft_follower_lag_entries", "peer" => "4")
+    });
+    assert!(
+        recorder
+            .render()
+            .contains("transport_transfer_bytes_total{peer=\"4\"} 1\n")
+    );
+    drop(handle);
+    assert!(!recorder.render().contains("peer=\"4\""));
+}
+
+#[test]
 fn one_name_is_of_one_kind() {
     let text = recorded(|| {
         counter!("thing").increment(1);

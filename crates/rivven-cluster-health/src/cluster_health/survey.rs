@@ -149,7 +149,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         asked: local.node,
         answers,
         users: Users::of(monitor),
-        farewells: monitor.farewells.current(&monitor.published),
+        farewells: monitor.farewells.current(&monitor.published, &monitor.raft),
         unanswered: unanswered
             .map(|(addr, cause)| (addr.to_string(), cause))
             .collect(),

@@ -37,13 +37,16 @@ impl Farewells {
         });
     }
 
-    /// Reasons of the nodes that have not registered since.
-    pub(crate) fn current(&self, published: &Published) -> BTreeMap<NodeId, String> {
+    /// Reasons of the nodes that have neither registered nor been removed since.
+    pub(crate) fn current(&self, published: &Published, raft: &RaftHandle) -> BTreeMap<NodeId, String> {
         let map = published.read(|state| state.map().clone());
         let mut heard = lock(&self.0);
         heard.retain(|node, (told, _)| {
             let start = map.node(*node).map(|node| node.registration.start());
-            start.is_none_or(|start| start.instance == told.instance && start.boot_epoch <= told.boot_epoch)
+            match start {
+                Some(start) => start.instance == told.instance && start.boot_epoch <= told.boot_epoch,
+                None => !raft.is_shut_out(*node, told.instance),
+            }
         });
         heard
             .iter()

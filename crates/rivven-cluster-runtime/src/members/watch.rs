@@ -78,6 +78,7 @@ fn is_displacing(transport: &Transport, published: &Published, member: &MemberVi
 fn follow_addresses(context: &Context, published: &Published, dialled: &mut BTreeMap<NodeId, PeerAddr>) {
     let Context { local, transport, .. } = context;
     published.read(|state| {
+        dialled.retain(|id, _| state.map().node(*id).is_some());
         for node in state.map().nodes() {
             let id = node.registration.node;
             let addr = &node.registration.addrs.quic;

@@ -150,6 +150,7 @@ pub(crate) async fn report_lag(metrics: TokioWatchReceiver<RaftMetrics>, ticks: 
                     .map_or(0.0, |lag| f64::from(u32::try_from(*lag).unwrap_or(u32::MAX))),
             );
         }
+        gauges.0.retain(|node, _| lags.contains_key(node));
     }
 }
 
