@@ -17,10 +17,14 @@ pub struct ConsumerOptions {
     /// Interval of the commits, which bounds the work that is repeated after a crash. Default: 1 s; at least 10 ms.
     pub commit_interval: Duration,
     /// Time without a call of [`Consumer::next`](crate::Consumer::next) after which the partitions move to other
-    /// members. Default: five minutes; 0.5 s to one hour.
+    /// members. They also move if the oldest record of one waits that long for its acknowledgement.
+    /// Default: five minutes; 0.5 s to one hour.
     pub progress_timeout: Duration,
     /// Stable name, with which a restart within a session moves no partition. Default: none.
     pub name: Option<String>,
+    /// Most records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers from the oldest that is not
+    /// acknowledged. The partition continues once half of them are left. Default: 10,000; choose more than you buffer.
+    pub max_unacknowledged: usize,
 }
 
 impl Default for ConsumerOptions {
@@ -31,6 +35,7 @@ impl Default for ConsumerOptions {
             commit_interval: Duration::from_secs(1),
             progress_timeout: Duration::from_secs(300),
             name: None,
+            max_unacknowledged: 10_000,
         }
     }
 }

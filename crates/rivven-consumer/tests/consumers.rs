@@ -11,7 +11,9 @@ use futures_util::future::join_all;
 use rivven_cluster::{
     Client, ClientConfig, Cluster, ClusterConfig, Profile, Singleton, TopicChange, TopicSpec, unix_ms,
 };
-use rivven_consumer::{Consumer, ConsumerOptions, Message, OutOfRange, StartAt};
+use rivven_consumer::{
+    BatchConsumer, Consumer, ConsumerOptions, Delivery, Event, Message, OutOfRange, StartAt,
+};
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
 use tempfile::TempDir;
@@ -336,4 +338,84 @@ async fn two_consumers_share_all_records_through_the_death_of_a_node() {
     };
     let ((), readers) = tokio::join!(produce, timeout(PATIENCE, consume));
     assert_eq!(readers.unwrap(), 2);
+}
+
+async fn join_for_batches(rig: &Rig, max_unacknowledged: usize) -> BatchConsumer {
+    let mut options = ConsumerOptions::default();
+    options.max_unacknowledged = max_unacknowledged;
+    BatchConsumer::join(&rig.client, "batches", ["orders"], options)
+        .await
+        .unwrap()
+}
+
+async fn take(consumer: &mut BatchConsumer, count: usize) -> Vec<Delivery> {
+    let mut all = Vec::new();
+    while all.len() < count {
+        if let Event::Records(batch) = timeout(PATIENCE, consumer.next(count - all.len()))
+            .await
+            .unwrap()
+            .unwrap()
+        {
+            all.extend(batch);
+        }
+    }
+    all
+}
+
+async fn assert_quiet(consumer: &mut BatchConsumer) {
+    let event = timeout(Duration::from_millis(200), consumer.next(1)).await;
+    assert!(event.is_err(), "{event:?}");
+}
+
+fn offsets(batch: &[Delivery]) -> Vec<u64> {
+    batch.iter().map(|delivery| delivery.record.offset).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_are_bounded_repeated_if_dropped_and_committed_only_as_far_as_acknowledged() {
+    let rig = Rig::start(1, 1).await;
+    rig.produce(0..20).await;
+    let mut consumer = join_for_batches(&rig, 4).await;
+    let mut batch = take(&mut consumer, 4).await;
+    let partition = batch[0].partition().clone();
+    batch.drain(1..).for_each(Delivery::ack);
+    assert_quiet(&mut consumer).await;
+    batch.remove(0).ack();
+    assert_eq!(offsets(&take(&mut consumer, 2).await), [4, 5]);
+    let again = take(&mut consumer, 2).await;
+    assert_eq!(offsets(&again), [4, 5]);
+
+    consumer.pause(&partition);
+    assert!(consumer.seek(&partition, 10));
+    drop(again);
+    assert_quiet(&mut consumer).await;
+    consumer.resume(&partition);
+    let mut batch = take(&mut consumer, 3).await;
+    let _buffered = batch.remove(1);
+    batch.into_iter().for_each(Delivery::ack);
+    consumer.close().await.unwrap();
+
+    let mut successor = join_for_batches(&rig, 4).await;
+    assert_eq!(offsets(&take(&mut successor, 2).await), [11, 12]);
+    assert!(!successor.seek(&partition, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_partition_moves_only_after_its_buffer_is_acknowledged() {
+    let rig = Rig::start(1, 2).await;
+    rig.produce(0..20).await;
+    let mut first = join_for_batches(&rig, 100).await;
+    let buffer = take(&mut first, 20).await;
+    let mut second = join_for_batches(&rig, 100).await;
+    let Event::Revoked(moving) = timeout(PATIENCE, first.next(1)).await.unwrap().unwrap() else {
+        panic!("the revocation was not announced");
+    };
+    tokio::join!(assert_quiet(&mut first), assert_quiet(&mut second));
+    buffer.into_iter().for_each(Delivery::ack);
+    let end = moving.log().append("next").await.unwrap();
+    tokio::select! {
+        event = first.next(1) => panic!("{event:?}"),
+        batch = take(&mut second, 1) => assert_eq!(offsets(&batch), [end]),
+    }
+    assert!(!first.partitions().contains(&moving));
 }

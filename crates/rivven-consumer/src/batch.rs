@@ -1,0 +1,536 @@
+//! [`BatchConsumer`]: joins the claims of a worker with the reads of a [`Reader`].
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::ready,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::{Position, TopicId, transport::TaskGroup};
+use rivven_group::{Claim, Group, GroupError, Groups, Offset, Subscription, Worker};
+use rivven_log::{Fetched, LogClient, LogError, Reader, Record};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Interval, MissedTickBehavior, interval, sleep},
+};
+
+use crate::{
+    ConsumeError, ConsumerOptions,
+    claims::{LOG_TARGET, News, Notice, RETRY_PAUSE, reported, watch},
+    commits::{self, Commit},
+    delivery::{Delivery, Key, Partition},
+    starts::Starts,
+};
+
+/// Shortest interval of commits.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Number of notices that wait for the consumer. The tasks of further ones wait.
+const MAX_NOTICES: usize = 64;
+
+/// Result of [`BatchConsumer::next`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// The consumer has a further partition. No record of it was delivered yet, so the program can
+    /// [seek](BatchConsumer::seek) to an offset that it has stored itself.
+    Assigned(Partition),
+    /// At least one record. Those of one partition are in its order.
+    Records(Vec<Delivery>),
+    /// The partition is to move, and delivers nothing more. A later call of `next` commits it and hands it over, once all
+    /// its records are acknowledged or dropped. After 30 s it moves anyway.
+    Revoked(Partition),
+    /// Another member may have the partition already, because the session has ended. Acknowledgements have no effect.
+    Lost(Partition),
+}
+
+/// Member of a group that returns records in batches, and commits only those that the program has acknowledged.
+///
+/// Dropping it commits nothing more, so the next owner repeats the records since the last commit.
+#[derive(Debug)]
+pub struct BatchConsumer {
+    worker: Worker,
+    logs: LogClient,
+    options: ConsumerOptions,
+    starts: Starts,
+    reader: Reader,
+    owned: BTreeMap<Key, Owned>,
+    /// Records of the partition `fetched_from` that are not delivered yet.
+    fetched: VecDeque<Record>,
+    fetched_from: Key,
+    /// Error that was found while a batch was gathered, and follows it.
+    deferred: Option<ConsumeError>,
+    ticks: Interval,
+    commits: mpsc::UnboundedSender<Commit>,
+    failures: mpsc::Receiver<GroupError>,
+    notify: mpsc::Sender<Notice>,
+    notices: mpsc::Receiver<Notice>,
+    /// Partitions to [review](Self::review).
+    wake: mpsc::UnboundedSender<Key>,
+    woken: mpsc::UnboundedReceiver<Key>,
+    tasks: Tasks,
+}
+
+#[derive(Debug)]
+struct Owned {
+    claim: Arc<Claim>,
+    /// `None` until the offset is read.
+    partition: Option<Partition>,
+    phase: Phase,
+    is_paused: bool,
+    /// Position that was last handed to the commits, or is stored.
+    committed: Option<Position>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// It is not open yet, is paused, or has too many records that are not acknowledged.
+    Stopped,
+    /// The reader follows it.
+    Reading,
+    /// It waits for [`News::ReadAgain`].
+    BackingOff,
+    /// The program was told that it moves.
+    Revoking,
+}
+
+/// Ends its tasks, which hold claims, when it is dropped.
+#[derive(Debug)]
+struct Tasks(TaskGroup);
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl BatchConsumer {
+    /// Joins `group` for all partitions of `topics`, also later ones. `cluster` is a `&Client` or a `&Cluster`.
+    ///
+    /// A restricted client needs to write the keys `rivven/groups/GROUP/`, and to read `rivven/topics/TOPIC/`.
+    ///
+    /// # Errors
+    /// As [`Group::join`]. With a start other than the earliest record, also if the topics cannot
+    /// be looked up, or [their partitions](Group::begin) cannot be stored.
+    pub async fn join<C: Copy + Into<LogClient> + Into<Groups>>(
+        cluster: C,
+        group: &str,
+        topics: impl IntoIterator<Item = impl Into<String>>,
+        options: ConsumerOptions,
+    ) -> Result<Self, ConsumeError> {
+        let topics = topics.into_iter().map(Into::into).collect();
+        let groups: Groups = cluster.into();
+        Box::pin(Self::start(cluster.into(), groups.group(group)?, topics, options)).await
+    }
+
+    async fn start(
+        logs: LogClient,
+        group: Group,
+        topics: Vec<String>,
+        options: ConsumerOptions,
+    ) -> Result<Self, ConsumeError> {
+        // Before the join, because a missing topic is awaited for longer than claims may have to rest.
+        let mut starts = Starts::now(&logs, &topics, options.start).await?;
+        let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
+        let worker = match &options.name {
+            Some(name) => group.join_as(name, subscription).await?,
+            None => group.join(subscription).await?,
+        };
+        starts.agree_with(&group).await?;
+        let (commits, queued) = mpsc::unbounded_channel();
+        let (failed, failures) = mpsc::channel(1);
+        let tasks = Tasks(TaskGroup::current());
+        tasks.0.spawn(commits::run(queued, failed));
+        let mut ticks = interval(
+            options
+                .commit_interval
+                .min(options.progress_timeout / 4)
+                .max(MIN_INTERVAL),
+        );
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (notify, notices) = mpsc::channel(MAX_NOTICES);
+        let (wake, woken) = mpsc::unbounded_channel();
+        Ok(Self {
+            worker,
+            logs,
+            options,
+            starts,
+            reader: Reader::default(),
+            owned: BTreeMap::new(),
+            fetched: VecDeque::new(),
+            fetched_from: (TopicId(0), 0),
+            deferred: None,
+            ticks,
+            commits,
+            failures,
+            notify,
+            notices,
+            wake,
+            woken,
+            tasks,
+        })
+    }
+
+    /// Waits for records or for a change of the partitions. A batch has the records that have arrived, up to
+    /// `max_records`; it does not wait for more.
+    ///
+    /// Commits and hand-overs begin only during this call, so go on calling it while all partitions are paused.
+    ///
+    /// Cancel safety: no event is lost.
+    ///
+    /// # Errors
+    /// [`ConsumeError`]. The call can be repeated.
+    pub async fn next(&mut self, max_records: usize) -> Result<Event, ConsumeError> {
+        loop {
+            if let Some(error) = self.deferred.take() {
+                return Err(error);
+            }
+            let has_records = !self.fetched.is_empty();
+            let mut event = None;
+            tokio::select! {
+                biased;
+                _ = self.ticks.tick() => self.send_commit(None),
+                Some(key) = self.woken.recv() => self.review(key),
+                Some(notice) = self.notices.recv() => event = self.handle(notice)?,
+                Some(error) = self.failures.recv() => return Err(error.into()),
+                claim = self.worker.next() => event = self.take(claim?),
+                () = ready(()), if has_records => event = self.gather(max_records.max(1)),
+                (key, read) = self.reader.next(), if !has_records => self.handle_read(key, read)?,
+            }
+            if let Some(event) = event {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// Continues `partition` at `offset`, a `u64` or a [`Position`], which the next commit stores. Its records that are
+    /// delivered no longer count. Returns `false`, and does nothing, if the partition has moved.
+    pub fn seek(&mut self, partition: &Partition, offset: impl Into<Offset>) -> bool {
+        if self.owner_of(partition).is_none() {
+            return false;
+        }
+        partition.progress().window.seek(offset.into().into());
+        self.stop_reading(partition.key());
+        self.review(partition.key());
+        true
+    }
+
+    /// Delivers no records of `partition` until it is [resumed](Self::resume) or moves.
+    pub fn pause(&mut self, partition: &Partition) {
+        if let Some(owned) = self.owner_of(partition) {
+            owned.is_paused = true;
+            self.stop_reading(partition.key());
+        }
+    }
+
+    /// Ends a [pause](Self::pause).
+    pub fn resume(&mut self, partition: &Partition) {
+        if let Some(owned) = self.owner_of(partition) {
+            owned.is_paused = false;
+            self.review(partition.key());
+        }
+    }
+
+    /// Partitions that are assigned, and have not moved yet.
+    #[must_use]
+    pub fn partitions(&self) -> Vec<Partition> {
+        self.owned
+            .values()
+            .filter_map(|owned| owned.partition.clone())
+            .collect()
+    }
+
+    /// Waits until the offsets after the acknowledged records are stored. A commit of unknown outcome is repeated.
+    ///
+    /// # Errors
+    /// [`GroupError::Fenced`] if a partition was lost, whose next owner repeats records; any other after 30 s.
+    pub async fn commit(&mut self) -> Result<(), ConsumeError> {
+        let (done, result) = oneshot::channel();
+        self.send_commit(Some(done));
+        Ok(result.await.unwrap_or(Err(GroupError::Fenced))?)
+    }
+
+    /// Commits, and [leaves](Self::leave) the group.
+    ///
+    /// # Errors
+    /// As [`Self::commit`] and [`Self::leave`].
+    pub async fn close(mut self) -> Result<(), ConsumeError> {
+        let committed = self.commit().await;
+        committed.and(self.leave().await)
+    }
+
+    /// Leaves the group without a further commit, as after a record that could not be processed. The partitions
+    /// move at once or, if no coordinator answers within two seconds, when the session ends.
+    ///
+    /// # Errors
+    /// [`GroupError::NotAllowed`] if the certificate was revoked.
+    pub async fn leave(self) -> Result<(), ConsumeError> {
+        let Self {
+            worker, owned, tasks, ..
+        } = self;
+        drop((owned, tasks));
+        match worker.leave().await {
+            Err(error @ GroupError::NoCoordinator { .. }) => {
+                tracing::warn!(target: LOG_TARGET, %error, "the partitions of a consumer move only when its session ends");
+                Ok(())
+            }
+            left => Ok(left?),
+        }
+    }
+
+    fn owner_of(&mut self, partition: &Partition) -> Option<&mut Owned> {
+        let owned = self.owned.get_mut(&partition.key());
+        owned.filter(|owned| owned.partition.as_ref() == Some(partition))
+    }
+
+    /// Makes a batch of the fetched records, and of the reads that have ended.
+    fn gather(&mut self, max_records: usize) -> Option<Event> {
+        let mut batch = Vec::new();
+        loop {
+            self.deliver(&mut batch, max_records);
+            if batch.len() == max_records || self.deferred.is_some() {
+                break;
+            }
+            let Some((key, read)) = self.reader.next().now_or_never() else {
+                break;
+            };
+            self.deferred = self.handle_read(key, read).err();
+        }
+        (!batch.is_empty()).then_some(Event::Records(batch))
+    }
+
+    /// Moves fetched records into `batch`. Leaves none behind, unless the batch is full.
+    fn deliver(&mut self, batch: &mut Vec<Delivery>, max_records: usize) {
+        let key = self.fetched_from;
+        let owned = self.owned.get(&key).filter(|owned| !owned.claim.is_revoked());
+        if let Some(partition) = owned.and_then(|owned| owned.partition.as_ref()) {
+            let mut progress = partition.progress();
+            while !progress.is_rewound && progress.window.size() < self.options.max_unacknowledged.max(1) {
+                if batch.len() == max_records {
+                    return;
+                }
+                let Some(record) = self.fetched.pop_front() else {
+                    return;
+                };
+                batch.push(Delivery::new(partition, &mut progress.window, record));
+            }
+        }
+        // The program may make room before it asks again.
+        if batch.len() < max_records {
+            self.stop_reading(key);
+            self.review(key);
+        }
+    }
+
+    fn stop_reading(&mut self, key: Key) {
+        self.reader.remove(key);
+        if self.fetched_from == key {
+            self.fetched.clear();
+        }
+        if let Some(owned) = self
+            .owned
+            .get_mut(&key)
+            .filter(|owned| owned.phase == Phase::Reading)
+        {
+            owned.phase = Phase::Stopped;
+        }
+    }
+
+    /// Takes the step that the window of a partition allows, or has its deliveries wake the consumer once it does.
+    fn review(&mut self, key: Key) {
+        let Some(owned) = self.owned.get_mut(&key) else {
+            return;
+        };
+        let Some(partition) = owned.partition.clone() else {
+            return;
+        };
+        let mut progress = partition.progress();
+        let is_rewound = std::mem::take(&mut progress.is_rewound);
+        // A read for each acknowledgement would fetch the same batch again and again.
+        let resuming_size = self.options.max_unacknowledged / 2;
+        match owned.phase {
+            Phase::Revoking if progress.window.size() > 0 && owned.claim.check().is_ok() => {
+                progress.awaited_size = Some(0);
+            }
+            Phase::Revoking => {
+                drop(progress);
+                self.give_up(key);
+            }
+            Phase::Reading | Phase::Stopped if is_rewound => self.back_off(key),
+            Phase::Reading | Phase::BackingOff => {}
+            Phase::Stopped if owned.is_paused || owned.claim.is_revoked() => {}
+            Phase::Stopped if progress.window.size() > resuming_size => {
+                progress.awaited_size = Some(resuming_size)
+            }
+            Phase::Stopped => {
+                owned.phase = Phase::Reading;
+                self.reader.insert(partition.log(), progress.window.cursor());
+            }
+        }
+    }
+
+    /// Stops reading a partition for [`RETRY_PAUSE`].
+    fn back_off(&mut self, key: Key) {
+        self.stop_reading(key);
+        let Some(owned) = self.owned.get_mut(&key) else {
+            return;
+        };
+        owned.phase = Phase::BackingOff;
+        let notice = Notice {
+            key,
+            token: owned.claim.token(),
+            news: News::ReadAgain,
+        };
+        let notify = self.notify.clone();
+        self.tasks.0.spawn(async move {
+            sleep(RETRY_PAUSE).await;
+            notify.send(notice).await.ok()
+        });
+    }
+
+    fn send_commit(&mut self, done: Option<oneshot::Sender<Result<(), GroupError>>>) {
+        // No notice tells that the time for a revocation is over.
+        self.owned
+            .retain(|_, owned| owned.phase != Phase::Revoking || owned.claim.check().is_ok());
+        let mut offsets = Vec::new();
+        for owned in self.owned.values_mut() {
+            let offset = owned.uncommitted();
+            let has_work = owned
+                .partition
+                .as_ref()
+                .is_some_and(|partition| partition.progress().window.size() > 0);
+            if offset.is_some() || !has_work {
+                owned.claim.note_progress();
+            }
+            offsets.extend(offset);
+        }
+        if done.is_some() || !offsets.is_empty() {
+            // The task lives as long as the consumer.
+            let _ = self.commits.send(Commit { offsets, done });
+        }
+    }
+
+    /// Begins to open a partition. Returns the loss of an earlier assignment of it, unless the program was told.
+    fn take(&mut self, claim: Claim) -> Option<Event> {
+        let key = (claim.partition().topic?, claim.partition().number);
+        let start = self.starts.of(claim.topic()?, claim.partition());
+        let claim = Arc::new(claim);
+        let earlier = self
+            .give_up(key)
+            .filter(|earlier| earlier.phase != Phase::Revoking);
+        let task = watch(
+            Arc::clone(&claim),
+            key,
+            (self.logs.clone(), start),
+            self.notify.clone(),
+        );
+        self.tasks.0.spawn(task);
+        let owned = Owned {
+            claim,
+            partition: None,
+            phase: Phase::Stopped,
+            is_paused: false,
+            committed: None,
+        };
+        self.owned.insert(key, owned);
+        earlier?.partition.map(Event::Lost)
+    }
+
+    /// Stops reading a partition, and commits what is processed of it.
+    fn give_up(&mut self, key: Key) -> Option<Owned> {
+        self.stop_reading(key);
+        let mut owned = self.owned.remove(&key)?;
+        let offsets = Vec::from_iter(owned.uncommitted());
+        let _ = self.commits.send(Commit { offsets, done: None });
+        Some(owned)
+    }
+
+    fn handle(&mut self, Notice { key, token, news }: Notice) -> Result<Option<Event>, ConsumeError> {
+        let Some(owned) = self
+            .owned
+            .get_mut(&key)
+            .filter(|owned| owned.claim.token() == token)
+        else {
+            return Ok(None);
+        };
+        let event = match news {
+            News::Opened {
+                log,
+                start,
+                is_stored,
+            } => {
+                let topic = owned.claim.topic().unwrap_or_default();
+                owned.partition = Some(Partition::new(topic, token, log, start, self.wake.clone()));
+                owned.committed = is_stored.then_some(start);
+                owned.partition.clone().map(Event::Assigned)
+            }
+            News::NotOpened(error) => return Err(error),
+            News::ReadAgain => {
+                if owned.phase == Phase::BackingOff {
+                    owned.phase = Phase::Stopped;
+                }
+                None
+            }
+            News::Revoked if owned.partition.is_none() || owned.claim.check().is_err() => self
+                .give_up(key)
+                .and_then(|owned| owned.partition)
+                .map(Event::Lost),
+            News::Revoked => {
+                owned.phase = Phase::Revoking;
+                let event = owned.partition.clone().map(Event::Revoked);
+                self.stop_reading(key);
+                event
+            }
+        };
+        // The program gets the event before the partition is read or handed over.
+        let _ = self.wake.send(key);
+        Ok(event)
+    }
+
+    /// Takes the result of a read. After an error the reader has dropped the partition.
+    fn handle_read(&mut self, key: Key, read: Result<Fetched, LogError>) -> Result<(), ConsumeError> {
+        let cause = match read {
+            Ok(fetched) => {
+                self.fetched = fetched.records.into();
+                self.fetched_from = key;
+                return Ok(());
+            }
+            Err(cause) => cause,
+        };
+        let Some(handle) = self.owned.get(&key).and_then(|owned| owned.partition.clone()) else {
+            return Ok(());
+        };
+        let topic = handle.topic().to_owned();
+        let partition = handle.number();
+        let Some(position) = self.options.out_of_range.position_after(&cause) else {
+            self.back_off(key);
+            return reported(ConsumeError::Partition {
+                topic,
+                partition,
+                cause,
+            })
+            .map_or(Ok(()), Err);
+        };
+        let mut progress = handle.progress();
+        // After a rewind, the error is about a later position than the cursor.
+        if !progress.is_rewound {
+            let offset = position.offset;
+            tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");
+            progress.window.skip_to(position);
+        }
+        drop(progress);
+        self.stop_reading(key);
+        self.review(key);
+        Ok(())
+    }
+}
+
+impl Owned {
+    /// Takes the offset to commit, if it has changed.
+    fn uncommitted(&mut self) -> Option<(Arc<Claim>, Position)> {
+        let position = self.partition.as_ref()?.progress().window.processed();
+        (self.committed.replace(position) != Some(position)).then(|| (Arc::clone(&self.claim), position))
+    }
+}

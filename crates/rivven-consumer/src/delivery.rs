@@ -1,0 +1,173 @@
+//! [`Delivery`] and [`Partition`]: the handles that a program gets from a [`BatchConsumer`](crate::BatchConsumer).
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rivven_cluster::{Position, TopicId};
+use rivven_log::{PartitionLog, Record};
+use tokio::sync::mpsc;
+
+use crate::window::Window;
+
+/// Topic and number of a partition.
+pub(crate) type Key = (TopicId, u32);
+
+/// One assignment of a partition to a consumer. Cheap to clone. If the partition returns, it has another handle.
+#[derive(Clone, Debug)]
+pub struct Partition(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    topic: Arc<str>,
+    token: u64,
+    log: PartitionLog,
+    progress: Mutex<Progress>,
+    /// Wakes the consumer. Each message resets or sets a field of `progress`, which bounds the queue.
+    wake: mpsc::UnboundedSender<Key>,
+}
+
+/// State that the deliveries of a partition share with the consumer.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    pub(crate) window: Window,
+    /// Whether a dropped delivery has moved the cursor back, so that the fetched records do not follow it.
+    pub(crate) is_rewound: bool,
+    /// Size of the window that the consumer waits for.
+    pub(crate) awaited_size: Option<usize>,
+}
+
+impl Partition {
+    pub(crate) fn new(
+        topic: &str,
+        token: u64,
+        log: PartitionLog,
+        start: Position,
+        wake: mpsc::UnboundedSender<Key>,
+    ) -> Self {
+        let progress = Mutex::new(Progress {
+            window: Window::new(start),
+            is_rewound: false,
+            awaited_size: None,
+        });
+        Self(Arc::new(Shared {
+            topic: topic.into(),
+            token,
+            log,
+            progress,
+            wake,
+        }))
+    }
+
+    /// Name of the topic.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.0.topic
+    }
+
+    /// Number of the partition.
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        self.0.log.partition()
+    }
+
+    /// Fencing token of this assignment. See [`Claim::token`](rivven_group::Claim::token).
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.0.token
+    }
+
+    /// Log of the partition, which tells the id of the topic, its offsets, and the offset of a time.
+    #[must_use]
+    pub fn log(&self) -> &PartitionLog {
+        &self.0.log
+    }
+
+    pub(crate) fn shared_topic(&self) -> Arc<str> {
+        Arc::clone(&self.0.topic)
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        (self.0.log.topic_id(), self.number())
+    }
+
+    pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Assignments are equal if they have the same handle.
+impl PartialEq for Partition {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Partition {}
+
+/// Record that the program has to [acknowledge](Self::ack), in any order and from any task.
+///
+/// If it is dropped instead, as after an error or a panic, its partition is read again from this record on, after a
+/// second. So a program that handles one batch at a time never sees a gap.
+#[derive(Debug)]
+#[must_use = "a record that is not acknowledged is delivered again"]
+pub struct Delivery {
+    /// The record.
+    pub record: Record,
+    pub(crate) ticket: Ticket,
+}
+
+impl Delivery {
+    pub(crate) fn new(partition: &Partition, window: &mut Window, record: Record) -> Self {
+        let ticket = Ticket {
+            partition: partition.clone(),
+            serial: window.deliver(record.position_after()),
+            is_acknowledged: false,
+        };
+        Self { record, ticket }
+    }
+
+    /// Partition of the record.
+    #[must_use]
+    pub const fn partition(&self) -> &Partition {
+        &self.ticket.partition
+    }
+
+    /// Marks the record as processed. It is committed once all earlier ones of its partition are marked too.
+    pub fn ack(self) {
+        self.ticket.acknowledge();
+    }
+}
+
+/// Place of a delivery in its window.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    partition: Partition,
+    serial: u64,
+    is_acknowledged: bool,
+}
+
+impl Ticket {
+    pub(crate) fn acknowledge(mut self) {
+        self.is_acknowledged = true;
+        drop(self);
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut progress = self.partition.progress();
+        let was_rewound = progress.is_rewound;
+        match self.is_acknowledged {
+            true => progress.window.acknowledge(self.serial),
+            false => progress.is_rewound |= progress.window.rewind(self.serial),
+        }
+        let size = progress.window.size();
+        let ends_wait = progress
+            .awaited_size
+            .take_if(|awaited| size <= *awaited)
+            .is_some();
+        if ends_wait || progress.is_rewound != was_rewound {
+            // The consumer may be gone.
+            let _ = self.partition.0.wake.send(self.partition.key());
+        }
+    }
+}
