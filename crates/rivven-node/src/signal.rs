@@ -7,15 +7,21 @@ mod system;
 #[path = "signal/windows.rs"]
 mod system;
 
-use std::io::{self, Read as _};
+use std::{
+    io::{self, Read as _},
+    time::Duration,
+};
 
-use tokio::sync::oneshot;
+use tokio::{runtime::Handle, sync::oneshot, time::sleep};
 
 pub(crate) use self::system::Hangup;
 use self::system::Signals;
 
 /// Buffer size for reading standard input, whose content is discarded.
 const DISCARD_BYTES: usize = 64;
+
+/// Time that a command of [`Stop::listen_with_deadline`] has to end in order.
+const STOP_TIME: Duration = Duration::from_secs(5);
 
 /// Listener for requests to stop this process.
 #[derive(Debug)]
@@ -33,6 +39,20 @@ impl Stop {
             hangup: None,
             stdin_closed: None,
         })
+    }
+
+    /// Like [`Self::listen`], and ends the process [`STOP_TIME`] after a signal, with the exit code that a shell shows
+    /// for that signal. For commands that may be blocked, as by a pipe that nobody reads, and need no clean-up.
+    pub(crate) fn listen_with_deadline() -> io::Result<Self> {
+        let mut signals = Signals::listen()?;
+        // The command runs on the main thread, and this task on another, until the runtime of the command ends.
+        Handle::current().spawn(async move {
+            let signal = signals.next().await;
+            sleep(STOP_TIME).await;
+            // Standard error may be the same blocked pipe, so nothing is printed.
+            std::process::exit(if signal == "SIGINT" { 130 } else { 143 });
+        });
+        Self::listen()
     }
 
     /// Also stops on SIGHUP, when the terminal is closed. Not for a service, which may run under `nohup`. On Linux, a

@@ -18,6 +18,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "feature",
             "gossip-keys",
             "token",
+            "quota",
         ],
     ),
     ("Data", &["topic", "rebalance", "ring", "kv", "lock", "election"]),
@@ -59,7 +60,14 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
             "group reset billing --topic orders --to 2h",
         ],
     ),
-    ("group delete", &["group delete billing"]),
+    (
+        "group delete",
+        &[
+            "group delete billing",
+            "group delete billing --topic orders",
+            "group delete --prefix job- --plan",
+        ],
+    ),
     (
         "topic trim",
         &[

@@ -55,3 +55,9 @@ fn the_help_lists_every_command_once() {
         assert_eq!(text.matches(&line).count(), 1, "{}: {text}", inner.get_name());
     }
 }
+
+#[test]
+fn every_command_stands_under_a_task() {
+    let help = help::explained(Cli::command()).render_help().to_string();
+    assert!(!help.contains("\nMore:"), "{help}");
+}

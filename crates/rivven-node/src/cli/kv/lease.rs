@@ -125,7 +125,7 @@ async fn find(kv: &Kv, id: u64) -> Result<KvLease, Failure> {
 
 /// Renews a lease several times per time to live.
 async fn keep(args: &LeaseArgs, once: bool, out: &mut Output) -> Result<(), Failure> {
-    let mut stop = Stop::listen()?;
+    let mut stop = Stop::listen_with_deadline()?;
     args.connection.announce();
     with_kv(&args.connection, async |kv| {
         let ttl_ms = find(&kv, args.id).await?.ttl_ms;

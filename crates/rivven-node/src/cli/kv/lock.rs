@@ -258,7 +258,7 @@ async fn supervise(child: &mut Child, mut keeps_background: bool, stop: &mut Sto
 }
 
 async fn leaders(args: &ElectionArgs, out: &mut Output) -> Result<(), Failure> {
-    let mut stop = Stop::listen()?;
+    let mut stop = Stop::listen_with_deadline()?;
     with_kv(&args.hold.connection, async |kv| {
         let election = kv.election(&args.name);
         if args.show {

@@ -90,7 +90,7 @@ pub(super) fn add_entries(table: &mut Table, entries: &[(String, KvEntry)], is_w
 
 pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failure> {
     let range = KeyRange::prefix(args.prefix);
-    let mut stop = Stop::listen()?;
+    let mut stop = Stop::listen_with_deadline()?;
     let client = connect(&args.connection).await?;
     let kv = client.kv().with_timeout(args.connection.timeout);
     let from = match args.from {

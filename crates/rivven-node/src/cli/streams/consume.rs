@@ -107,7 +107,7 @@ struct Printer<'a> {
 pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     block_on(async {
         let client = connect_or_dev(&args.connection).await?;
-        let mut stop = Stop::listen()?;
+        let mut stop = Stop::listen_with_deadline()?;
         let mut printer = Printer {
             args,
             out,
