@@ -193,6 +193,15 @@ fn pipes(shell: &Shell) {
     assert_eq!(shell.app("consume orders -p 0 --from -2 -n 1", b""), "pasta\n");
     assert_eq!(shell.app("consume orders -e --from latest", b""), "");
 
+    assert_eq!(
+        shell.app("consume orders -p 0 --from 2020-01-01 --until 2", b""),
+        "pizza\npasta\n"
+    );
+    assert_eq!(
+        shell.app("consume orders -p 0 --from 1 --until 2020-01-01", b""),
+        ""
+    );
+
     let place = shell.app("produce orders -p 1 -o json", b"\xff\0\n");
     assert_eq!(
         serde_json::from_str::<Value>(&place).unwrap(),

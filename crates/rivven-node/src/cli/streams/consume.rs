@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::{
     StreamExt as _,
     stream::{self, LocalBoxStream},
@@ -48,9 +48,9 @@ pub(crate) struct ConsumeArgs {
         conflicts_with = "group"
     )]
     partition: Vec<u32>,
-    /// First record of each partition: earliest, latest, an offset, -N for the last N, an age such as 15m, or @MS for
-    /// a time in milliseconds since 1970. In a group it applies only to partitions without an offset. Partitions
-    /// that are added later are read from their beginning.
+    /// First record of each partition: earliest, latest, an offset, -N for the last N, an age such as 15m, a date such
+    /// as 2026-12-24T18:00 (UTC), or @MS for a time in milliseconds since 1970. In a group it applies only to
+    /// partitions without an offset. Partitions that are added later are read from their beginning.
     #[arg(
         long,
         visible_alias = "offset",
@@ -59,6 +59,9 @@ pub(crate) struct ConsumeArgs {
     )]
     #[arg(value_parser = Place::parse, allow_negative_numbers = true)]
     from: Place,
+    /// First record of each partition that is not printed, in the same forms. Implies --exit.
+    #[arg(long, value_name = "PLACE", value_parser = Place::parse, conflicts_with = "group")]
+    until: Option<Place>,
     /// Where a group continues if its offset is no longer in the log.
     #[arg(
         long,
@@ -72,7 +75,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(short = 'n', long, short_alias = 'c', value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Exit when the records are read that were there at the start. Default: wait for further ones until Ctrl-C.
-    #[arg(short, long)]
+    #[arg(short, long, default_value_if("until", ArgPredicate::IsPresent, "true"))]
     exit: bool,
     /// Print the key and this text before each value. `-o json` prints all fields.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = separator)]
@@ -167,6 +170,9 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
         if began.elapsed() > timeout / 2 {
             client.leader_of(topic, log.partition()).await?;
         }
+        if let Some(until) = args.until {
+            return Ok(until.offset_in(log).await?.min(log.offsets().await?.end));
+        }
         match log.offsets().await {
             // Committed records can be read, and the read after them fails.
             Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
@@ -252,10 +258,13 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         .buffered(AT_ONCE)
         .collect()
         .await;
+    // Without `--until`, a start beyond the end is a mistake, which the read reports.
+    let has_until = printer.args.until.is_some();
+    let is_empty = |start, end| start == end || (start > end && has_until);
     let mut failure = None;
     for (key, start) in Vec::from_iter(sources.keys().copied()).into_iter().zip(starts) {
         match (start, sources.get(&key)) {
-            (Ok(start), Some(source)) if start != source.end => {
+            (Ok(start), Some(source)) if !is_empty(start, source.end) => {
                 reader.insert(&source.log, Position::new(Position::EMPTY.epoch, start));
             }
             (Ok(_), _) => drop(sources.remove(&key)),

@@ -38,7 +38,8 @@ pub(crate) enum GroupCommand {
 pub(crate) struct ResetArgs {
     /// Name of the group.
     name: String,
-    /// Next record to read: earliest, latest, an offset, an age such as 2h, or @MS for a time in milliseconds since 1970.
+    /// Next record to read: earliest, latest, an offset, an age such as 2h, a date such as 2026-12-24T18:00 (UTC),
+    /// or @MS for a time in milliseconds since 1970.
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     to: Place,
     /// Reset only this topic. Default: all of which the group has offsets.

@@ -6,6 +6,7 @@ use rivven_cluster::unix_ms;
 use rivven_consumer::{ConsumeError, StartAt};
 use rivven_log::{LogError, PartitionLog};
 
+use super::date::{checked_ms, date_ms};
 use crate::cli::{args::duration, failure::Failure};
 
 /// Number of partitions that a command asks at a time.
@@ -25,18 +26,20 @@ impl Place {
         let ago =
             |age: Duration| unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let number_after = |sign| text.strip_prefix(sign)?.parse().ok();
+        let time_ms = number_after("@").map(checked_ms).transpose()?;
+        let time_ms = time_ms.or_else(|| date_ms(text.strip_prefix('@').unwrap_or(text)));
         let place = match text {
             "earliest" | "beginning" | "start" => Some(Self::At(StartAt::Earliest)),
             "latest" | "end" => Some(Self::At(StartAt::Latest)),
             _ => (number_after("").map(Self::Offset))
                 .or_else(|| number_after("-").map(Self::Last))
-                .or_else(|| number_after("@").map(|time_ms| Self::At(StartAt::TimeMs(time_ms))))
+                .or_else(|| time_ms.map(|time_ms| Self::At(StartAt::TimeMs(time_ms))))
                 .or_else(|| duration(text).ok().map(|age| Self::At(StartAt::TimeMs(ago(age))))),
         };
         place.ok_or_else(|| {
             format!(
                 "`{text}` is no place in a partition; write earliest, latest, an offset, -N for the last N records, an \
-                 age such as 15m, or @MS for a time in milliseconds since 1970"
+                 age such as 15m, a date such as 2026-12-24T18:00+01:00, or @MS for milliseconds since 1970"
             )
         })
     }
@@ -90,7 +93,7 @@ mod tests {
         assert!(
             matches!(Place::parse("1h"), Ok(Place::At(StartAt::TimeMs(ms))) if ms <= unix_ms() - 3_600_000)
         );
-        for wrong in ["", "-", "@", "first", "1.5h", "-1h", "2026-01-01"] {
+        for wrong in ["", "-", "@", "first", "1.5h", "-1h", "2026-13-01", "@1767225600"] {
             assert!(Place::parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -17,8 +17,8 @@ use crate::cli::{
 pub(crate) struct TrimArgs {
     /// Name of the topic.
     topic: String,
-    /// First record to keep: an offset, -N for the last N, an age such as 7d, @MS for a time in milliseconds since
-    /// 1970, or latest for none.
+    /// First record to keep: an offset, -N for the last N, an age such as 7d, a date such as 2026-12-24 (UTC),
+    /// @MS for a time in milliseconds since 1970, or latest for none.
     #[arg(long, value_name = "PLACE", value_parser = Place::parse, allow_negative_numbers = true)]
     before: Place,
     /// Trim only this partition. An offset needs it, unless the topic has only one.
