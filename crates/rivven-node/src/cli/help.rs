@@ -41,6 +41,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "produce orders --key-separator : --header source=shop",
             "produce orders --json",
+            "produce images --files front.png back.png",
         ],
     ),
     (

@@ -23,6 +23,7 @@ mod full_disk;
 mod groups;
 mod health;
 mod https;
+mod imports;
 mod kv;
 mod lock_processes;
 mod locks;

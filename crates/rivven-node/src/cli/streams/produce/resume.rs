@@ -1,0 +1,121 @@
+//! [`Resume`]: the records of an input that are stored, in a form that fits on a command line. Pure.
+//!
+//! Partitions succeed and fail independently, so some records after the first failed one may be stored.
+
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
+use data_encoding::BASE64URL_NOPAD;
+
+/// Point in an input: the number of records before it, and their checksum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Point {
+    pub(super) records: u64,
+    checksum: u32,
+}
+
+impl Point {
+    pub(super) fn after(self, text: &[u8]) -> Self {
+        Self {
+            records: self.records + 1,
+            checksum: crc32c::crc32c_append(self.checksum, text),
+        }
+    }
+}
+
+/// Stored part of an input.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Resume {
+    /// Point before the first record that is not stored.
+    pub(super) gap: Point,
+    /// Indexes of the later records that are stored.
+    pub(super) later: BTreeSet<u64>,
+}
+
+impl Resume {
+    pub(super) fn is_stored(&self, index: u64) -> bool {
+        index < self.gap.records || self.later.contains(&index)
+    }
+
+    /// Whether an input that has reached `point` is known to be another one.
+    pub(super) fn contradicts(&self, point: Point) -> bool {
+        point.records == self.gap.records && point != self.gap
+    }
+
+    /// Notes that all records before `gap` are stored.
+    pub(super) fn advance(&mut self, gap: Point) {
+        if gap.records > self.gap.records {
+            self.later = self.later.split_off(&gap.records);
+            self.gap = gap;
+        }
+    }
+}
+
+/// The number of records before the gap, a dot, and in base64 their checksum, a bit for each record from the gap on, and
+/// a checksum of the token. Without the last, a token that was copied in part would store records twice.
+impl fmt::Display for Resume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = self.gap.checksum.to_le_bytes().to_vec();
+        let end = self.later.last().map_or(0, |last| last + 1);
+        for first in (self.gap.records..end).step_by(8) {
+            bytes.push(
+                self.later
+                    .range(first..first + 8)
+                    .map(|index| 1_u8 << (index - first))
+                    .sum(),
+            );
+        }
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        write!(f, "{}.{}", self.gap.records, BASE64URL_NOPAD.encode(&bytes))
+    }
+}
+
+impl FromStr for Resume {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        parse(text).ok_or("it is no whole token; copy it from the error of the run that has failed")
+    }
+}
+
+fn parse(text: &str) -> Option<Resume> {
+    let (records, encoded) = text.split_once('.')?;
+    let records: u64 = records.parse().ok().filter(|records| *records < u64::MAX / 2)?;
+    let bytes = BASE64URL_NOPAD.decode(encoded.as_bytes()).ok()?;
+    let (body, own_checksum) = bytes.split_last_chunk::<4>()?;
+    let (checksum, bitmap) = body.split_first_chunk::<4>()?;
+    let bits = bitmap
+        .iter()
+        .flat_map(|byte| (0..8).map(move |bit| (byte >> bit) & 1 == 1));
+    (crc32c::crc32c(body).to_le_bytes() == *own_checksum).then(|| Resume {
+        gap: Point {
+            records,
+            checksum: u32::from_le_bytes(*checksum),
+        },
+        later: (records..)
+            .zip(bits)
+            .filter_map(|(index, is_set)| is_set.then_some(index))
+            .collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_keeps_the_later_records_of_an_earlier_run_and_is_refused_if_cut() {
+        let mut resume = Resume {
+            gap: Point::default(),
+            later: [1, 3, 9, 10, 70].into(),
+        };
+        resume.advance(Point::default().after(b"a").after(b"b"));
+        let token = resume.to_string();
+        let parsed: Resume = token.parse().unwrap();
+        assert_eq!(
+            Vec::from_iter((0..99).filter(|index| parsed.is_stored(*index))),
+            [0, 1, 3, 9, 10, 70]
+        );
+        assert!(parsed.contradicts(Point::default().after(b"a").after(b"c")));
+        assert!((0..token.len()).all(|cut| token[..cut].parse::<Resume>().is_err()));
+    }
+}

@@ -1,0 +1,65 @@
+//! Records and keys from files, and into pipes.
+
+use std::fs;
+
+use crate::{
+    streams::Shell,
+    support::{fails, prints},
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consumer() {
+    let mut shell = Shell::start(1).await;
+    resumed_records(&shell);
+    #[cfg(unix)]
+    blocked_pipe(&shell).await;
+    shell.0.stop_all().await.unwrap();
+}
+
+fn resumed_records(shell: &Shell) {
+    let input = b"{\"value\":\"a\",\"partition\":0}\n \n{\"value\":\"b\",\"partition\":2}\n";
+    let failed = shell
+        .client("app", "produce orders --json", input)
+        .output()
+        .unwrap();
+    let said = String::from_utf8(failed.stderr).unwrap();
+    assert!(
+        said.contains("line 3 has failed, and 1 records are stored"),
+        "{said}"
+    );
+    let resumed = format!("produce orders --json -p 0 {}", said.split('`').nth(1).unwrap());
+    for other in [&b""[..], b"{\"value\":\"b\"}"] {
+        fails(&mut shell.client("app", &resumed, other), 2, "bad-parameter");
+    }
+    shell.app(&resumed, input);
+    fs::write(shell.0.dir().join("whole"), "c\r\nd").unwrap();
+    shell.app("produce orders -p 0 --files whole", b"");
+    assert_eq!(shell.app("consume orders -e -K =", b""), "=a\n=b\n=c\r\nd\n");
+}
+
+#[cfg(unix)]
+async fn blocked_pipe(shell: &Shell) {
+    use std::{io::Read as _, process::Stdio};
+
+    use anyhow::Context as _;
+    use rustix::process::{Pid, Signal, kill_process};
+
+    prints(&mut shell.admin("topic create large --partitions 1 --replication-factor 1"));
+    shell.app("produce large", &vec![b'x'; 1 << 20]);
+    let mut consumer = shell
+        .client("app", "consume large -g blocked", b"")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    kill_process(Pid::from_child(&consumer), Signal::TERM).unwrap();
+    crate::support::until("the consumer ends", async || {
+        consumer.try_wait()?.context("it runs")
+    })
+    .await;
+    assert_eq!(consumer.wait().unwrap().code(), Some(143));
+    assert_eq!(
+        shell.app("consume large -g blocked -n 1", b"").len(),
+        (1 << 20) + 1
+    );
+}
