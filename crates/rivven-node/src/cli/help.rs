@@ -221,6 +221,11 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "kv txn",
         &["kv txn 'put jobs/1 done' 'delete queue/1' --if 'jobs/1 = running'"],
     ),
+    ("kv export", &["kv export jobs/ > jobs.jsonl"]),
+    (
+        "kv import",
+        &["kv import jobs.jsonl --plan", "kv import - --existing skip"],
+    ),
     ("kv lease grant", &["kv lease grant 60s"]),
     ("kv lease keep", &["kv lease keep 7"]),
     ("kv lease revoke", &["kv lease revoke 7"]),

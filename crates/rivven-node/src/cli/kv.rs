@@ -1,6 +1,9 @@
 //! `rivven-node kv`: reads, writes and watches keys as a client of the cluster.
 
 pub(super) mod connection;
+mod dump;
+mod export;
+mod import;
 mod lease;
 mod list;
 pub(crate) mod lock;
@@ -15,6 +18,8 @@ pub(crate) use self::{
     read::shown,
 };
 use self::{
+    export::ExportArgs,
+    import::ImportArgs,
     lease::LeaseCommand,
     list::ListArgs,
     read::{GetArgs, WatchArgs},
@@ -37,6 +42,10 @@ pub(crate) enum KvCommand {
     Watch(WatchArgs),
     /// Execute several operations as one transaction: together, or not at all.
     Txn(TxnArgs),
+    /// Print keys with their values at one moment, as JSON lines. Keys with a lease are left out.
+    Export(ExportArgs),
+    /// Write the keys that `kv export`, etcd or Consul has printed.
+    Import(ImportArgs),
     /// Create, renew and end leases, which delete their keys when nobody renews them.
     #[command(subcommand)]
     Lease(LeaseCommand),
@@ -50,6 +59,8 @@ pub(crate) fn run(command: KvCommand, out: &mut Output) -> Result<(), Failure> {
         KvCommand::List(args) => list::list(&args, out),
         KvCommand::Watch(args) => block_on(read::watch(args, out)),
         KvCommand::Txn(args) => txn::run(&args, out),
+        KvCommand::Export(args) => export::run(&args, out),
+        KvCommand::Import(args) => import::run(&args, out),
         KvCommand::Lease(command) => lease::run(command, out),
     }
 }

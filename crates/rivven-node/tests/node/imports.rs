@@ -11,6 +11,7 @@ use crate::{
 async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consumer() {
     let mut shell = Shell::start(1).await;
     resumed_records(&shell);
+    copied_keys(&shell);
     #[cfg(unix)]
     blocked_pipe(&shell).await;
     shell.0.stop_all().await.unwrap();
@@ -35,6 +36,36 @@ fn resumed_records(shell: &Shell) {
     fs::write(shell.0.dir().join("whole"), "c\r\nd").unwrap();
     shell.app("produce orders -p 0 --files whole", b"");
     assert_eq!(shell.app("consume orders -e -K =", b""), "=a\n=b\n=c\r\nd\n");
+}
+
+fn copied_keys(shell: &Shell) {
+    shell.app("kv put a -", b"\xff");
+    shell.app("kv put b text", b"");
+    shell.app("kv put c leased --ttl 1h", b"");
+    let exported = shell.app("kv export", b"");
+    assert_eq!(
+        exported,
+        "{\"key\":\"a\",\"value_base64\":\"/w==\"}\n{\"key\":\"b\",\"value\":\"text\"}\n"
+    );
+    shell.app("kv put x/b other", b"");
+    let import = |flags: &str| {
+        shell.client(
+            "app",
+            &format!("kv import - --prefix x/{flags}"),
+            exported.as_bytes(),
+        )
+    };
+    fails(&mut import(""), 1, "import-conflict");
+    assert!(prints(&mut import(" --plan")).starts_with("new      x/a\ndiffers  x/b\n"));
+    assert_eq!(
+        prints(&mut import(" --existing skip")),
+        "1 created, 0 equal, 1 skipped\n"
+    );
+    assert_eq!(
+        prints(&mut import(" --existing overwrite")),
+        "0 created, 1 equal, 1 overwritten\n"
+    );
+    assert_eq!(shell.app("kv export x/", b"").replace("x/", ""), exported);
 }
 
 #[cfg(unix)]

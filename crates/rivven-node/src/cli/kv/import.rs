@@ -1,0 +1,163 @@
+//! `rivven-node kv import`.
+
+use std::{fs::File, io, path::PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::{Consistency, Kv, Swap};
+use serde_json::json;
+
+use super::{
+    connection::{ConnectArgs, with_kv},
+    dump::Dump,
+};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, printable},
+    runtime::block_on,
+    typed::read_text,
+};
+
+/// Largest input. All of it is checked in memory before the first key is written.
+const MAX_INPUT_BYTES: u64 = 1 << 30;
+
+/// Most reads or writes in flight.
+const AT_ONCE: usize = 32;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArgs {
+    /// Output of `kv export`, `etcdctl get -w json` or `consul kv export`; - for standard input.
+    file: PathBuf,
+    /// Rule for a key that exists with another value.
+    #[arg(long, value_enum, value_name = "RULE", default_value = "fail")]
+    existing: Existing,
+    /// Text to put before each key.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// List the keys that are new or differ, and change nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Existing {
+    /// Import nothing.
+    Fail,
+    /// Keep its value.
+    Skip,
+    /// Replace its value.
+    Overwrite,
+}
+
+/// Key that is new, or has another value in the cluster.
+struct Change<'a> {
+    key: &'a str,
+    value: &'a Bytes,
+    /// Revision of that other value.
+    replaces: Option<u64>,
+}
+
+pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
+    let dump = read(args).map_err(|cause| {
+        let message = format!(
+            "cannot import {}: {cause}; correct it, or export it again",
+            args.file.display()
+        );
+        Failure::usage("bad-import", message)
+    })?;
+    args.connection.announce();
+    let changes = block_on(with_kv(&args.connection, async |kv| {
+        let changes = compare(&kv, &dump).await?;
+        if !args.plan {
+            write(&kv, &changes, args.existing).await?;
+        }
+        Ok(changes)
+    }))?;
+    let different = changes.iter().filter(|change| change.replaces.is_some()).count();
+    let new = changes.len() - different;
+    let equal = dump.keys.len() - changes.len();
+    out.fields(json!({
+        "new": new, "equal": equal, "different": different, "leased": dump.leased, "is_plan": args.plan,
+    }));
+    for change in changes.iter().filter(|_| args.plan) {
+        let kind = change.replaces.map_or("new", |_| "differs");
+        out.line(format_args!("{kind:<7}  {}", printable(change.key)));
+    }
+    out.line(match (args.plan, args.existing) {
+        (true, _) => format!("{new} new, {equal} equal, {different} different; nothing was changed"),
+        (false, Existing::Fail) => format!("{new} created, {equal} equal"),
+        (false, Existing::Skip) => format!("{new} created, {equal} equal, {different} skipped"),
+        (false, Existing::Overwrite) => format!("{new} created, {equal} equal, {different} overwritten"),
+    });
+    if dump.leased > 0 {
+        out.line(format_args!(
+            "keys with a lease, which are left out: {}",
+            dump.leased
+        ));
+    }
+    if dump.flagged > 0 {
+        out.line(format_args!("keys whose flags are left out: {}", dump.flagged));
+    }
+    Ok(())
+}
+
+fn read(args: &ImportArgs) -> Result<Dump, String> {
+    let text = match args.file.as_os_str() == "-" {
+        true => read_text(io::stdin(), MAX_INPUT_BYTES),
+        false => File::open(&args.file).and_then(|file| read_text(file, MAX_INPUT_BYTES)),
+    };
+    Dump::parse(
+        &text.map_err(|error| error.to_string())?,
+        args.prefix.as_deref().unwrap_or_default(),
+    )
+}
+
+async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure> {
+    let reads = stream::iter(&dump.keys)
+        .map(|(key, value)| async move { (key, value, kv.get(key, Consistency::Linearizable).await) });
+    let mut reads = reads.buffered(AT_ONCE);
+    let mut changes = Vec::new();
+    while let Some((key, value, entry)) = reads.next().await {
+        let entry = entry?;
+        if entry.as_ref().is_none_or(|entry| entry.value != value) {
+            let replaces = entry.map(|entry| entry.mod_revision);
+            changes.push(Change { key, value, replaces });
+        }
+    }
+    Ok(changes)
+}
+
+/// Writes each key only if it is as it was compared. So a repeated import continues, and no concurrent write is lost.
+async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<(), Failure> {
+    let mut different = changes.iter().filter(|change| change.replaces.is_some());
+    if let (Existing::Fail, Some(first)) = (existing, different.next()) {
+        let message = format!(
+            "the key {} exists with another value ({} in all), so nothing was imported; list them with --plan, and \
+             choose `--existing skip` or `--existing overwrite`",
+            first.key,
+            1 + different.count()
+        );
+        return Err(Failure::runtime("import-conflict", message));
+    }
+    let wanted = changes
+        .iter()
+        .filter(|change| change.replaces.is_none() || existing == Existing::Overwrite);
+    let writes = stream::iter(wanted).map(|change| async move {
+        let swap = kv
+            .swap(change.key, change.replaces, Some(change.value.clone()))
+            .await?;
+        if matches!(swap, Swap::Done { .. }) {
+            return Ok(());
+        }
+        let message = format!(
+            "the key {} was changed meanwhile; stop the program that writes it",
+            change.key
+        );
+        Err(Failure::runtime("import-conflict", message))
+    });
+    let written = writes.buffer_unordered(AT_ONCE).try_collect::<()>().await;
+    written.map_err(|failure| failure.after("the import is incomplete, and continues if you repeat it: "))
+}
