@@ -31,7 +31,7 @@ pub(super) struct Capacity {
 impl Capacity {
     /// `max_bytes` is the configured limit. `raft_bytes` is the reserve of a Raft log on the same volume, or 0.
     pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
-        let share = space.map(|space| space.size / 10 * 9);
+        let share = space.map(default_limit);
         // The margin above the reserve of the Raft log takes checkpoints, and the copies that make room.
         let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
         Self {
@@ -125,6 +125,13 @@ impl Usage {
         self.used.fetch_add(bytes, Relaxed);
     }
 
+    /// Adapts a default limit that is reached to the `space` of the volume, which may have grown since the last count.
+    pub(super) fn follow_volume(&self, space: impl FnOnce() -> Option<Space>) {
+        if let Some(space) = self.refuses_appends().then(space).flatten() {
+            self.limit.store(default_limit(space), Relaxed);
+        }
+    }
+
     pub(super) fn refuses_appends(&self) -> bool {
         self.used.load(Relaxed) >= self.limit.load(Relaxed)
     }
@@ -136,6 +143,27 @@ impl Usage {
     }
 }
 
+const fn default_limit(space: Space) -> u64 {
+    space.size / 10 * 9
+}
+
 fn margin(bytes: u64) -> u64 {
     MAX_MARGIN_BYTES.min(bytes / 16)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_limit_grows_with_the_volume_before_the_next_count() {
+        let volume = |size| Some(Space { free: size, size });
+        let usage = Usage::unlimited();
+        usage.recount(|| Capacity::new(90, None, volume(100), 0));
+        let refusals = [100, 200].map(|size| {
+            usage.follow_volume(|| volume(size));
+            usage.refuses_appends()
+        });
+        assert_eq!(refusals, [true, false]);
+    }
 }

@@ -240,6 +240,9 @@ impl Stored {
         let before = storage.last();
         storage.is_shared = is_shared;
         let bytes_before = storage.summary().bytes;
+        if node.options.max_bytes.is_none() {
+            node.usage.follow_volume(|| node.replicas.store.space());
+        }
         storage.is_at_limit = node.usage.refuses_pieces();
         let written = copy(node, replica, storage, pieces).and_then(|answers| {
             storage.is_at_limit = node.usage.refuses_appends();
