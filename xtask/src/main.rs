@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a command-line tool talks to its user")]
 
 mod bench;
+mod census;
 mod ci;
 mod cluster_test;
 mod cross;
@@ -72,6 +73,14 @@ enum Command {
     ReleasedApi(released_api::Args),
     /// Run scenarios with real rivven-node processes.
     ClusterTest(cluster_test::Args),
+    /// Age real nodes by churn and moved clocks, remove everything, and fail if anything has grown with history.
+    Census(census::Args),
+    /// Node of the census.
+    #[command(hide = true)]
+    CensusNode(census::NodeArgs),
+    /// Clients of the census.
+    #[command(hide = true)]
+    CensusClients(census::ClientArgs),
     /// Simulate whole clusters with random faults, and check all answers to clients.
     Sim(sim::Args),
     /// Fuzz all code that reads untrusted data.
@@ -144,6 +153,9 @@ fn main() -> ExitCode {
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::ClusterTest(args) => cluster_test::main(root, &args),
         Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
+        Command::Census(args) => census::main(root, &args),
+        Command::CensusNode(args) => census::node(&args).map(|()| true),
+        Command::CensusClients(args) => census::clients(&args).map(|()| true),
         Command::Sim(args) => sim::main(root, &args),
         Command::Fuzz(args) => fuzz::main(&args),
         Command::BenchPeer(args) => bench::peer(&args),

@@ -19,7 +19,7 @@ mod stream_per_request;
 mod swim;
 mod tcp;
 mod transfer;
-mod usage;
+pub(crate) mod usage;
 mod wire;
 
 use std::{path::Path, process::Command};

@@ -11,13 +11,13 @@ pub(super) fn cpu_ns() -> Option<u64> {
 
 /// CPU time of process `id`, in nanoseconds.
 #[cfg(target_os = "linux")]
-pub(super) fn cpu_ns_of(id: u32) -> Option<u64> {
+pub(crate) fn cpu_ns_of(id: u32) -> Option<u64> {
     let id = nix::unistd::Pid::from_raw(i32::try_from(id).ok()?);
     time_ns(ClockId::pid_cpu_clock_id(id).ok()?)
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) const fn cpu_ns_of(_: u32) -> Option<u64> {
+pub(crate) const fn cpu_ns_of(_: u32) -> Option<u64> {
     None
 }
 
@@ -56,7 +56,7 @@ pub(super) fn written_bytes() -> Option<u64> {
 }
 
 /// Number in the line `name` of the status of process `id`; memory is in KiB.
-pub(super) fn status_of(id: &str, name: &str) -> Option<u64> {
+pub(crate) fn status_of(id: &str, name: &str) -> Option<u64> {
     field(&Path::new("/proc").join(id).join("status"), name)
 }
 
@@ -77,7 +77,7 @@ fn field(status: &Path, name: &str) -> Option<u64> {
 }
 
 /// Description of the machine: cores, processor, kernel and load.
-pub(super) fn conditions() -> String {
+pub(crate) fn conditions() -> String {
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");

@@ -34,6 +34,7 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
 #[rustfmt::skip]
 const LONG: &[(Queue, Part)] = &[
     (Foreground, ("all-mistakes", Plain, None, &[&[ALL_MISTAKES]])),
+    (Foreground, ("long-census", Plain, None, &[&[LONG_CENSUS]])),
     (Foreground, ("peers", Plain, None, &[PEERS])),
     (Foreground, ("nemesis-3", Plain, Some("optimised"), &[&[NEMESIS_3]])),
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
@@ -145,6 +146,7 @@ const HOSTS: &[Row] = &[
     ("states", "xtask cluster-test --require-hosts states --seed 1 --duration 20"),
     ("records", "xtask cluster-test --require-hosts records --seed 1 --duration 20"),
     ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
+    ("census", "xtask census"),
     ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
     ("systemd", "xtask systemd --require"),
@@ -185,6 +187,7 @@ const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..1
 const EXHAUSTION_SEEDS: Row = ("seeds-exhaustion", "xtask sim --release --seeds 0..48 --scenario exhaustion");
 #[rustfmt::skip]
 const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts exhaustion");
+const LONG_CENSUS: Row = ("long-census", "xtask census --rounds 20");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 

@@ -12,6 +12,7 @@ mod links;
 mod names;
 mod namespaces;
 mod system;
+mod uptime;
 
 use std::{
     fs,
@@ -33,6 +34,7 @@ pub(crate) use self::{
     host::Host,
     lasting::Lasting,
     links::{DelayLine, require_link_programs},
+    uptime::Uptime,
 };
 
 /// Usual size of a disk, which a scenario fills quickly.

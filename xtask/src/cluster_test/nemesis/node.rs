@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use operator_scenarios::{Standing, program};
-use rivven_admin::{AdminOptions, AdminService, AdminToken, HealthService, bind_admin};
+use rivven_admin::{AdminOptions, AdminService, AdminToken, HealthService, MetricsRecorder, bind_admin};
 use rivven_cluster::{Cluster, ClusterConfig, transport::random_bytes};
 use rivven_node::harness::token_path;
 use tokio::{
@@ -47,6 +47,15 @@ pub(crate) struct NodeArgs {
 
 /// Runs the node until SIGTERM. Like `rivven-node`, it ends if its liveness check fails.
 pub(crate) fn main(args: &NodeArgs) -> Result<()> {
+    main_with(args, None, start)
+}
+
+/// Like [`main`], for the node that `start` starts. Its admin API serves `metrics`.
+pub(crate) fn main_with(
+    args: &NodeArgs,
+    metrics: Option<MetricsRecorder>,
+    start: impl AsyncFnOnce(ClusterConfig, &Path) -> Result<Cluster>,
+) -> Result<()> {
     let filter = EnvFilter::try_from_env("RIVVEN_LOG").unwrap_or_else(|_| "info,openraft=error".into());
     tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -56,32 +65,26 @@ pub(crate) fn main(args: &NodeArgs) -> Result<()> {
         .worker_threads(1)
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(Box::pin(run(args)));
+    let ended = runtime.block_on(Box::pin(run(args, metrics, start)));
     // A read of the standard input cannot be cancelled.
     runtime.shutdown_background();
     ended
 }
 
-async fn run(args: &NodeArgs) -> Result<()> {
+async fn run(
+    args: &NodeArgs,
+    metrics: Option<MetricsRecorder>,
+    start: impl AsyncFnOnce(ClusterConfig, &Path) -> Result<Cluster>,
+) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let config = ClusterConfig::from_yaml_file(&args.config)?;
     let admin = bind_admin(config.admin.address, false).await?;
     let dir = config.data_dir.clone().context("set `cluster.data_dir`")?;
-    let cluster = match Release::of_process() {
-        Some(release) => {
-            let listener = TcpListener::bind(config.admin.health_address).await?;
-            let cluster = release.start(config).await?;
-            cluster
-                .tasks()
-                .spawn(HealthService::new(cluster.clone()).serve(listener, pending()));
-            cluster
-        }
-        None => with_records(config, &dir).await?,
-    };
+    let cluster = Box::pin(start(config, &dir)).await?;
     let options = AdminOptions {
         token: AdminToken::load_or_create(&token_path(&dir), AdminToken::from_random(random_bytes()?))?,
         host_names: Vec::new(),
-        metrics: None,
+        metrics,
     };
     let api = AdminService::new(cluster.clone(), options).with_remote_operators();
     cluster.tasks().spawn(api.serve(admin, pending()));
@@ -92,6 +95,18 @@ async fn run(args: &NodeArgs) -> Result<()> {
     };
     cluster.shutdown().await;
     ended
+}
+
+async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
+    let Some(release) = Release::of_process() else {
+        return with_records(config, dir).await;
+    };
+    let listener = TcpListener::bind(config.admin.health_address).await?;
+    let cluster = release.start(config).await?;
+    cluster
+        .tasks()
+        .spawn(HealthService::new(cluster.clone()).serve(listener, pending()));
+    Ok(cluster)
 }
 
 async fn with_records(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
