@@ -19,6 +19,8 @@ pub(crate) mod nodes;
 pub(crate) mod page;
 mod paging;
 pub(crate) mod partitions;
+#[cfg(feature = "streams")]
+mod producer_cache;
 pub(crate) mod quotas;
 #[cfg(feature = "streams")]
 mod record_json;
@@ -86,7 +88,7 @@ pub(crate) struct Api {
     pub(crate) checks_lease_owners: AtomicBool,
     /// Producers by topic. Requests share them, because a partition remembers only so many.
     #[cfg(feature = "streams")]
-    pub(crate) producers: Mutex<std::collections::BTreeMap<rivven_cluster::TopicId, rivven_log::Producer>>,
+    pub(crate) producers: producer_cache::ProducerCache,
     #[cfg(feature = "streams")]
     pub(crate) workers: workers::Workers,
     /// Returns the OpenAPI document.

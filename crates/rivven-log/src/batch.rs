@@ -21,9 +21,24 @@ const CHECKED_FROM: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
     /// Id of the producer: any number but 0 that no other producer of the partition has used.
+    ///
+    /// Ids with the highest byte `0xa7` are those of handles. A partition forgets them after
+    /// [`producer_expiry`](crate::LogOptions::producer_expiry) even if it still has their records.
     pub producer: u64,
     /// Number of records that this producer has appended to the partition before.
     pub number: u64,
+}
+
+/// Highest byte of the producer id of a handle.
+const HANDLE_TAG: u64 = 0xa7;
+
+/// Producer id for a handle.
+pub(crate) const fn handle_id(random: u64) -> u64 {
+    (HANDLE_TAG << 56) | (random >> 8)
+}
+
+pub(crate) const fn is_handle_id(id: u64) -> bool {
+    id >> 56 == HANDLE_TAG
 }
 
 /// Records that were appended together, with a checksum. Clones share the bytes.

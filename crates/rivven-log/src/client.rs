@@ -6,6 +6,7 @@ mod handle;
 mod many;
 mod producer;
 mod reader;
+mod repeat;
 mod route;
 mod truncation;
 

@@ -35,7 +35,8 @@ pub enum LogError {
     },
     /// The batch does not continue those of its producer: an earlier one is missing, or the producer was forgotten.
     #[error(
-        "the next batch of this producer must have the number {expected}; send that one, or take a new id"
+        "the next batch of this producer must have the number {expected}; send that one, or take a new id{}",
+        if *expected == 0 { " if the partition has forgotten the producer: after its `producer_expiry`, or 4,096 later ones" } else { "" }
     )]
     OutOfSequence {
         /// Number of the next batch; 0 for an unknown producer.
@@ -170,6 +171,8 @@ pub(crate) enum Refusal {
     // Release 0.1.2 lacks the methods that answer with the following.
     LevelNotFinalized,
     DeletionNotGranted { topic: String },
+    // Only for an append with the age of a repeat, which release 0.1.3 lacks.
+    ProducerForgotten,
 }
 
 impl From<Refusal> for LogError {
@@ -182,6 +185,9 @@ impl From<Refusal> for LogError {
             Refusal::Unreadable { node, cause } => Self::Unreadable { node, cause },
             Refusal::NotGranted { topic, is_write } => Self::NotGranted { topic, is_write },
             Refusal::TopicDeleted { topic } => Self::TopicDeleted { topic },
+            Refusal::ProducerForgotten => Self::Unknown {
+                cause: "an attempt got no answer, and the partition has forgotten producers since".into(),
+            },
             Refusal::LevelNotFinalized => Self::LevelNotFinalized,
             Refusal::DeletionNotGranted { topic } => Self::DeletionNotGranted { topic },
         }

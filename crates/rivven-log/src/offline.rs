@@ -292,6 +292,7 @@ mod tests {
                         sequence,
                         count: 1,
                         body,
+                        repeat_age_ms: None,
                     }],
                     1,
                 )

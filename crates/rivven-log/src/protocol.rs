@@ -18,6 +18,7 @@ mod tests;
 pub(crate) use self::{
     leader::{Leader, Order, View, Watermark},
     piece::{Answer, Content, Piece},
+    producers::{Expiry, PRODUCER_EXPIRY},
     storage::{Accepted, Proposal, Storage, Summary},
 };
 

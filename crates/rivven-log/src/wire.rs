@@ -41,10 +41,10 @@ pub(crate) const APPEND_QUOTA: &str = "append-quota";
 methods! {
     /// Appends one batch. Returns its offset once it is committed.
     pub(crate) Append = 0x0500, "log.append", Client, ONE_BATCH => 4 << 10,
-        AppendRequest => Result<u64, Refusal>, Roles::ANY, {
+        SingleAppend => Result<u64, Refusal>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
-            |request| request.target.keys(),
-            |request, _| Ok(Err(request.target.not_granted(true))),
+            |request| request.append.target.keys(),
+            |request, _| Ok(Err(request.append.target.not_granted(true))),
             Cost::APPEND,
         );
     };
@@ -173,6 +173,15 @@ pub(crate) struct AppendRequest {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SingleAppend {
+    pub(crate) append: AppendRequest,
+    /// For the first batch of a producer, the longest time since an earlier attempt that may have stored it. Releases up
+    /// to 0.1.3 neither write nor read this field.
+    #[serde(deserialize_with = "appended")]
+    pub(crate) repeat_age_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadRequest {
     pub(crate) target: Target,
     /// Offset of the first record; `None` asks only for the start and the end.
@@ -196,8 +205,10 @@ pub(crate) struct ReadManyRequest {
 /// Partitions with news, by their index in the request. Without a response, the caller asks for that one alone.
 pub(crate) type ReadManyResponse = Vec<(u32, Option<ReadResponse>)>;
 
-fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(bool::deserialize(deserializer).unwrap_or_default())
+fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -216,4 +227,25 @@ pub(crate) struct Addressed {
     /// Version of the partition that the follower must know.
     pub(crate) version: Option<PartitionEpoch>,
     pub(crate) piece: Piece,
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::transport::decode;
+
+    use super::*;
+
+    #[test]
+    fn the_age_of_a_repeat_follows_the_append_of_earlier_releases() {
+        let earlier = [1, b't', 2, 3, 4, 0, 1, 9];
+        let mut single: SingleAppend = decode::prefix(&earlier).unwrap();
+        assert_eq!(single.repeat_age_ms.replace(5), None);
+        let bytes = postcard::to_allocvec(&single).unwrap();
+        assert_eq!(bytes, [&earlier[..], &[1, 5]].concat());
+        assert_eq!(
+            decode::prefix::<SingleAppend>(&bytes).unwrap().repeat_age_ms,
+            Some(5)
+        );
+        assert_eq!(decode::prefix::<AppendRequest>(&bytes).unwrap().body, [9][..]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Appends, reads and deletions of the records of `rivven-log`. This node calls the leaders of the partitions.
 
-use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use hyper::StatusCode;
@@ -24,9 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default and highest number of records in a read, which bounds its JSON.
 const MAX_RECORDS: usize = 10_000;
-
-/// Number of topics from which the producers are made anew.
-const MAX_PRODUCERS: usize = 256;
 
 pub(super) fn client(api: &Api) -> LogClient {
     LogClient::from(&api.cluster).with_timeout(TIMEOUT)
@@ -104,24 +101,15 @@ async fn append_to(
 }
 
 async fn producer(api: &Api, topic: &str) -> Result<Producer, LogError> {
-    let producers = || api.producers.lock().unwrap_or_else(PoisonError::into_inner);
-    let id = || {
-        api.cluster
-            .partitions()
-            .assignments()
-            .topic(topic)
-            .map(|topic| topic.id)
-    };
-    if let Some(known) = id().and_then(|id| producers().get(&id).cloned()) {
+    let partitions = api.cluster.partitions();
+    let id = partitions.assignments().topic(topic).map(|topic| topic.id);
+    if let Some(known) = id.and_then(|id| api.producers.get(id)) {
         return Ok(known);
     }
     let producer = client(api).producer(topic).await?;
     let id = producer.partition(0).await?.topic_id();
-    let mut producers = producers();
-    if producers.len() >= MAX_PRODUCERS {
-        producers.clear();
-    }
-    Ok(producers.entry(id).or_insert(producer).clone())
+    let exists = move |id| partitions.assignments().topic_of(id).is_some();
+    Ok(api.producers.insert(id, producer, &api.cluster.tasks(), exists))
 }
 
 pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {

@@ -19,11 +19,12 @@ use tokio::{
 
 use super::{
     gather::Gather,
-    route::{Failed, Link, stopped},
+    repeat::{Attempts, SendTime},
+    route::{Failed, LONGEST_TIME, Link, stopped},
 };
 use crate::{
     LogError, NewRecord, Sequence,
-    batch::MAX_BODY_BYTES,
+    batch::{MAX_BODY_BYTES, handle_id},
     record::{Encoded, LENGTH_BYTES},
 };
 
@@ -133,7 +134,7 @@ impl Appender {
             waiting_bytes: 0,
             flights: VecDeque::new(),
             next: None,
-            sent: Instant::now(),
+            sent: SendTime::now(),
         };
         link.requester.tasks().spawn(task.run(queued));
         let room = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
@@ -171,6 +172,7 @@ struct Flight {
     appends: Vec<Queued>,
     sequence: Sequence,
     body: Bytes,
+    attempts: Attempts,
     deadline: Instant,
 }
 
@@ -214,7 +216,7 @@ struct Task {
     /// Number of the next batch; `None` if that needs a new producer id.
     next: Option<Sequence>,
     /// Time at which the last batch was sent.
-    sent: Instant,
+    sent: SendTime,
 }
 
 impl Task {
@@ -241,7 +243,7 @@ impl Task {
                     Some(append) => self.add(append),
                     None => is_open = false,
                 },
-                () = async { sleep_until(self.sent + LINGER).await }, if due == Due::Later => {}
+                () = async { sleep_until(self.sent.at + LINGER).await }, if due == Due::Later => {}
             }
             self.take_all(&mut queue);
             while self.due() == Due::Now {
@@ -283,7 +285,7 @@ impl Task {
             MAX_IN_FLIGHT.. => Due::AfterNews,
             _ if self.waiting_bytes >= LARGE_BYTES => Due::Now,
             _ if self.gather.is_busy() => Due::AfterNews,
-            _ if self.sent.elapsed() >= LINGER => Due::Now,
+            _ if self.sent.at.elapsed() >= LINGER => Due::Now,
             _ => Due::Later,
         }
     }
@@ -315,14 +317,19 @@ impl Task {
                 number: 0,
             },
             appends,
+            attempts: Attempts::none(),
         };
+        // The partition may have forgotten the producer, which would take a second to find out.
+        if self.flights.is_empty() && self.sent.age() >= LONGEST_TIME {
+            self.next = None;
+        }
         if let Err(error) = self.number(&mut flight) {
             flight.answer(Err(error.into()));
             return None;
         }
         let call = self.call(&flight);
+        self.sent = flight.attempts.first;
         self.flights.push_back(flight);
-        self.sent = now;
         Some(call)
     }
 
@@ -337,7 +344,8 @@ impl Task {
         let gather = Arc::clone(&self.gather);
         let batch = (flight.sequence, flight.body.clone());
         let deadline = flight.deadline;
-        async move { gather.append(&link, batch, deadline).await }.boxed()
+        let attempts = flight.attempts;
+        async move { gather.append(&link, batch, attempts, deadline).await }.boxed()
     }
 
     /// Settles the batches in flight one after the other, after the first has `failed` and the calls of the others have
@@ -355,12 +363,8 @@ impl Task {
                 Some(failed) if !is_out_of_sequence(&failed) => Some(Err(failed)),
                 _ if has_gap => None,
                 earlier => {
-                    let was_sent = earlier.is_none_or(|failed| failed.is_unknown);
-                    let result = self.call(&flight).await;
-                    Some(result.map_err(|failed| Failed {
-                        is_unknown: failed.is_unknown || was_sent,
-                        ..failed
-                    }))
+                    flight.attempts.may_be_stored = earlier.is_none_or(|failed| failed.is_unknown);
+                    Some(self.call(&flight).await)
                 }
             };
             if let Some(Err(failed)) = &result {
@@ -392,7 +396,7 @@ fn new_producer() -> Result<Sequence, CallError> {
         cause: error.to_string(),
     })?;
     Ok(Sequence {
-        producer: u64::from_le_bytes(random).max(1),
+        producer: handle_id(u64::from_le_bytes(random)),
         number: 0,
     })
 }

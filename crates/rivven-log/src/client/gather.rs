@@ -17,11 +17,14 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::route::{Failed, Link, UNKNOWN_METHOD};
+use super::{
+    repeat::{Attempts, append_alone},
+    route::{Failed, Link, UNKNOWN_METHOD},
+};
 use crate::{
     LogError, Sequence,
     record::has_attributes,
-    wire::{Append, AppendMany, AppendRequest, Gathered, MAX_PIECES},
+    wire::{AppendMany, AppendRequest, Gathered, MAX_PIECES},
 };
 
 /// Number of unanswered batches of a client up to which each has a call of its own.
@@ -87,6 +90,7 @@ impl Gather {
         self: &Arc<Self>,
         link: &Arc<Link>,
         (sequence, body): (Sequence, Bytes),
+        mut earlier: Attempts,
         deadline: Instant,
     ) -> Result<u64, Failed> {
         self.unanswered.fetch_add(1, Relaxed);
@@ -97,7 +101,7 @@ impl Gather {
             sequence,
             body,
         };
-        let shared = match self.is_busy() && request.body.len() <= MAX_BATCH_BYTES {
+        let shared = match self.is_busy() && request.body.len() <= MAX_BATCH_BYTES && !earlier.may_be_stored {
             true => tokio::time::timeout_at(deadline, self.share(link, &request))
                 .await
                 .unwrap_or(Gathered::Unknown),
@@ -109,12 +113,8 @@ impl Gather {
                 is_unknown: false,
             }),
             Gathered::NotDone | Gathered::Unknown => {
-                let result = link.call::<Append, _>(&request, deadline).boxed().await;
-                let is_unknown = |failed: &Failed| failed.is_unknown || matches!(shared, Gathered::Unknown);
-                result.map_err(|failed| Failed {
-                    is_unknown: is_unknown(&failed),
-                    ..failed
-                })
+                earlier.may_be_stored |= matches!(shared, Gathered::Unknown);
+                append_alone(link, &request, earlier, deadline).boxed().await
             }
         };
         result.map_err(|failed| match failed.error {

@@ -8,6 +8,7 @@ use super::{
     appender::{self, Appender, Receipt, Records},
     gather::Gather,
     reader::{self, Fetched, Tail},
+    repeat::Attempts,
     route::{Failed, Link},
 };
 use crate::{
@@ -86,9 +87,12 @@ impl PartitionLog {
 
     /// Appends records as a batch of a producer that numbers its batches itself, such as the client of your protocol.
     ///
-    /// If it is one of the last five batches of that producer, nothing is appended, and its offset is returned again. A
-    /// partition remembers the 4,096 producers that have appended last. Five batches may be in flight: one that overtakes
-    /// another waits half a second for it.
+    /// If it is one of the last five batches of that producer, nothing is appended, and its offset is returned again.
+    /// Five batches may be in flight: one that overtakes another waits half a second for it.
+    ///
+    /// A partition forgets a producer when 4,096 others have appended after it, or when its records are gone and it has
+    /// been silent for [`producer_expiry`](crate::LogOptions::producer_expiry). It then refuses all its batches but
+    /// number 0, which begins a new producer.
     ///
     /// # Errors
     /// As [`Self::append_all`], or [`LogError::OutOfSequence`].
@@ -98,9 +102,12 @@ impl PartitionLog {
         records: impl IntoIterator<Item = R>,
     ) -> Result<u64, LogError> {
         let body = appender::encode([&Records::new(records)?]);
-        let appended = self
-            .gather
-            .append(&self.link, (sequence, body), self.link.deadline());
+        let appended = self.gather.append(
+            &self.link,
+            (sequence, body),
+            Attempts::none(),
+            self.link.deadline(),
+        );
         appended.await.map_err(Failed::into_error)
     }
 

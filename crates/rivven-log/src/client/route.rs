@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{
     Lapsed, NodeId, Outcome, TopicId,
     calls::{Requester, Retry},
@@ -63,7 +63,7 @@ pub(super) struct Failed {
 impl Failed {
     /// Error of an append.
     pub(super) fn into_error(self) -> LogError {
-        match self.is_unknown {
+        match self.is_unknown && self.error.outcome() != Outcome::Unknown {
             true => LogError::Unknown {
                 cause: self.error.to_string(),
             },
@@ -90,6 +90,18 @@ impl Link {
     where
         M: Method<Response = Result<T, Refusal>>,
     {
+        self.repeat(deadline, || {
+            self.call_once::<M>(request, CallCtx::until(deadline)).boxed()
+        })
+        .await
+    }
+
+    /// Like [`Self::call`], with a request of its own for each attempt.
+    pub(super) async fn repeat<'a, T>(
+        &self,
+        deadline: Instant,
+        call: impl Fn() -> BoxFuture<'a, Result<Result<T, Refusal>, CallError>>,
+    ) -> Result<T, Failed> {
         // Records are never decoded into types of the program, and producers outlast a restart of all nodes.
         let mut retry = Retry::until(deadline)
             .idempotent()
@@ -97,8 +109,7 @@ impl Link {
             .also_after(TEMPORARY_CODES);
         let started_by = Instant::now() + START_PATIENCE;
         let attempt = || {
-            let answer = self.call_once::<M>(request, CallCtx::until(deadline)).boxed();
-            answer.map(move |answer| match answer {
+            call().map(move |answer| match answer {
                 Ok(answer) => Ok(answer.map_err(LogError::from)),
                 Err(error) if error.code() == UNKNOWN_METHOD && Instant::now() >= started_by => {
                     Ok(Err(LogError::NotStored))

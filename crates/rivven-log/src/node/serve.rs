@@ -34,7 +34,7 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
         respond(delete_before(&node, target, offset).await)
     });
     router.serve(Append, node, async |node, request| {
-        respond(appends::paced_append(&node, request).await)
+        respond(appends::single_append(&node, request).await)
     });
     let reader = Arc::clone(node);
     let waiting = Arc::<WaitingReads>::default();

@@ -28,7 +28,9 @@ use super::{
 };
 use crate::{
     Batch, LogStore,
-    protocol::{Accepted, Answer, Leader, Order, Piece, Proposal, Storage, Summary, Watermark},
+    protocol::{
+        Accepted, Answer, Leader, Order, PRODUCER_EXPIRY, Piece, Proposal, Storage, Summary, Watermark,
+    },
     wire::LEVEL,
 };
 
@@ -72,6 +74,9 @@ pub struct LogOptions {
     /// Size of all replicas from which this node refuses appends. Reaching it deletes nothing. Default: `None`, which is
     /// 90 % of the store's volume. As a follower the node takes a sixteenth more, at most 64 MiB.
     pub max_bytes: Option<u64>,
+    /// Time after which a partition forgets a silent producer. Default: 2 days. A producer that numbers its batches
+    /// itself also stays while the partition has its records. Choose well above the timeouts of the clients.
+    pub producer_expiry: Duration,
 }
 
 impl Default for LogOptions {
@@ -85,6 +90,7 @@ impl Default for LogOptions {
             scrub_bytes_per_second: 8 << 20,
             set_aside_bytes: 1 << 30,
             max_bytes: None,
+            producer_expiry: PRODUCER_EXPIRY,
         }
     }
 }
@@ -353,6 +359,8 @@ pub(super) struct State {
     pub(super) trimmed: Option<Position>,
     /// Time of the last checkpoint of the upkeep.
     pub(super) tidied: Option<Instant>,
+    /// Time of the cluster at which the upkeep has last looked for expired producers.
+    pub(super) producers_reviewed_ms: Option<u64>,
 }
 
 pub(super) struct Arrived {

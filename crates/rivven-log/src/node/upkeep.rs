@@ -18,6 +18,7 @@ use super::{
     retention::Limits,
     state::{Node, Replica, lock},
 };
+use crate::protocol::Expiry;
 
 /// Number of upkeep intervals for which a full disk is reported after its last refusal. Not every store tells its space.
 const FULL_INTERVALS: u32 = 3;
@@ -28,6 +29,12 @@ const MAX_AT_ONCE: usize = 8;
 /// Most replicas that get a checkpoint in one upkeep, besides those that must make room. Each costs several syncs,
 /// and saves only the time to open it. Those that have waited longest go first.
 const MAX_CHECKPOINTS: usize = 128;
+
+/// Number of times within `producer_expiry` that a replica looks for expired producers: hourly by default.
+const REVIEWS_PER_EXPIRY: u64 = 48;
+
+/// Most replicas that do so in one upkeep, because each may need a checkpoint.
+const MAX_PRODUCER_REVIEWS: usize = 1_024;
 
 /// Interval at which the feature level is checked until it is finalised.
 const LEVEL_INTERVAL: Duration = Duration::from_millis(200);
@@ -100,25 +107,52 @@ async fn tidy_all(node: &Arc<Node>) {
     let now_ms = node.read_clocks().await;
     let mut running = FuturesUnordered::new();
     let mut checkpoints = 0..MAX_CHECKPOINTS;
+    let mut reviews = 0..MAX_PRODUCER_REVIEWS;
     for replica in replicas {
         let limits = {
             let map = node.partitions.assignments();
             map.topic_of(replica.key.0)
                 .map(|topic| Limits::of(&topic.settings, map.settings()))
         };
-        let Some(limits) = limits.filter(|limits| is_due(node, &replica, *limits, &mut checkpoints)) else {
+        let Some(limits) = limits else {
             continue;
         };
+        let producers_from_ms =
+            now_ms.and_then(|now_ms| begin_producer_review(node, &replica, now_ms, &mut reviews));
+        if !is_due(node, &replica, limits, &mut checkpoints) && producers_from_ms.is_none() {
+            continue;
+        }
         // A replica whose disk hangs must not end the retention of the others.
         running.push(timeout(
             node.options.stall_limit,
-            tidy(node, replica, limits, now_ms),
+            tidy(node, replica, limits, now_ms, producers_from_ms),
         ));
         if running.len() >= MAX_AT_ONCE {
             running.next().await;
         }
     }
     while running.next().await.is_some() {}
+}
+
+/// Returns the time before which the producers of a replica expire, if it needs and gets one of the `reviews`.
+fn begin_producer_review(
+    node: &Node,
+    replica: &Replica,
+    now_ms: u64,
+    reviews: &mut impl Iterator,
+) -> Option<u64> {
+    let expiry_ms = u64::try_from(node.options.producer_expiry.as_millis()).unwrap_or(u64::MAX);
+    let mut state = lock(&replica.state);
+    let is_recent = |at_ms: u64| at_ms.abs_diff(now_ms) < expiry_ms / REVIEWS_PER_EXPIRY;
+    let keep_from_ms = now_ms.saturating_sub(expiry_ms);
+    let times_ms = state.summary?.producer_times_ms?;
+    let has_work = times_ms.oldest < keep_from_ms || times_ms.newest > now_ms && !is_recent(times_ms.newest);
+    if !has_work || state.producers_reviewed_ms.is_some_and(is_recent) {
+        return None;
+    }
+    reviews.next()?;
+    state.producers_reviewed_ms = Some(now_ms);
+    Some(keep_from_ms)
 }
 
 /// Tells the followers of a replica what is committed. Returns whether it gets one of the `checkpoints`, or may have
@@ -151,7 +185,20 @@ fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints:
 }
 
 /// Saves the checkpoint of a replica and applies the limits. Without the time of the cluster, no record expires.
-async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: Option<u64>) -> Option<()> {
+async fn tidy(
+    node: &Arc<Node>,
+    replica: Arc<Replica>,
+    limits: Limits,
+    now_ms: Option<u64>,
+    producers_from_ms: Option<u64>,
+) -> Option<()> {
+    let expiry = match producers_from_ms {
+        Some(keep_from_ms) => Some(Expiry {
+            now_ms: node.time_ms().await,
+            keep_from_ms,
+        }),
+        None => None,
+    };
     let keep_from_ms = now_ms
         .zip(limits.ms)
         .map_or(0, |(now_ms, ms)| now_ms.saturating_sub(ms));
@@ -164,7 +211,9 @@ async fn tidy(node: &Arc<Node>, replica: Arc<Replica>, limits: Limits, now_ms: O
         let deleted = lock(&replica.state).deleted;
         storage.deleted = deleted.unwrap_or(Position::EMPTY);
         storage.is_nearly_full = lock(&node.faults).warning.is_some();
-        if let Err(error) = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms) {
+        let tidied = storage.tidy(limits.bytes.unwrap_or(u64::MAX), keep_from_ms);
+        let expire = |expiry| storage.expire_producers(expiry);
+        if let Err(error) = tidied.and_then(|()| expiry.map_or(Ok(()), expire)) {
             // Open files may be the last copy, so the next check of the files decides when they are closed.
             if !node.replicas.has_lost_files(replica) {
                 node.fail(replica, &error);

@@ -67,7 +67,8 @@ impl Index {
         let header = batch.header();
         self.epochs.extend(header.epoch, batch.end());
         if let Some(sequence) = header.sequence {
-            self.producers.insert(sequence, header.count, header.offset);
+            self.producers
+                .insert(sequence, header.count, header.offset, header.time_ms);
         }
     }
 

@@ -1,10 +1,19 @@
 //! [`Producers`]: the last batches of each producer, by which a leader recognises repeated ones.
+//!
+//! A forgotten producer is told so at any batch but its first, which looks like that of a new producer. Two rules keep
+//! that batch from being in a log twice:
+//!
+//! - A handle says when it repeats its first batch, and is refused if a producer may have been forgotten meanwhile.
+//! - Any other producer does not expire while the log has one of its records.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::Sequence;
+use crate::{Sequence, batch::is_handle_id};
 
 /// Number of producers that a partition remembers. Beyond it, the one that has been silent longest is forgotten.
 pub(crate) const MAX_PRODUCERS: usize = 4_096;
@@ -12,9 +21,26 @@ pub(crate) const MAX_PRODUCERS: usize = 4_096;
 /// Number of batches that a producer may have unanswered.
 const MAX_UNANSWERED: usize = 5;
 
-/// Producers of a log, by their ids. Every replica derives them from its batches.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Producers(BTreeMap<u64, Producer>);
+/// Default time after which a silent producer is forgotten: twice the longest timeout of a client.
+pub(crate) const PRODUCER_EXPIRY: Duration = Duration::from_secs(2 * 86_400);
+
+/// Difference between the clocks of two leaders that is allowed for.
+const CLOCK_MARGIN_MS: u64 = 2_000;
+
+/// Time of a producer that came without one. The next [`Producers::expire`] dates it.
+const UNDATED: u64 = u64::MAX;
+
+/// Producers of a log. Every replica derives them from its batches. Their encoding lacks the [`ProducerTimes`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "BTreeMap<u64, Producer>")]
+pub(crate) struct Producers {
+    by_id: BTreeMap<u64, Producer>,
+    /// [`Producer::end`] and id of each, so the first has been silent longest.
+    by_end: BTreeSet<(u64, u64)>,
+    /// Latest time at which a forgotten producer may have appended.
+    forgotten_ms: Option<u64>,
+    bounds_ms: Option<TimeBounds>,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Producer {
@@ -22,6 +48,33 @@ struct Producer {
     next: u64,
     /// Last batches, oldest first.
     recent: Vec<Stored>,
+    /// Time of the last batch.
+    #[serde(skip)]
+    time_ms: u64,
+}
+
+/// End of a checkpoint, which releases up to 0.1.3 neither write nor read.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ProducerTimes {
+    forgotten_ms: Option<u64>,
+    /// Time of each producer, in the order of their ids.
+    times_ms: Vec<u64>,
+}
+
+/// Bounds of the times of all producers, which tell without a search that none has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimeBounds {
+    pub(crate) oldest: u64,
+    pub(crate) newest: u64,
+}
+
+/// Times of the cluster by which producers expire.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expiry {
+    /// Time that a new batch would get.
+    pub(crate) now_ms: u64,
+    /// A producer may go if its last batch has a lower time.
+    pub(crate) keep_from_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,48 +94,97 @@ pub(crate) enum BatchOrder {
 
 impl Producers {
     /// Records a batch of `count` records at `offset`.
-    pub(crate) fn insert(&mut self, sequence: Sequence, count: u32, offset: u64) {
-        if self.0.len() >= MAX_PRODUCERS && !self.0.contains_key(&sequence.producer) {
-            let last_offset = |producer: &Producer| producer.recent.last().map(|batch| batch.offset);
-            let oldest = self.0.iter().min_by_key(|(_, producer)| last_offset(producer));
-            if let Some((&id, _)) = oldest {
-                self.0.remove(&id);
-            }
+    pub(crate) fn insert(&mut self, sequence: Sequence, count: u32, offset: u64, time_ms: u64) {
+        let id = sequence.producer;
+        if self.by_id.len() >= MAX_PRODUCERS
+            && !self.by_id.contains_key(&id)
+            && let Some((_, oldest)) = self.by_end.pop_first()
+        {
+            let evicted_ms = self.by_id.remove(&oldest).map(|producer| producer.time_ms);
+            self.forgotten_ms = self.forgotten_ms.max(evicted_ms);
         }
-        let producer = self.0.entry(sequence.producer).or_default();
+        let producer = self.by_id.entry(id).or_default();
+        self.by_end.remove(&(producer.end(), id));
+        producer.time_ms = time_ms;
+        self.bounds_ms = Some(TimeBounds::including(self.bounds_ms, time_ms));
         let number = sequence.number;
         producer.next = number.saturating_add(count.into());
         if producer.recent.len() >= MAX_UNANSWERED {
             producer.recent.remove(0);
         }
+        // Most producers have a single batch.
+        producer.recent.reserve_exact(1);
         producer.recent.push(Stored {
             number,
             count,
             offset,
         });
+        self.by_end.insert((producer.end(), id));
+    }
+
+    /// Forgets the expired producers of a log that begins at `start`. Returns whether anything has changed.
+    pub(crate) fn expire(&mut self, expiry: Expiry, start: u64) -> bool {
+        let Expiry { now_ms, keep_from_ms } = expiry;
+        let count = self.by_id.len();
+        let mut has_dated = false;
+        self.by_id.retain(|id, producer| {
+            // A time in the future is unknown, or that of a wrong clock.
+            has_dated |= producer.time_ms > now_ms;
+            producer.time_ms = producer.time_ms.min(now_ms);
+            // After a truncation of all recent batches, the place of the earlier ones is unknown.
+            let may_have_records = producer.recent.is_empty() || producer.end() > start;
+            let stays = producer.time_ms >= keep_from_ms || may_have_records && !is_handle_id(*id);
+            if !stays {
+                self.by_end.remove(&(producer.end(), *id));
+            }
+            stays
+        });
+        // The clocks may have leapt, so an expired producer may have appended a moment ago.
+        let has_forgotten = self.by_id.len() < count || self.forgotten_ms > Some(now_ms);
+        if has_forgotten {
+            self.forgotten_ms = Some(now_ms);
+        }
+        self.bounds_ms = TimeBounds::of(&self.by_id);
+        has_forgotten || has_dated
+    }
+
+    pub(super) fn set_times(&mut self, times: ProducerTimes) {
+        if times.times_ms.len() == self.by_id.len() {
+            self.forgotten_ms = times.forgotten_ms;
+            for (producer, time_ms) in self.by_id.values_mut().zip(times.times_ms) {
+                producer.time_ms = time_ms;
+            }
+            self.bounds_ms = TimeBounds::of(&self.by_id);
+        }
     }
 
     /// Forgets the batches from `offset` on, so that their producers can send them again.
     ///
     /// Batches before the recent ones need [`Self::rewind`].
     pub(crate) fn truncate(&mut self, offset: u64) {
-        self.0.retain(|_, producer| {
+        for (_, id) in self.by_end.split_off(&(offset.saturating_add(1), 0)) {
+            let Some(mut producer) = self.by_id.remove(&id) else {
+                continue;
+            };
             while let Some(removed) = producer.recent.pop_if(|batch| batch.offset >= offset) {
                 producer.next = removed.number;
             }
-            producer.next > 0
-        });
+            if producer.next > 0 {
+                self.by_end.insert((producer.end(), id));
+                self.by_id.insert(id, producer);
+            }
+        }
     }
 
     /// Lets a producer send a truncated batch again, and those after it.
     pub(crate) fn rewind(&mut self, sequence: Sequence) {
-        if let Some(producer) = self.0.get_mut(&sequence.producer) {
+        if let Some(producer) = self.by_id.get_mut(&sequence.producer) {
             producer.next = producer.next.min(sequence.number);
         }
     }
 
     pub(crate) fn judge(&self, sequence: Sequence, count: u32) -> BatchOrder {
-        let producer = self.0.get(&sequence.producer);
+        let producer = self.by_id.get(&sequence.producer);
         let expected = producer.map_or(0, |producer| producer.next);
         let mut recent = producer.into_iter().flat_map(|producer| &producer.recent);
         match recent.find(|batch| (batch.number, batch.count) == (sequence.number, count)) {
@@ -92,9 +194,68 @@ impl Producers {
         }
     }
 
+    /// Whether a producer is unknown although it may have appended within `age_ms` before `now_ms`.
+    pub(crate) fn may_have_forgotten(&self, id: u64, age_ms: u64, now_ms: u64) -> bool {
+        let sent_ms = now_ms.saturating_sub(age_ms.saturating_add(CLOCK_MARGIN_MS));
+        // A replica that was filled from another does not know what that had forgotten.
+        let is_expired = Duration::from_millis(age_ms) >= PRODUCER_EXPIRY;
+        !self.by_id.contains_key(&id) && (is_expired || self.forgotten_ms >= Some(sent_ms))
+    }
+
+    pub(crate) const fn bounds_ms(&self) -> Option<TimeBounds> {
+        self.bounds_ms
+    }
+
+    pub(super) fn times(&self) -> ProducerTimes {
+        ProducerTimes {
+            forgotten_ms: self.forgotten_ms,
+            times_ms: self.by_id.values().map(|producer| producer.time_ms).collect(),
+        }
+    }
+
     /// Whether the limits are kept. A decoded value may exceed them.
     pub(crate) fn is_valid(&self) -> bool {
         let is_short = |producer: &Producer| producer.recent.len() <= MAX_UNANSWERED;
-        self.0.len() <= MAX_PRODUCERS && self.0.values().all(is_short)
+        self.by_id.len() <= MAX_PRODUCERS && self.by_id.values().all(is_short)
+    }
+}
+
+impl TimeBounds {
+    fn of(producers: &BTreeMap<u64, Producer>) -> Option<Self> {
+        let include = |bounds, producer: &Producer| Some(Self::including(bounds, producer.time_ms));
+        producers.values().fold(None, include)
+    }
+
+    fn including(bounds: Option<Self>, time_ms: u64) -> Self {
+        Self {
+            oldest: bounds.map_or(time_ms, |bounds| bounds.oldest.min(time_ms)),
+            newest: bounds.map_or(time_ms, |bounds| bounds.newest.max(time_ms)),
+        }
+    }
+}
+
+impl Producer {
+    /// Offset after the last batch; 0 if that is unknown.
+    fn end(&self) -> u64 {
+        let last = self.recent.last();
+        last.map_or(0, |batch| batch.offset.saturating_add(batch.count.into()))
+    }
+}
+
+impl From<BTreeMap<u64, Producer>> for Producers {
+    fn from(mut by_id: BTreeMap<u64, Producer>) -> Self {
+        by_id.values_mut().for_each(|producer| producer.time_ms = UNDATED);
+        Self {
+            by_end: by_id.iter().map(|(id, producer)| (producer.end(), *id)).collect(),
+            forgotten_ms: (by_id.len() >= MAX_PRODUCERS).then_some(UNDATED),
+            bounds_ms: TimeBounds::of(&by_id),
+            by_id,
+        }
+    }
+}
+
+impl Serialize for Producers {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.by_id.serialize(serializer)
     }
 }

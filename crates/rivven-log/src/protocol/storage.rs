@@ -10,7 +10,7 @@ use super::{
     epochs::Epochs,
     is_planted,
     piece::{Answer, Content, Index, Piece},
-    producers::BatchOrder,
+    producers::{BatchOrder, Expiry, TimeBounds},
 };
 use crate::{Batch, Retention, Sequence, StoredLog, batch::Header};
 
@@ -28,6 +28,8 @@ pub(crate) struct Storage {
     watermark: u64,
     /// End of the log and watermark in the checkpoint. The log is never shorter than its checkpoint says.
     saved: (u64, u64),
+    /// Whether producers have expired or got their times since the checkpoint.
+    has_unsaved_expiry: bool,
     /// Highest known leader epoch, and the serial of its last piece.
     ///
     /// Need not be stored: pieces name the start of their follower, and a leader that knows a start also knows all
@@ -56,6 +58,8 @@ pub(crate) struct Proposal {
     pub(crate) sequence: Sequence,
     pub(crate) count: u32,
     pub(crate) body: Bytes,
+    /// Longest time since an earlier attempt that may have stored the records.
+    pub(crate) repeat_age_ms: Option<u64>,
 }
 
 /// Result of a [`Proposal`].
@@ -67,6 +71,8 @@ pub(crate) enum Accepted {
         expected: u64,
     },
     DiskFull,
+    /// An earlier attempt may have stored the records, and their producer may have been forgotten since.
+    Forgotten,
 }
 
 /// State of a replica, for those that cannot wait for its disk.
@@ -79,6 +85,8 @@ pub(crate) struct Summary {
     pub(crate) committed: Position,
     pub(crate) bytes: u64,
     pub(crate) saved: (u64, u64),
+    /// `None` without producers.
+    pub(crate) producer_times_ms: Option<TimeBounds>,
 }
 
 impl Storage {
@@ -135,6 +143,7 @@ impl Storage {
             log,
             watermark: watermark.clamp(offsets.start, offsets.end),
             saved,
+            has_unsaved_expiry: false,
             fence: (index.epochs.last().epoch, 0),
             index,
             is_shared: false,
@@ -176,6 +185,7 @@ impl Storage {
             |proposal: &Proposal| match self.index.producers.judge(proposal.sequence, proposal.count) {
                 BatchOrder::Repeated { offset } => Accepted::At(offset),
                 BatchOrder::OutOfSequence { expected } => Accepted::OutOfSequence { expected },
+                BatchOrder::Next if self.may_be_forgotten(proposal, time_ms) => Accepted::Forgotten,
                 BatchOrder::Next => {
                     let header = Header {
                         offset: self.index.epochs.end(),
@@ -200,6 +210,12 @@ impl Storage {
             lost.for_each(|result| *result = Accepted::DiskFull);
         }
         Ok((results, batches))
+    }
+
+    fn may_be_forgotten(&self, proposal: &Proposal, now_ms: u64) -> bool {
+        let id = proposal.sequence.producer;
+        let is_forgotten = |age_ms| self.index.producers.may_have_forgotten(id, age_ms, now_ms);
+        proposal.repeat_age_ms.is_some_and(is_forgotten)
     }
 
     /// Whether `piece` has overtaken an earlier one of its leader, which it has to wait for.
@@ -304,10 +320,16 @@ impl Storage {
         Ok(())
     }
 
+    /// Forgets the expired producers, also in the checkpoint. All batches must be synced.
+    pub(crate) fn expire_producers(&mut self, expiry: Expiry) -> io::Result<()> {
+        self.has_unsaved_expiry |= self.index.producers.expire(expiry, self.index.epochs.start());
+        self.try_save().map(drop)
+    }
+
     /// Brings the checkpoint up to date. Returns `false` if the disk has no room for it.
     fn try_save(&mut self) -> io::Result<bool> {
-        Ok(self.saved == (self.index.epochs.end(), self.watermark)
-            || had_room(self.save(self.index.clone()))?)
+        let is_saved = self.saved == (self.index.epochs.end(), self.watermark) && !self.has_unsaved_expiry;
+        Ok(is_saved || had_room(self.save(self.index.clone()))?)
     }
 
     fn trim(&mut self, retention: Retention) -> io::Result<()> {
@@ -380,6 +402,7 @@ impl Storage {
             committed: (self.index.epochs.position_at(self.watermark)).unwrap_or(Position::EMPTY),
             bytes: self.log.size(),
             saved: self.saved,
+            producer_times_ms: self.index.producers.bounds_ms(),
         }
     }
 
@@ -470,19 +493,32 @@ impl Storage {
     fn save(&mut self, index: Index) -> io::Result<()> {
         let end = index.epochs.end();
         let watermark = self.watermark.min(end);
-        let bytes = postcard::to_extend(&Checkpoint { index, watermark }, vec![CHECKPOINT_VERSION]);
+        let times = index.producers.times();
+        let bytes = postcard::to_extend(
+            &(Checkpoint { index, watermark }, times),
+            vec![CHECKPOINT_VERSION],
+        );
         self.log.save_checkpoint(&bytes.map_err(io::Error::other)?)?;
         self.saved = (end, watermark);
+        self.has_unsaved_expiry = false;
         Ok(())
     }
 }
 
 impl Checkpoint {
+    fn with_times(mut self, bytes: &[u8]) -> Self {
+        if let Ok(times) = postcard::from_bytes(bytes) {
+            self.index.producers.set_times(times);
+        }
+        self
+    }
+
     fn decode(bytes: &[u8]) -> io::Result<Self> {
         match bytes.split_first() {
             None => Ok(Self::default()),
-            Some((&CHECKPOINT_VERSION, rest)) => postcard::from_bytes::<Self>(rest)
+            Some((&CHECKPOINT_VERSION, rest)) => postcard::take_from_bytes::<Self>(rest)
                 .ok()
+                .map(|(checkpoint, times)| checkpoint.with_times(times))
                 .filter(|checkpoint| checkpoint.index.is_valid())
                 .ok_or_else(|| damaged("the checkpoint is malformed".into())),
             Some((version, _)) => Err(io::Error::new(

@@ -1,5 +1,7 @@
 //! The known traps of log replication, each as one case.
 
+mod expiry;
+
 use std::{io, time::Duration};
 
 use bytes::BytesMut;
@@ -25,6 +27,7 @@ fn proposal(producer: u64, number: u64) -> Proposal {
         sequence: Sequence { producer, number },
         count: 1,
         body: body.freeze(),
+        repeat_age_ms: None,
     }
 }
 
@@ -323,7 +326,8 @@ fn the_checkpoint_keeps_its_format() {
     let (mut storage, disk) = replica(&[1, 1, 3]);
     storage.committed(2);
     storage.tidy(u64::MAX, 0).unwrap();
-    assert_eq!(disk.contents().checkpoint, CHECKPOINT);
+    let times = [0, 1, 0];
+    assert_eq!(disk.contents().checkpoint, [&CHECKPOINT[..], &times].concat());
     disk.contents().checkpoint[0] = 2;
     let error = Storage::open(Box::new(disk)).err().unwrap();
     assert_eq!(

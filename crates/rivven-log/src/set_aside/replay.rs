@@ -4,7 +4,7 @@ use std::{io, ops::Range};
 
 use rivven_types::internal::SplitMix64;
 
-use crate::{Batch, LogError, PartitionLog, Sequence};
+use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id};
 
 /// Each run of consecutive offsets has a producer of its own, whose numbers therefore mean the same records in every
 /// copy, whatever holes that has.
@@ -42,6 +42,10 @@ impl<'a> Replay<'a> {
                 .into_iter()
                 .fold(self.origin, mix)
                 | 1;
+            // The partition must remember the run for as long as it has its records.
+            if is_handle_id(self.producer) {
+                self.producer >>= 1;
+            }
         }
         let producer = self.producer;
         let number = batch.offset() - self.run.start;

@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod ageing;
 mod clients;
 mod disks;
 mod holes;

@@ -23,7 +23,7 @@ use crate::{
     },
     protocol::{Accepted, Proposal},
     record::{count_records, has_attributes},
-    wire::{AppendRequest, Gathered, MAX_PIECES},
+    wire::{AppendRequest, Gathered, MAX_PIECES, SingleAppend},
 };
 
 /// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
@@ -52,6 +52,7 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
         granted_append(node, request).map(|result| {
             *slot = match result {
                 Ok(offset) => Gathered::Final(Ok(offset)),
+                Err(Stop::Refused(Refusal::OutOfSequence { expected: 0 })) => Gathered::NotDone,
                 Err(Stop::Refused(refusal)) => Gathered::Final(Err(refusal)),
                 Err(Stop::Rejected(rejection)) => match CallError::Rejected(rejection).outcome() {
                     Outcome::Unknown => Gathered::Unknown,
@@ -68,7 +69,26 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
 
 async fn granted_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
     request.target.check_grant(true)?;
-    paced_append(node, request).await
+    paced_append(node, request, Call::Shared).await
+}
+
+pub(super) async fn single_append(node: &Arc<Node>, request: SingleAppend) -> Result<u64, Stop> {
+    let SingleAppend {
+        append,
+        repeat_age_ms,
+    } = request;
+    paced_append(node, append, Call::Single { repeat_age_ms }).await
+}
+
+/// Kind of call in which a batch has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Single {
+        repeat_age_ms: Option<u64>,
+    },
+    /// The batch of an unknown producer does not wait here for earlier ones, and is repeated alone. The call would end
+    /// first, so a handle that was merely idle would get an unknown outcome.
+    Shared,
 }
 
 /// Result of offering a batch to its partition once.
@@ -83,7 +103,7 @@ enum Attempt {
 }
 
 /// Appends a batch after the earlier ones of its producer, and at the pace of the followers.
-pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
+async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> Result<u64, Stop> {
     let AppendRequest {
         target,
         sequence,
@@ -102,6 +122,10 @@ pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Re
         sequence,
         count,
         body,
+        repeat_age_ms: match call {
+            Call::Single { repeat_age_ms } => repeat_age_ms,
+            Call::Shared => None,
+        },
     };
     let waits_until = Instant::now() + REORDER_PATIENCE;
     let mut arrival = node.arrivals.add(led.replica.key, sequence);
@@ -117,6 +141,9 @@ pub(super) async fn paced_append(node: &Arc<Node>, request: AppendRequest) -> Re
             Attempt::Committed(offset) => return Ok(offset),
             Attempt::OutOfSequence { expected, .. } if is_last_attempt || expected >= sequence.number => {
                 return Err(Refusal::OutOfSequence { expected }.into());
+            }
+            Attempt::OutOfSequence { expected: 0, .. } if call == Call::Shared => {
+                return Err(Refusal::OutOfSequence { expected: 0 }.into());
             }
             // The batch has overtaken another. It waits without a turn, because the other one needs that.
             Attempt::OutOfSequence { mut written, .. } => {
@@ -169,6 +196,7 @@ async fn attempt(
     // From here on the records may be in the log.
     let offset = match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
         Accepted::At(offset) => offset,
+        Accepted::Forgotten => return Err(Refusal::ProducerForgotten.into()),
         Accepted::DiskFull => return Err(give_way(node, led)),
         Accepted::OutOfSequence { expected } => return Ok(Attempt::OutOfSequence { expected, written }),
     };

@@ -64,6 +64,7 @@ impl History {
             },
             count: COUNT,
             body: body.freeze(),
+            repeat_age_ms: None,
         })
     }
 

@@ -1,0 +1,92 @@
+//! Attempts to append one batch. They tell the leader if the first batch of a producer may be stored already, because a
+//! partition that has forgotten the producer would store it again.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use rivven_cluster::{Outcome, transport::CallCtx, unix_ms};
+use tokio::time::Instant;
+
+use super::route::{Failed, Link};
+use crate::wire::{Append, AppendRequest, SingleAppend};
+
+/// Time limit of one repeat of a first batch. It counts as part of its age, since the batch may arrive that late.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Point in time by both clocks: the monotonic one stops while a machine sleeps, and the other can be set back.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendTime {
+    pub(super) at: Instant,
+    unix_ms: u64,
+}
+
+impl SendTime {
+    pub(super) fn now() -> Self {
+        Self {
+            at: Instant::now(),
+            unix_ms: unix_ms(),
+        }
+    }
+
+    pub(super) fn age(self) -> Duration {
+        let by_wall_clock = Duration::from_millis(unix_ms().saturating_sub(self.unix_ms));
+        self.at.elapsed().max(by_wall_clock)
+    }
+}
+
+/// Earlier attempts of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempts {
+    pub(super) first: SendTime,
+    pub(super) may_be_stored: bool,
+}
+
+impl Attempts {
+    pub(super) fn none() -> Self {
+        Self {
+            first: SendTime::now(),
+            may_be_stored: false,
+        }
+    }
+}
+
+/// Appends a batch in calls of its own, until the leader gives a final answer.
+pub(super) async fn append_alone(
+    link: &Link,
+    request: &AppendRequest,
+    earlier: Attempts,
+    deadline: Instant,
+) -> Result<u64, Failed> {
+    let may_be_stored = AtomicBool::new(earlier.may_be_stored);
+    let attempt = || {
+        let mut ctx = CallCtx::until(deadline);
+        let mut single = SingleAppend {
+            append: request.clone(),
+            repeat_age_ms: None,
+        };
+        if request.sequence.number == 0 && may_be_stored.load(Relaxed) {
+            ctx = CallCtx::until(deadline.min(Instant::now() + REPEAT_TIMEOUT));
+            let age = earlier.first.age() + ctx.remaining();
+            single.repeat_age_ms = Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        }
+        let may_be_stored = &may_be_stored;
+        async move {
+            let answer = link.call_once::<Append>(&single, ctx).await;
+            if answer
+                .as_ref()
+                .is_err_and(|error| error.outcome() == Outcome::Unknown)
+            {
+                may_be_stored.store(true, Relaxed);
+            }
+            answer
+        }
+        .boxed()
+    };
+    link.repeat(deadline, attempt).await.map_err(|failed| Failed {
+        is_unknown: failed.is_unknown || may_be_stored.load(Relaxed),
+        ..failed
+    })
+}

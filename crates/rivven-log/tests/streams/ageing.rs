@@ -1,0 +1,69 @@
+//! Things that must have an end.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use futures_util::future::try_join_all;
+use rivven_cluster::{NodeId, TopicSpec};
+use rivven_log::{LogClient, PartitionLog};
+
+use crate::rig::{PATIENCE, Rig, until};
+
+/// Whether the checkpoint of a replica names no producer. It has 20 bytes then, and over 30 with one.
+fn has_no_producer(rig: &Rig, node: NodeId, log: &PartitionLog) -> bool {
+    let name = format!("{}-{}/checkpoint", log.topic_id().0, log.partition());
+    std::fs::read(rig.store_dir(node).join(name)).is_ok_and(|bytes| bytes.len() < 30)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_handles_go_on_after_they_were_forgotten_also_beside_new_ones_in_one_call() {
+    let rig = Rig::start_as(1, true, |options| {
+        options.producer_expiry = Duration::from_millis(300)
+    })
+    .await;
+    let spec = TopicSpec::new(32).replication_factor(1);
+    rig.any().partitions().create_topic("log", spec).await.unwrap();
+    let client = LogClient::from(&rig.client).with_timeout(PATIENCE);
+    let logs = client.partitions("log").await.unwrap();
+    let idle = || logs.iter().step_by(2);
+    for log in idle() {
+        log.append("first").await.unwrap();
+    }
+    let are_forgotten = || idle().all(|log| has_no_producer(&rig, 1, log)).then_some(());
+    until("the producers are forgotten", are_forgotten).await;
+    let offsets = try_join_all(logs.iter().map(|log| log.append("second"))).await;
+    assert_eq!(offsets.unwrap(), [1, 0].repeat(16));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored() {
+    let mut rig = Rig::start_with(3, |options| {
+        options.producer_expiry = Duration::from_millis(300);
+        options.lag_limit = PATIENCE;
+        options.stall_limit = PATIENCE;
+    })
+    .await;
+    let log = rig.create(&[]).await;
+    let [leader, followers @ ..] = rig.whole(0).await;
+    log.offsets().await.unwrap();
+    rig.nodes[&leader].disk.hangs.store(true, Ordering::SeqCst);
+    let receipt = log.submit("once").await.unwrap();
+    let have_forgotten = || {
+        followers
+            .iter()
+            .all(|node| has_no_producer(&rig, *node, &log))
+            .then_some(())
+    };
+    until("the followers have forgotten the producer", have_forgotten).await;
+    let node = rig.nodes.remove(&leader).unwrap();
+    let answer = async {
+        let answer = receipt.await;
+        node.disk.hangs.store(false, Ordering::SeqCst);
+        answer
+    };
+    let error = tokio::join!(node.cluster.kill(), answer).1.unwrap_err();
+    assert!(
+        error.code() == "unknown-outcome" && error.to_string().contains("forgotten"),
+        "{error}"
+    );
+    assert_eq!(log.append("next").await.unwrap(), 1);
+}
