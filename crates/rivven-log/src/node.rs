@@ -7,6 +7,7 @@ mod clock;
 mod deleted;
 mod disk;
 mod earlier_release;
+mod erase;
 mod faults;
 mod full_disk;
 mod holes;

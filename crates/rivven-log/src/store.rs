@@ -206,4 +206,6 @@ pub struct Retention {
     pub keep_from_ms: u64,
     /// Whether the store is nearly full, so that even a few bytes are worth the work to free them.
     pub is_urgent: bool,
+    /// Whether every batch that may go should leave the files, whatever that costs. It follows a deletion, and is rare.
+    pub is_thorough: bool,
 }

@@ -60,6 +60,7 @@ impl Operation {
                     random.below(10_000)
                 },
                 keep_from_ms: random.below(2) * random.below(MAX_TIME_MS * 3 / 2),
+                is_thorough: end.is_multiple_of(4),
                 is_urgent: end.is_multiple_of(2),
             }),
             41..44 => {

@@ -359,6 +359,10 @@ pub(super) struct State {
     pub(super) trimmed: Option<Position>,
     /// Time of the last checkpoint of the upkeep.
     pub(super) tidied: Option<Instant>,
+    /// Time since which the replica has waited for its next one.
+    pub(super) waiting_since: Option<Instant>,
+    /// Time at which deleted records were last [erased](super::erase).
+    pub(super) erased: Option<Instant>,
     /// Time of the cluster at which the upkeep has last looked for expired producers.
     pub(super) producers_reviewed_ms: Option<u64>,
 }

@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     disk::Slot,
+    erase,
     report::Report,
     retention::Limits,
     state::{Node, Replica, lock},
@@ -29,6 +30,11 @@ const MAX_AT_ONCE: usize = 8;
 /// Most replicas that get a checkpoint in one upkeep, besides those that must make room. Each costs several syncs,
 /// and saves only the time to open it. Those that have waited longest go first.
 const MAX_CHECKPOINTS: usize = 128;
+
+/// Longest wait for a checkpoint under an age limit, since no record expires without one: so many upkeep intervals, or
+/// this share of the limit if that is more.
+const MAX_WAIT_INTERVALS: u32 = 3;
+const MAX_WAIT_SHARE: u64 = 10;
 
 /// Number of times within `producer_expiry` that a replica looks for expired producers: hourly by default.
 const REVIEWS_PER_EXPIRY: u64 = 48;
@@ -63,6 +69,7 @@ pub(super) async fn await_level(node: Arc<Node>) {
 pub(super) async fn run(node: Arc<Node>) {
     let [mut files, mut set_aside, mut space] = <[Review; 3]>::default();
     let report = Arc::default();
+    node.tasks.spawn(erase::run(Arc::clone(&node)));
     loop {
         space
             .run(&node, review_space(Arc::clone(&node), Arc::clone(&report)))
@@ -177,11 +184,19 @@ fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints:
     }
     let must_make_room =
         is_too_large || state.trimmed < state.deleted || is_nearly_full && limits.ms.is_some();
-    let is_due = must_make_room || checkpoints.next().is_some();
+    let waited = state.waiting_since.get_or_insert_with(Instant::now).elapsed();
+    let is_overdue = is_overdue(waited, limits.ms, node.options.upkeep_interval);
+    let is_due = must_make_room || is_overdue || checkpoints.next().is_some();
     if is_due {
+        state.waiting_since = None;
         state.tidied = Some(Instant::now());
     }
     is_due
+}
+
+fn is_overdue(waited: Duration, limit_ms: Option<u64>, interval: Duration) -> bool {
+    let share = limit_ms.map(|ms| Duration::from_millis(ms / MAX_WAIT_SHARE));
+    share.is_some_and(|share| waited >= share.max(MAX_WAIT_INTERVALS * interval))
 }
 
 /// Saves the checkpoint of a replica and applies the limits. Without the time of the cluster, no record expires.
@@ -230,4 +245,18 @@ async fn tidy(
         Some(())
     };
     node.patiently(&replica, work).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_limit_bounds_the_wait_for_a_checkpoint() {
+        let after =
+            |seconds, limit_ms| is_overdue(Duration::from_secs(seconds), limit_ms, Duration::from_secs(10));
+        assert!(!after(29, Some(5_000)) && after(30, Some(5_000)));
+        assert!(!after(359, Some(3_600_000)) && after(360, Some(3_600_000)));
+        assert!(!after(86_400, None));
+    }
 }

@@ -309,6 +309,7 @@ impl Storage {
             keep_bytes,
             keep_from_ms,
             is_urgent,
+            is_thorough: false,
         };
         self.try_save()?;
         self.trim(retention(self.watermark.min(self.saved.0)))?;
@@ -318,6 +319,17 @@ impl Storage {
             self.try_save()?;
         }
         Ok(())
+    }
+
+    /// Removes the deleted batches that [`Self::tidy`] has left because they are few. `keep_bytes` is its limit.
+    pub(crate) fn erase(&mut self, keep_bytes: u64) -> io::Result<()> {
+        self.trim(Retention {
+            up_to: self.watermark.min(self.saved.0),
+            keep_bytes,
+            keep_from_ms: 0,
+            is_urgent: false,
+            is_thorough: true,
+        })
     }
 
     /// Forgets the expired producers, also in the checkpoint. All batches must be synced.
@@ -341,7 +353,10 @@ impl Storage {
                 ..retention
             })?;
         }
-        self.log.trim(retention)?;
+        self.log.trim(Retention {
+            is_thorough: false,
+            ..retention
+        })?;
         self.index.epochs.trim(self.log.offsets().start);
         Ok(())
     }

@@ -150,6 +150,7 @@ impl StoredLog for Replica {
 
     fn clear(&mut self, offset: u64) -> io::Result<()> {
         self.change(|log, journal, key| {
+            journal.note_removed(key, u64::MAX);
             journal.reset(key)?;
             log.clear(offset)
         })

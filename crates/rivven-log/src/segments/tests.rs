@@ -30,6 +30,7 @@ const KEEP_ALL: Retention = Retention {
     keep_bytes: u64::MAX,
     keep_from_ms: 0,
     is_urgent: false,
+    is_thorough: false,
 };
 
 fn open(dir: &Path, segment_bytes: u64) -> io::Result<Box<dyn StoredLog>> {

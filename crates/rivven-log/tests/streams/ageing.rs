@@ -1,12 +1,12 @@
 //! Things that must have an end.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec};
 use rivven_log::{LogClient, PartitionLog};
 
-use crate::rig::{PATIENCE, Rig, until};
+use crate::rig::{PATIENCE, Rig, append, check, until};
 
 /// Whether the checkpoint of a replica names no producer. It has 20 bytes then, and over 30 with one.
 fn has_no_producer(rig: &Rig, node: NodeId, log: &PartitionLog) -> bool {
@@ -66,4 +66,29 @@ async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored(
         "{error}"
     );
     assert_eq!(log.append("next").await.unwrap(), 1);
+}
+
+fn any_file_has(path: &Path, text: &str) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| any_file_has(&entry.path(), text)),
+        Err(_) => std::fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_deleted_record_leaves_the_files_of_every_node() {
+    let rig = Rig::plain(3).await;
+    rig.has_level_7().await;
+    let log = rig.create(&[]).await;
+    log.append("CUSTOMER").await.unwrap();
+    append(&log, 1..21).await;
+    let nodes = rig.whole(21).await;
+    let holders = || nodes.map(|node| any_file_has(&rig.store_dir(node), "CUSTOMER"));
+    assert_eq!(holders(), [true; 3]);
+    log.delete_before(1).await.unwrap();
+    until("no file has the record", || {
+        (holders() == [false; 3]).then_some(())
+    })
+    .await;
+    check(&log, 1..21).await;
 }

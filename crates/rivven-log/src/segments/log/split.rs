@@ -76,10 +76,14 @@ impl Log {
     ///
     /// | Case | Share | Why |
     /// |---|---|---|
+    /// | deleted records are erased | any | they must not stay readable |
     /// | the disk is nearly full | a sixteenth of the segment | room counts more than copies |
     /// | a size limit, or a deletion | a fifth of the replica | it exceeds what it must keep by at most a quarter |
     /// | an age limit alone | half of the replica | the whole segment expires soon, unless the limit was lowered |
     fn worthwhile_bytes(&self, segment: &Segment, retention: Retention) -> u64 {
+        if retention.is_thorough {
+            return 1;
+        }
         let smallest = |bytes: u64| bytes.min(self.max_segment_bytes / PIECES).max(1);
         let share = if retention.keep_bytes == u64::MAX { 2 } else { 5 };
         let ordinary = (self.size() / share).max(smallest(MIN_SEGMENT_BYTES));

@@ -126,7 +126,7 @@ fn batches_in_the_journal_are_removed_without_room_for_them() {
 
 #[test]
 fn removed_batches_leave_the_journal_although_other_replicas_need_their_file() {
-    for deletes_replica in [false, true] {
+    for removal in ["trim", "delete", "clear"] {
         let disk = SimulatedFiles::mount(0);
         let store = SegmentStore::open(disk.path()).unwrap();
         let [mut log, mut other] = [REPLICA, (TopicId(8), 0)].map(|replica| store.open(replica).unwrap());
@@ -137,7 +137,9 @@ fn removed_batches_leave_the_journal_although_other_replicas_need_their_file() {
         log.save_checkpoint(b"").unwrap();
         while store.flush().unwrap() {}
         assert_eq!(journal_files(&disk), 1);
-        if deletes_replica {
+        if removal == "clear" {
+            log.clear(70).unwrap();
+        } else if removal == "delete" {
             drop(log);
             store.delete(REPLICA).unwrap();
         } else {

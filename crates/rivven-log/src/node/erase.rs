@@ -1,0 +1,61 @@
+//! Erases deleted records that are too few to be worth a split of their segment, so that no file keeps them for ever.
+//!
+//! Each costs a copy of up to one segment. So replicas take turns, and one that is trimmed all the time waits in between.
+
+use std::sync::Arc;
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    disk::Slot,
+    retention::Limits,
+    state::{Node, Replica, lock},
+};
+
+/// Number of upkeep intervals between two erasures in one replica: ten minutes by default.
+const PAUSE_INTERVALS: u32 = 60;
+
+/// Runs until the node stops.
+pub(super) async fn run(node: Arc<Node>) {
+    loop {
+        sleep(node.options.upkeep_interval).await;
+        let mut due = node.replicas.assigned();
+        due.retain(|replica| is_due(&node, replica));
+        for replica in due {
+            let began = Instant::now();
+            lock(&replica.state).erased = Some(began);
+            node.patiently(&replica, erase).await;
+            // Appends get at least half of the disk's time.
+            sleep(began.elapsed().min(node.options.upkeep_interval)).await;
+        }
+    }
+}
+
+fn is_due(node: &Node, replica: &Replica) -> bool {
+    let state = lock(&replica.state);
+    let pause = PAUSE_INTERVALS * node.options.upkeep_interval;
+    let trimmed = state.summary.zip(state.trimmed);
+    let has_deleted = trimmed.is_some_and(|(summary, deleted)| summary.start < deleted.offset);
+    has_deleted && state.erased.is_none_or(|at| at.elapsed() >= pause)
+}
+
+/// Blocks.
+fn erase(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot) -> Option<()> {
+    // Open files whose names are gone may be the last copy.
+    let is_usable = replica.is_intact() && !node.replicas.has_lost_files(replica);
+    let storage = slot.as_mut().filter(|_| is_usable)?;
+    let map = node.partitions.assignments();
+    let limits = Limits::of(&map.topic_of(replica.key.0)?.settings, map.settings());
+    drop(map);
+    if let Err(error) = storage.erase(limits.bytes.unwrap_or(u64::MAX)) {
+        if !node.replicas.has_lost_files(replica) {
+            node.fail(replica, &error);
+        }
+        return None;
+    }
+    let mut state = lock(&replica.state);
+    let summary = storage.summary();
+    state.summary = Some(summary);
+    state.leading.as_mut()?.core.handle_trimmed(summary.start);
+    Some(())
+}
