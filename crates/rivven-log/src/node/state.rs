@@ -65,6 +65,7 @@ pub struct LogOptions {
     /// Interval of retention, checkpoints and gauges. Default: 10 s.
     pub upkeep_interval: Duration,
     /// Interval at which all replicas are read to find damage, first after the start. Default: a day. `None`: never.
+    /// A pass that a stop has interrupted is resumed, if the store has a [directory](LogStore::dir).
     pub scrub_interval: Option<Duration>,
     /// Rate of that reading. Default: 8 MiB/s, which is 0.7 TB a day; more data makes the interval longer.
     pub scrub_bytes_per_second: u64,

@@ -92,3 +92,47 @@ async fn a_single_deleted_record_leaves_the_files_of_every_node() {
     .await;
     check(&log, 1..21).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
+    let mut rig = Rig::start_as(1, true, |_| {}).await;
+    append(&rig.create(&[]).await, 0..600).await;
+    let checkpoint = rig.segments(1)[0].with_file_name("checkpoint");
+    // The version, the start, and the end 600.
+    let is_saved = || {
+        std::fs::read(&checkpoint)
+            .ok()
+            .filter(|bytes| bytes.starts_with(&[1, 0, 216, 4]))
+    };
+    until("a start need not read the records", is_saved).await;
+    rig.stop(1).await;
+    rig.options.scrub_interval = Some(10 * PATIENCE);
+    rig.options.scrub_bytes_per_second = 500_000;
+    rig.boot(1).await;
+    let file = rig.store_dir(1).join("scrub");
+    let place = || {
+        std::fs::read_to_string(&file)
+            .ok()?
+            .trim()
+            .strip_prefix("0-0 ")?
+            .parse::<usize>()
+            .ok()
+    };
+    until("the scrub is under way", || {
+        place().filter(|offset| *offset >= 40)
+    })
+    .await;
+    rig.kill(1).await;
+
+    // A segment has three batches of ten records.
+    let offset = place().unwrap();
+    let segment = &rig.segments(1)[offset / 30];
+    let mut bytes = std::fs::read(segment).unwrap();
+    bytes[offset % 30 * 10_000 + 50_000] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+    // At this rate only the first read of the pass can find it.
+    rig.options.scrub_bytes_per_second = 1;
+    rig.boot(1).await;
+    let problem = until("the damage is found", || rig.problem("plane-cannot-serve")).await;
+    assert!(problem.contains(&format!("at offset {offset} to")), "{problem}");
+}
