@@ -125,6 +125,9 @@ impl<C: RaftTypeConfig> LogCache<C> {
             self.last = None;
         }
         self.first = self.first.max(first);
+        if self.slots.len() < self.slots.capacity() / 8 {
+            self.slots.shrink_to_fit();
+        }
         self.purged = Some(upto);
         true
     }
@@ -173,6 +176,11 @@ impl<C: RaftTypeConfig> LogCache<C> {
     /// Index of the oldest entry in memory, or `next()` if there is none.
     pub(crate) fn tail_start(&self) -> u64 {
         self.next().saturating_sub(self.slots.len() as u64)
+    }
+
+    /// Size of all entries of the log, if they are all in memory.
+    pub(crate) fn log_bytes(&self) -> Option<usize> {
+        (self.tail_start() <= self.first).then_some(self.bytes)
     }
 
     /// Log state as openraft expects it.

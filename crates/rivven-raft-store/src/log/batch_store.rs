@@ -8,14 +8,15 @@ use tokio::time::Instant;
 use super::{
     batch_bytes::BatchBytes,
     checkpoint::{Checkpoint, begin_journal, end_journal, put_journal},
-    journal::{Frames, Journal},
+    journal::{FIRST_BLOCKS, Frames, Journal},
     options::WriterMode,
     shared::Shared,
     tables::{LOG, apply},
 };
 use crate::error::StoreError;
 
-/// Smallest file that is compacted. A log under steady writes with a small state stays below it.
+/// Smallest file that is compacted unless the log is nearly empty.
+/// A log under steady writes with a small state stays below it.
 const MIN_COMPACTED_FILE_BYTES: u64 = 32 << 20;
 
 /// A file is compacted if it is this many times as large as its entries. A fuller one is needed for the next writes.
@@ -23,6 +24,12 @@ const MIN_FILE_PER_LOG: u64 = 8;
 
 /// Largest log whose file is compacted, because reads of the file wait while its pages are moved.
 const MAX_COMPACTED_LOG_BYTES: u64 = 32 << 20;
+
+/// Size of the entries up to which a log is nearly empty. A purge under steady writes leaves 8 MiB or more.
+const NEARLY_EMPTY_BYTES: u64 = 512 << 10;
+
+/// Size of redb's file and the journal together from which those of a nearly empty log shrink.
+const MIN_SHRUNK_BYTES: u64 = 3 << 20;
 
 /// Stores batches in the journal, or in redb if the log has no journal or the batch is too large for it.
 pub(super) struct BatchStore<C: RaftTypeConfig> {
@@ -33,6 +40,8 @@ pub(super) struct BatchStore<C: RaftTypeConfig> {
     running: Option<(Frames, JoinHandle<Result<(), StoreError>>)>,
     /// Number of the newest append that is durable.
     appends: u64,
+    /// Whether the journal is to shrink after the running checkpoint.
+    is_shrinking: bool,
     mode: WriterMode,
     tail_bytes: usize,
 }
@@ -44,6 +53,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             journal: None,
             running: None,
             appends: 0,
+            is_shrinking: false,
             mode,
             tail_bytes,
         }
@@ -58,6 +68,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         vote: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
         let _write = self.shared.activity.write();
+        self.shrink_journal()?;
         self.make_durable(batch, appends)?;
         let extent = self.journal.as_ref().map(Journal::extent).unwrap_or_default();
         self.shared.with_progress(|file| {
@@ -76,12 +87,54 @@ impl<C: RaftTypeConfig> BatchStore<C> {
     /// the journal, and its space in the file.
     pub(super) fn reclaim(&mut self) -> Result<(), StoreError> {
         let file_bytes = self.shared.file_bytes();
-        if self.journal.is_none() || file_bytes < MIN_COMPACTED_FILE_BYTES {
+        let Some(journal) = &self.journal else {
+            return Ok(());
+        };
+        self.is_shrinking = self.is_nearly_empty() && file_bytes + journal.file_bytes() >= MIN_SHRUNK_BYTES;
+        if file_bytes < MIN_COMPACTED_FILE_BYTES && !self.is_shrinking {
             return Ok(());
         }
         let _write = self.shared.activity.write();
         self.finish_checkpoint()?;
-        self.start_checkpoint_that(Some(MAX_COMPACTED_LOG_BYTES.min(file_bytes / MIN_FILE_PER_LOG)))
+        let log_bytes = (file_bytes / MIN_FILE_PER_LOG).clamp(NEARLY_EMPTY_BYTES, MAX_COMPACTED_LOG_BYTES);
+        self.start_checkpoint_that(Some(log_bytes))?;
+        self.shrink_journal()
+    }
+
+    /// Whether [`Self::shrink_journal`] has to be called again.
+    pub(super) const fn is_shrinking(&self) -> bool {
+        self.is_shrinking
+    }
+
+    /// Cuts the journal back to its first size, once the checkpoint of [`Self::reclaim`] has ended. No write waits for that.
+    pub(super) fn shrink_journal(&mut self) -> Result<(), StoreError> {
+        if !self.is_shrinking
+            || self
+                .running
+                .as_ref()
+                .is_some_and(|(_, thread)| !thread.is_finished())
+        {
+            return Ok(());
+        }
+        self.is_shrinking = false;
+        let file = self.journal.as_ref().map(|journal| Arc::clone(&journal.file));
+        let Some(file) = file.filter(|file| file.blocks() > FIRST_BLOCKS && self.is_nearly_empty()) else {
+            return Ok(());
+        };
+        self.empty_journal()?;
+        // A journal that is shorter than the progress says counts as damaged.
+        self.shared.with_progress(|file| {
+            file.progress.journal.blocks = FIRST_BLOCKS;
+            self.shared.activity.answered(file.write())?;
+            file.sync()
+        })?;
+        file.shrink()
+            .map_err(|error| StoreError::from_redb(&self.shared.path, redb::Error::Io(error)))
+    }
+
+    fn is_nearly_empty(&self) -> bool {
+        let bytes = self.shared.state().cache.log_bytes();
+        bytes.is_some_and(|bytes| bytes as u64 <= NEARLY_EMPTY_BYTES)
     }
 
     fn make_durable(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {

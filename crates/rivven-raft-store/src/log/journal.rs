@@ -9,7 +9,7 @@ mod file;
 use std::{io, sync::Arc};
 
 use self::file::{BLOCK, blocks_of};
-pub(super) use self::file::{JournalFile, Position};
+pub(super) use self::file::{FIRST_BLOCKS, JournalFile, Position};
 use super::{batch_bytes::BatchBytes, progress::Extent};
 
 /// Limits of the journal's size in blocks: 16 KiB and 8 MiB.
@@ -69,6 +69,11 @@ impl Journal {
         self.next = self.next.after(0);
         self.oldest = self.next;
         self.next
+    }
+
+    /// Size of the file.
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.file.blocks() * BLOCK
     }
 
     /// Part of the file that is synced.

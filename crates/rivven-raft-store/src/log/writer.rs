@@ -101,9 +101,10 @@ impl<C: RaftTypeConfig> Writer<C> {
     }
 
     /// Idle time after which a committed id is written by itself; `None` if no id is pending and none can arrive
-    /// unnoticed.
+    /// unnoticed, and the journal need not shrink.
     pub(super) fn idle_timeout(&self) -> Option<Duration> {
-        (self.polls || self.committed.is_some()).then_some(self.committed_flush)
+        let is_shrinking = self.store.is_shrinking() && self.shared.failure().is_none();
+        (self.polls || self.committed.is_some() || is_shrinking).then_some(self.committed_flush)
     }
 
     /// Writes `first` and the operations queued after it, then notifies the callers. If the store has stopped, only
@@ -204,6 +205,7 @@ impl<C: RaftTypeConfig> Writer<C> {
             self.store.store(&mut self.bytes, None, None)
         });
         let _write = self.shared.activity.write();
+        let stored = stored.and_then(|()| self.store.shrink_journal());
         if let Err(error) = stored.and_then(|()| self.shared.with_progress(ProgressFile::sync)) {
             self.shared.fail(error);
         }

@@ -119,3 +119,75 @@ async fn a_power_cut_during_a_compaction_loses_nothing() {
     }
     assert!(steps > 20, "the compaction has fewer than {steps} steps");
 }
+
+/// Appends 3 MB, which stay in the journal, and then the entries 3 to 5.
+async fn fill_journal(store: &mut Store) {
+    for index in 0..3 {
+        let payload = EntryPayload::Normal(Command(vec![7; 1_000_000]));
+        append(store, vec![Entry::new(log_id(1, index), payload)])
+            .await
+            .unwrap();
+    }
+    append(store, entries(1, 3..6)).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_journal_of_an_idle_log_shrinks_after_a_purge() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log.redb");
+    let mut store = Store::open(&path, LogOptions::default()).unwrap();
+    fill_journal(&mut store).await;
+    store.purge(log_id(1, 2)).await.unwrap();
+    let mut waits = 0..6_000;
+    while std::fs::metadata(path.with_extension("journal")).unwrap().len() > 64 << 10 {
+        assert!(waits.next().is_some(), "the journal keeps its size");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    append(&mut store, entries(1, 6..9)).await.unwrap();
+    let copy = dir.path().join("copy.redb");
+    copy_log(&path, &copy);
+    let mut store = Store::open(&copy, LogOptions::default()).unwrap();
+    assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 3..9));
+}
+
+/// Cuts the power after `steps` of a purge that shrinks the journal. Returns `false` if the purge needs fewer.
+async fn cut_while_shrinking(steps: u64) -> bool {
+    let disk = SimulatedFiles::mount(steps);
+    let options = LogOptions {
+        writer: WriterMode::Inline,
+        ..LogOptions::default()
+    };
+    let open = || Store::open(disk.path().join("log.redb"), options.clone()).unwrap();
+    let mut store = open();
+    fill_journal(&mut store).await;
+    disk.cut_power_after(steps);
+    let purged = store.purge(log_id(1, 2)).await;
+    let was_cut = disk.counts().cuts > 0;
+    if !was_cut {
+        purged.unwrap();
+        let journal = rivven_disk::File::open(&disk.path().join("log.journal")).unwrap();
+        assert_eq!(journal.size().unwrap(), 64 << 10);
+        disk.cut_power();
+    }
+    drop(store);
+    let found = read_all(&mut open()).await.unwrap();
+    assert!(found.ends_with(&entries(1, 3..6)), "after {steps} steps");
+    was_cut
+}
+
+#[tokio::test]
+async fn a_power_cut_while_the_journal_shrinks_loses_nothing() {
+    // The journal shrinks in the last steps of the purge, which a bisection finds.
+    let mut steps = 0..512;
+    while steps.start + 1 < steps.end {
+        let middle = u64::midpoint(steps.start, steps.end);
+        match cut_while_shrinking(middle).await {
+            true => steps.start = middle,
+            false => steps.end = middle,
+        }
+    }
+    assert!(steps.end < 512);
+    for steps in steps.end - 5..steps.end {
+        assert!(cut_while_shrinking(steps).await);
+    }
+}

@@ -1,10 +1,13 @@
 //! Decides when a snapshot is due, by the growth of the log since the last one, or because the state has shrunk.
+//!
+//! The *surplus* is the space that two new snapshots would free: the log since the older one, and twice what the state has
+//! lost. A busy log would fill that space again at once, so it is reclaimed only when the log is quiet.
 
 use std::time::Duration;
 
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 /// Smallest growth of the log between two snapshots, in bytes.
@@ -19,7 +22,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// Smallest loss of size, in bytes, for which the snapshots are replaced.
 const MIN_SHRINK_BYTES: u64 = 16 << 20;
 
-/// Smallest log file that is replaced by snapshots after a start, in bytes. The store compacts no smaller one.
+/// Smallest log file that is replaced by snapshots after a start, in bytes.
 const MIN_RECLAIMED_LOG_BYTES: u64 = 32 << 20;
 
 /// Delay of each snapshot after the state has shrunk. A delete in several commands can end before the first, and
@@ -28,6 +31,13 @@ const RECLAIM_DELAY: Duration = Duration::from_secs(10);
 
 /// Snapshots after the state has shrunk: a node keeps two, and the log since the older one.
 const RECLAIM_SNAPSHOTS: u8 = 2;
+
+/// Smallest surplus that is reclaimed, in bytes. It must also be half the size of a snapshot, to be worth two of them.
+const MIN_SURPLUS_BYTES: u64 = 2 << 20;
+
+/// A log is quiet if it has grown by at most so many bytes within this time.
+const QUIET_BYTES: u64 = 256 << 10;
+const QUIET_TIME: Duration = Duration::from_secs(20);
 
 /// Rule for taking snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +58,7 @@ pub(crate) enum SnapshotRule {
 #[derive(Debug)]
 pub(crate) struct LogGrowth {
     rule: SnapshotRule,
-    /// Receivers are notified when a snapshot becomes due.
+    /// Receivers are notified when a snapshot becomes due, or a surplus arises.
     counts: watch::Sender<Counts>,
     freed: Notify,
 }
@@ -62,10 +72,16 @@ struct Counts {
     applied: AppliedBytes,
     /// Part of `applied` that stored snapshots cover.
     covered: AppliedBytes,
+    /// Bytes of log between the two stored snapshots.
+    between: u64,
+    /// Size of the state.
+    size: u64,
     /// Size of the last snapshot in bytes.
     last: u64,
     /// Largest size of the state since it has last shrunk.
     peak: u64,
+    /// Largest size of the state since its snapshots were last replaced.
+    stored_peak: u64,
     reclaim: Option<Reclaim>,
 }
 
@@ -90,9 +106,21 @@ impl Counts {
         }
     }
 
+    fn has_surplus(&self, rule: SnapshotRule) -> bool {
+        let log = self
+            .applied
+            .0
+            .saturating_sub(self.covered.0)
+            .saturating_add(self.between);
+        let lost = self.stored_peak.saturating_sub(self.size);
+        let surplus = log.saturating_add(lost.saturating_mul(RECLAIM_SNAPSHOTS.into()));
+        matches!(rule, SnapshotRule::Growth { .. }) && surplus >= MIN_SURPLUS_BYTES.max(self.last / 2)
+    }
+
     fn kept(&mut self, upto: AppliedBytes, bytes: u64) {
         // Snapshots may finish in any order; the one that covers more counts.
         if upto >= self.covered {
+            self.between = upto.0 - self.covered.0;
             (self.covered, self.last) = (upto, bytes);
         }
         if let Some(reclaim) = self.reclaim.take_if(|reclaim| upto >= reclaim.from) {
@@ -107,6 +135,8 @@ impl Counts {
     /// Returns whether the state has shrunk enough to replace the snapshots.
     fn resized(&mut self, size: u64) -> bool {
         self.peak = self.peak.max(size);
+        self.size = size;
+        self.stored_peak = self.stored_peak.max(size);
         if !has_shrunk(self.peak, size) {
             return false;
         }
@@ -116,6 +146,7 @@ impl Counts {
     }
 
     fn start_reclaim(&mut self) {
+        self.stored_peak = self.size;
         // Tells later snapshots from those that are being written.
         self.applied.0 = self.applied.0.saturating_add(1);
         self.reclaim = Some(Reclaim {
@@ -146,18 +177,25 @@ impl LogGrowth {
         let added = bytes.saturating_add(entries.saturating_mul(ENTRY_OVERHEAD_BYTES));
         self.counts.send_if_modified(|counts| {
             let before = counts.due(self.rule);
+            let had_surplus = counts.has_surplus(self.rule);
             counts.applied.0 = counts.applied.0.saturating_add(added);
-            !before && counts.due(self.rule)
+            !before && counts.due(self.rule) || !had_surplus && counts.has_surplus(self.rule)
         });
     }
 
     /// Records the size of the state. The caller must keep snapshots from being taken meanwhile.
     pub(crate) fn resized(&self, size: u64) {
-        if matches!(self.rule, SnapshotRule::Growth { .. })
-            && self.counts.send_if_modified(|counts| counts.resized(size))
-        {
-            self.freed.notify_one();
+        if !matches!(self.rule, SnapshotRule::Growth { .. }) {
+            return;
         }
+        self.counts.send_if_modified(|counts| {
+            let had_surplus = counts.has_surplus(self.rule);
+            let has_shrunk = counts.resized(size);
+            if has_shrunk {
+                self.freed.notify_one();
+            }
+            has_shrunk || !had_surplus && counts.has_surplus(self.rule)
+        });
     }
 
     /// Completes when the state has shrunk, or a snapshot has replaced a large one, since the last completion.
@@ -173,6 +211,9 @@ impl LogGrowth {
             [only] => [only, only],
             [newest, older, ..] => [newest, older],
         };
+        // Entries fill about half of the file.
+        let surplus = (log / 2).saturating_add(older.saturating_sub(newest));
+        self.counts.send_modify(|counts| counts.between = surplus);
         // The snapshots then cost less than the log that they free.
         let is_log_large = log >= MIN_RECLAIMED_LOG_BYTES && log / u64::from(RECLAIM_SNAPSHOTS) > newest;
         if matches!(self.rule, SnapshotRule::Growth { .. }) && (has_shrunk(older, newest) || is_log_large) {
@@ -214,15 +255,26 @@ impl LogGrowth {
     pub(crate) async fn due(&self) {
         let mut counts = self.counts.subscribe();
         loop {
-            let (is_due, reclaim) = {
+            let (is_due, has_surplus, reclaim) = {
                 let counts = counts.borrow_and_update();
-                (counts.due(self.rule), counts.reclaim)
+                (
+                    counts.due(self.rule),
+                    counts.has_surplus(self.rule),
+                    counts.reclaim,
+                )
             };
             // The sender lives as long as this borrow.
             match reclaim {
                 _ if is_due => return,
                 Some(reclaim) if reclaim.at <= Instant::now() => return,
                 Some(reclaim) => drop(timeout_at(reclaim.at, counts.changed()).await),
+                None if has_surplus => {
+                    let before = self.reach();
+                    let has_waited = timeout(QUIET_TIME, counts.changed()).await.is_err();
+                    if has_waited && self.reach().0 - before.0 <= QUIET_BYTES {
+                        self.counts.send_modify(Counts::start_reclaim);
+                    }
+                }
                 None => drop(counts.changed().await),
             }
         }
@@ -341,6 +393,48 @@ mod tests {
             growth.kept(growth.reach(), 1);
         }
         assert!(!growth.is_reclaiming() && !is_due(&growth));
+    }
+
+    /// Number of snapshots of `size` bytes that are due within an hour.
+    async fn snapshots(growth: &LogGrowth, size: u64) -> usize {
+        let mut count = 0;
+        while count < 9 && timeout(Duration::from_secs(3_600), growth.due()).await.is_ok() {
+            growth.kept(growth.reach(), size);
+            count += 1;
+        }
+        count
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_log_reclaims_a_surplus_that_is_worth_two_snapshots() {
+        for (state, log, lost, expected) in [
+            (1, 1, 0, 0),
+            (1, 2, 0, 2),
+            (40, 19, 0, 0),
+            (40, 20, 0, 2),
+            (9, 0, 3, 2),
+        ] {
+            let growth = by_growth();
+            growth.restored(state << 20);
+            growth.resized(state << 20);
+            let change = async {
+                tokio::task::yield_now().await;
+                growth.resized((state - lost) << 20);
+                growth.add(0, log << 20);
+            };
+            let (count, ()) = tokio::join!(snapshots(&growth, (state - lost) << 20), change);
+            assert_eq!(count, expected, "{state}, {log}, {lost}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_log_takes_no_further_snapshot() {
+        let growth = by_growth();
+        let mut due = pin!(growth.due());
+        for _ in 0..400 {
+            growth.add(0, 20_000);
+            timeout(Duration::from_secs(1), &mut due).await.unwrap_err();
+        }
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::{
 pub(super) const BLOCK: u64 = 512;
 
 /// Size of a new file in blocks. Each time it is full, its size doubles: a sync takes longer if the file has grown.
-const FIRST_BLOCKS: u64 = 128;
+pub(crate) const FIRST_BLOCKS: u64 = 128;
 
 /// Start of the file. The last byte is the version of the format.
 const MAGIC: [u8; 8] = *b"RVNJRNL\0";
@@ -149,6 +149,13 @@ impl JournalFile {
         }
         self.allocated.fetch_max(blocks, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Durably cuts the file to the size of a new one. redb must have all its frames, and the progress the new size.
+    pub(crate) fn shrink(&self) -> io::Result<()> {
+        self.allocated.store(FIRST_BLOCKS, Ordering::Relaxed);
+        self.activity.answered(self.file.set_len(FIRST_BLOCKS * BLOCK))?;
+        self.activity.answered(self.file.sync())
     }
 
     /// Writes and syncs a frame. The file grows to at most `limit` blocks.

@@ -62,3 +62,28 @@ async fn the_disk_is_freed_after_a_delete_that_no_write_follows() {
     assert_eq!(get(&node, "later").await.as_deref(), Some("2"));
     assert_eq!(get(&node, "large/1").await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_log_of_overwritten_keys_is_freed_beside_a_trickle_of_writes_and_after_a_restart() {
+    for restarts in [false, true] {
+        let root = TempDir::new().unwrap();
+        let fabric = Fabric::new();
+        let mut node = start_durable(&fabric, root.path(), 1, 1).await;
+        let value = bytes::Bytes::from(vec![7; 200_000]);
+        for _ in 0..50 {
+            node.propose(KvCommand::put("key", value.clone())).await.unwrap();
+        }
+        if restarts {
+            node.shutdown().await;
+            drop(node);
+            node = start_durable(&fabric, root.path(), 1, 1).await;
+        }
+        let log_bytes = || DiskUsage::of(&root.path().join("1")).unwrap().log;
+        assert!(log_bytes() > 8 << 20);
+        for _ in 0..14 {
+            put(&node, "trickle", "1").await;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+        assert!(log_bytes() < 2 << 20, "{} bytes", log_bytes());
+    }
+}
