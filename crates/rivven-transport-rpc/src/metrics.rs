@@ -11,8 +11,8 @@ pub(crate) mod events;
 mod names;
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use arc_swap::ArcSwap;
@@ -20,7 +20,7 @@ use metrics::{Counter, Histogram, counter, histogram};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use crate::{CallError, Class};
+use crate::{CallError, Class, mutex::lock};
 use names::{
     CALL_SECONDS, CALLS, CALLS_STARTED, DROPPED, OPENED, OPENED_BYTES, RECEIVED_BYTES, SEALED, SEALED_BYTES,
     SENT_BYTES, SERVED, SERVED_SECONDS, SERVED_STARTED, describe,
@@ -30,7 +30,8 @@ pub use names::METRICS;
 
 pub(crate) use events::{Direction, TransferMetrics, refused};
 
-/// Number of peers with their own series, for each transport. Later peers share the label `other`.
+/// Number of peers with their own series, for each transport. Further peers, and denied ones, share the label
+/// `other`.
 pub const MAX_LABELLED_PEERS: usize = 64;
 
 /// Label of peers without their own series.
@@ -50,6 +51,8 @@ pub enum CallSide {
 pub struct CallMetrics {
     side: CallSide,
     peers: ArcSwap<BTreeMap<NodeId, Arc<Peer>>>,
+    /// Peers that get no series. Locked for every change of `peers`.
+    denied: Mutex<BTreeSet<NodeId>>,
     others: Arc<Peer>,
 }
 
@@ -77,6 +80,7 @@ impl CallMetrics {
         Self {
             side,
             peers: ArcSwap::default(),
+            denied: Mutex::default(),
             others: Arc::new(Peer::new(OTHER_PEERS.into())),
         }
     }
@@ -107,17 +111,35 @@ impl CallMetrics {
         known.unwrap_or_else(|| self.register(node)).label.clone()
     }
 
+    /// Releases the handles and the label of `node`, so that a recorder can remove its series, and a later peer gets
+    /// its own.
+    pub fn deny(&self, node: NodeId) {
+        let mut denied = lock(&self.denied);
+        denied.insert(node);
+        let mut peers = BTreeMap::clone(&self.peers.load());
+        peers.remove(&node);
+        self.peers.store(Arc::new(peers));
+    }
+
+    /// Reverts [`Self::deny`].
+    pub fn allow(&self, node: NodeId) {
+        lock(&self.denied).remove(&node);
+    }
+
     fn register(&self, node: NodeId) -> Arc<Peer> {
+        let denied = lock(&self.denied);
+        let peers = self.peers.load();
+        if let Some(known) = peers.get(&node) {
+            return Arc::clone(known);
+        }
+        if denied.contains(&node) || peers.len() >= MAX_LABELLED_PEERS {
+            return Arc::clone(&self.others);
+        }
         let new = Arc::new(Peer::new(node.to_string()));
-        self.peers.rcu(|peers| {
-            let mut peers = BTreeMap::clone(peers);
-            if peers.len() < MAX_LABELLED_PEERS {
-                peers.entry(node).or_insert_with(|| Arc::clone(&new));
-            }
-            peers
-        });
-        let met = self.peers.load().get(&node).cloned();
-        met.unwrap_or_else(|| Arc::clone(&self.others))
+        let mut peers = BTreeMap::clone(&peers);
+        peers.insert(node, Arc::clone(&new));
+        self.peers.store(Arc::new(peers));
+        new
     }
 }
 

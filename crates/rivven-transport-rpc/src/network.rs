@@ -131,6 +131,7 @@ pub trait Network: Send + Sync + 'static {
     fn revoke(&self, _revoked: Arc<Revocations>) {}
 
     /// Certificates that peers have presented since the start, refused ones included; the latest [`MAX_PRESENTED`].
+    /// One that has expired, and was not presented for a day, may be missing.
     fn presented(&self) -> Vec<PresentedCertificate> {
         Vec::new()
     }
@@ -424,10 +425,13 @@ impl Transport {
     /// Refuses a node that is no longer a member, see [`Network::deny`].
     pub fn deny(&self, node: NodeId) {
         self.network.deny(node);
+        self.calls.deny(node);
+        lock(&self.answers).remove(&node);
     }
 
     /// Reverts [`Self::deny`], see [`Network::allow`].
     pub fn allow(&self, node: NodeId) {
+        self.calls.allow(node);
         self.network.allow(node);
     }
 

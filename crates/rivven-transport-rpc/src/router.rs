@@ -296,6 +296,9 @@ fn cost_for_clients(spec: &mut MethodSpec, declared: Option<Cost>) -> Option<Cos
 
 /// Side of a [`Router`] that a network uses: it checks what arrives, and runs the handlers.
 pub trait Dispatch {
+    /// Metrics of the calls that are served.
+    fn metrics(&self) -> &CallMetrics;
+
     /// Whether any registered method accepts callers with an expired certificate.
     fn answers_expired(&self) -> bool;
 
@@ -343,6 +346,10 @@ pub trait Dispatch {
 }
 
 impl Dispatch for Router {
+    fn metrics(&self) -> &CallMetrics {
+        &self.served
+    }
+
     fn answers_expired(&self) -> bool {
         self.table.load().values().any(|entry| entry.spec.after_expiry)
     }

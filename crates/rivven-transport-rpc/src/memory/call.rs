@@ -426,10 +426,12 @@ impl Network for MemoryTransport {
 
     fn deny(&self, node: NodeId) {
         lock(&self.network).deny(self.node(), node);
+        self.endpoint.router.metrics().deny(node);
     }
 
     fn allow(&self, node: NodeId) {
         lock(&self.network).allow(self.node(), node);
+        self.endpoint.router.metrics().allow(node);
     }
 
     fn observed_ip(&self) -> Option<IpAddr> {

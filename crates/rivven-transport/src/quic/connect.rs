@@ -165,7 +165,7 @@ async fn reach(
 async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
     match (interval, shared.version_probes.try_acquire()) {
         (Some(interval), Ok(_permit)) => {
-            let peers = shared.is_member().then(|| lock(&shared.peers).len());
+            let peers = shared.is_member().then(|| shared.allowed_peers());
             starts_listening(shared.local_addr, remote, interval * probe_slowdown(peers)).await;
         }
         _ => pending().await,

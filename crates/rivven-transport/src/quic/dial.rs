@@ -34,17 +34,26 @@ pub(super) fn keep_connected(shared: &Arc<Shared>, peer: &Arc<Peer>, purpose: Pu
     }
 }
 
-/// Dials `peer` whenever calls of `purpose` need a connection, or the one in use is outdated.
+/// Dials `peer` whenever calls of `purpose` need a connection, or the one in use is outdated. Ends once the peer is
+/// denied.
 async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
     let route = peer.route(purpose);
     let watch = shared.trust.watch();
     let mut changes = (route.subscribe(), watch.subscribe());
+    let mut denied = shared.denied.subscribe();
     let mut failures = 0_u32;
     let mut connected: Option<Instant> = None;
     let tried = Tried::default();
     let mut last_error = None;
     loop {
         while !route.needs_connection(&watch.current()) {
+            if shared.is_denied(peer.node) {
+                route.stop();
+                // If the peer has just been allowed again, a call may rely on this task.
+                if shared.is_denied(peer.node) || !route.start() {
+                    return;
+                }
+            }
             if route.is_up() {
                 connected.get_or_insert_with(Instant::now);
             }
@@ -53,6 +62,7 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
                 () = route.wanted.notified() => {}
                 Ok(()) = changes.0.changed() => {}
                 Ok(()) = changes.1.changed() => {}
+                Ok(()) = denied.changed() => {}
             }
         }
         // A connection that fails soon counts as a failed attempt, so that a disagreement between two nodes does not

@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use quinn::VarInt;
+use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
     PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
@@ -296,9 +297,15 @@ impl Network for QuicNetwork {
         self.shared
             .denied
             .send_if_modified(|denied| Arc::make_mut(denied).insert(node));
+        self.shared.router.metrics().deny(node);
+        // The addresses stay, so that the node can be called once it is allowed again.
+        if let Some(peer) = self.shared.peer(node) {
+            self.shared.tasks.spawn(async move { peer.port.close().await });
+        }
     }
 
     fn allow(&self, node: NodeId) {
+        self.shared.router.metrics().allow(node);
         self.shared
             .denied
             .send_if_modified(|denied| Arc::make_mut(denied).remove(&node));
@@ -313,7 +320,7 @@ impl Network for QuicNetwork {
     }
 
     fn presented(&self) -> Vec<PresentedCertificate> {
-        lock(&self.shared.presented).list()
+        lock(&self.shared.presented).list(WallClock::now().as_secs())
     }
 
     fn client_limit_reached(&self) -> Option<String> {
@@ -334,7 +341,7 @@ impl Network for QuicNetwork {
 
     fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
         async move {
-            let Some(peer) = self.shared.peer(node) else {
+            let Some(peer) = self.shared.peer(node).filter(|_| !self.shared.is_denied(node)) else {
                 return false;
             };
             // Uses the address of the last connection, because host names may have changed since.

@@ -66,6 +66,16 @@ impl PortProbe {
         last.refused.is_some()
     }
 
+    /// Closes the socket, after a probe in progress.
+    pub(super) async fn close(&self) {
+        *self.0.lock().await = None;
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_socket(&self) -> bool {
+        !self.0.try_lock().is_ok_and(|last| last.is_none())
+    }
+
     /// Clears the cached report, because a process listens at the port again.
     pub(super) fn forget(&self) {
         // A probe in progress will find the current state.

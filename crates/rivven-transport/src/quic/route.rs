@@ -30,7 +30,7 @@ pub(super) struct Route {
     pub(super) wanted: Notify,
     /// Notified when a further attempt is promising before the pause after a failure is over.
     pub(super) retry: Notify,
-    /// True once the task that dials was started.
+    /// True while the task that dials runs.
     started: AtomicBool,
     /// Queue that the peer has [told of](super::crowd) on the newest connection.
     pub(super) queue: Mutex<Duration>,
@@ -110,7 +110,12 @@ impl Route {
 
     /// Returns `true` to the first caller, which must start the task that dials.
     pub(super) fn start(&self) -> bool {
-        !self.started.swap(true, Ordering::Relaxed)
+        !self.started.swap(true, Ordering::AcqRel)
+    }
+
+    /// Reverts [`Self::start`], for the task that dials when it ends.
+    pub(super) fn stop(&self) {
+        self.started.swap(false, Ordering::AcqRel);
     }
 
     /// Returns a connection other than `gone`. Waits until the deadline while there is none.

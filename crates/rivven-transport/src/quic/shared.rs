@@ -110,10 +110,21 @@ impl Shared {
     pub(super) fn peer_or_insert(&self, node: NodeId) -> Result<Arc<Peer>, Refusal> {
         let mut peers = lock(&self.peers);
         if !peers.contains_key(&node) && peers.len() >= MAX_PEERS {
-            return Err(Refusal::TooManyPeers);
+            peers.retain(|known, _| !self.is_denied(*known));
+            if peers.len() >= MAX_PEERS {
+                return Err(Refusal::TooManyPeers);
+            }
         }
         let peer = peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node)));
         Ok(Arc::clone(peer))
+    }
+
+    /// Number of peers that are not denied.
+    pub(super) fn allowed_peers(&self) -> usize {
+        lock(&self.peers)
+            .keys()
+            .filter(|node| !self.is_denied(**node))
+            .count()
     }
 
     /// Drops all connections, so that none outlives the socket.

@@ -9,6 +9,7 @@ mod load;
 mod names;
 mod providers;
 mod raw;
+mod removal;
 mod restart;
 mod roles;
 mod rotation;

@@ -189,6 +189,26 @@ fn peers_beyond_the_bound_share_one_label() {
     assert_eq!(labels, MAX_LABELLED_PEERS + 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn removed_peers_leave_their_labels_to_later_ones() {
+    let sums = Sums::default();
+    let _installed = set_default_local_recorder(&sums);
+    let network = MemoryNetwork::new();
+    let one = join(&network, 1);
+    for node in (2..).take(2 * MAX_LABELLED_PEERS) {
+        let peer = join(&network, node);
+        call(&one, node, "answer").await.unwrap();
+        call(&peer, 1, "answer").await.unwrap();
+        one.deny(node);
+        call(&one, node, "answer").await.unwrap_err();
+        sums.check(&format!("transport_calls_started_total {node} raft"), 1.0);
+        sums.check(&format!("transport_served_started_total {node} raft"), 1.0);
+    }
+    one.allow(2);
+    call(&one, 2, "answer").await.unwrap_err();
+    sums.check("transport_calls_started_total 2 raft", 2.0);
+}
+
 #[test]
 fn datagrams_are_counted_and_those_dropped_by_reason() {
     let sums = Sums::default();
