@@ -40,9 +40,10 @@ pub(super) enum Figure {
 pub(super) enum Tolerance {
     /// So much above the new cluster.
     New(u64),
-    /// So much above the cluster after N rounds, because first use creates pools, connections and files.
-    Young(u64),
-    /// Twice the cost in the new cluster or after N rounds, whichever is higher.
+    /// `noise` above the cluster after N rounds. That may have `first_use` more than the new one, for pools,
+    /// connections and files.
+    Young { first_use: u64, noise: u64 },
+    /// Twice the cost in the new cluster.
     Cost,
 }
 
@@ -73,14 +74,14 @@ impl Figure {
     }
 
     const fn definition(self) -> (&'static str, Tolerance) {
-        use Tolerance::{Cost, New, Young};
+        use Tolerance::{Cost, New};
         match self {
-            Self::Memory => ("KiB of memory", Young(6 << 10)),
-            Self::PeakMemory => ("KiB of memory at the peak", Young(32 << 10)),
-            Self::Threads => ("threads", Young(8)),
-            Self::Tasks => ("tasks", Young(12)),
-            Self::Descriptors => ("descriptors", Young(6)),
-            Self::Files => ("files", Young(4)),
+            Self::Memory => ("KiB of memory", young(16 << 10, 6 << 10)),
+            Self::PeakMemory => ("KiB of memory at the peak", young(32 << 10, 32 << 10)),
+            Self::Threads => ("threads", young(8, 8)),
+            Self::Tasks => ("tasks", young(24, 12)),
+            Self::Descriptors => ("descriptors", young(16, 6)),
+            Self::Files => ("files", young(32, 4)),
             Self::RaftBytes => ("bytes of Raft", New(0)),
             Self::RecordBytes => ("bytes of records", New(4 << 10)),
             Self::AuditBytes => ("bytes of the audit log", New(0)),
@@ -96,7 +97,7 @@ impl Figure {
             Self::Nodes => ("registered nodes", New(0)),
             Self::GossipMembers => ("members in gossip", New(0)),
             Self::RemovedIds => ("removed ids", New(0)),
-            Self::Series => ("series", Young(80)),
+            Self::Series => ("series", young(80, 80)),
             Self::StaleSeries => ("series of removed things", New(0)),
             Self::StaleRows => ("rows of removed things in status", New(0)),
             Self::PutCpu => ("µs of CPU for a put", Cost),
@@ -105,6 +106,10 @@ impl Figure {
             Self::StartCpu => ("µs of CPU for a start", Cost),
         }
     }
+}
+
+const fn young(first_use: u64, noise: u64) -> Tolerance {
+    Tolerance::Young { first_use, noise }
 }
 
 /// Values of figures at one age of the cluster.

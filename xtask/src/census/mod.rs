@@ -100,8 +100,8 @@ async fn run(site: &mut Site, rounds: u32, bounds: Bounds) -> Result<bool> {
         new,
         young: Count::default(),
     };
-    census.young = age(site, &census, 1..=rounds).await?;
-    let old = age(site, &census, rounds + 1..=AGE_FACTOR * rounds).await?;
+    census.young = age(site, &mut census, 1..=rounds).await?;
+    let old = age(site, &mut census, rounds + 1..=AGE_FACTOR * rounds).await?;
     println!(
         "\nN = {rounds}; {}\n\n{}",
         usage::conditions(),
@@ -125,7 +125,7 @@ async fn run(site: &mut Site, rounds: u32, bounds: Bounds) -> Result<bool> {
 ///
 /// A busy machine only adds to a figure, and a leak never goes away. So the lowest value of each figure counts, and
 /// the nodes are counted again while any is too high.
-async fn age(site: &mut Site, census: &Census, rounds: RangeInclusive<u32>) -> Result<Count> {
+async fn age(site: &mut Site, census: &mut Census, rounds: RangeInclusive<u32>) -> Result<Count> {
     let label = format!("round-{}", rounds.end());
     for round in rounds {
         churn::round(site, round)
@@ -146,16 +146,34 @@ async fn age(site: &mut Site, census: &Census, rounds: RangeInclusive<u32>) -> R
         }
         site.note(&format!("still left: {}", Figure::list(&census.grown(&lowest))));
     }
-    let mut costs = Count::default();
+    lowest.lower(&time(site, census).await?);
+    site.note("counted");
+    Ok(lowest)
+}
+
+/// Measures the costs. The machine may be busier than it was for the new cluster, so high ones are measured again, in
+/// turn with those of another new cluster.
+async fn time(site: &mut Site, census: &mut Census) -> Result<Count> {
+    let mut costs = count::costs(site).await?;
+    if census.grown(&costs).is_empty() {
+        return Ok(costs);
+    }
+    site.note(&format!(
+        "timing a new cluster for: {}",
+        Figure::list(&census.grown(&costs))
+    ));
+    let mut control = Site::new(site.harness.binary(), false)?;
+    churn::found(&mut control).await?;
     for _ in 0..MAX_TIMINGS {
+        let new = count::costs(&mut control).await?;
+        new.iter()
+            .for_each(|(figure, cost)| census.new.raise(figure, cost));
         costs.lower(&count::costs(site).await?);
         if census.grown(&costs).is_empty() {
             break;
         }
     }
-    lowest.lower(&costs);
-    site.note("counted");
-    Ok(lowest)
+    Ok(costs)
 }
 
 /// Makes a node leak, and requires that the same count and verdict, which have just passed, name all that it leaks.

@@ -63,8 +63,7 @@ pub(super) struct Census {
 impl Census {
     /// Figures of `old` that have grown further than they may.
     pub(super) fn grown(&self, old: &Count) -> Vec<Figure> {
-        let is_grown =
-            |(figure, value): &(Figure, u64)| self.allowed(*figure, old).is_some_and(|most| *value > most);
+        let is_grown = |(figure, value): &(Figure, u64)| *value > self.allowed(*figure, old);
         old.iter().filter(is_grown).map(|(figure, _)| figure).collect()
     }
 
@@ -85,7 +84,7 @@ impl Census {
                 self.new.get(figure),
                 self.young.get(figure),
                 Some(value),
-                self.allowed(figure, old),
+                Some(self.allowed(figure, old)),
             ];
             let cells = values
                 .map(|value| format!("{:>9}", value.unwrap_or(0)))
@@ -95,19 +94,21 @@ impl Census {
         table
     }
 
-    /// Highest value that passes; `None` while the count that it depends on is missing.
-    fn allowed(&self, figure: Figure, old: &Count) -> Option<u64> {
+    /// Highest value that passes.
+    fn allowed(&self, figure: Figure, old: &Count) -> u64 {
         if let Some(bound) = self.bounds.0.get(figure) {
-            return Some(bound);
+            return bound;
         }
         let new = self.new.get(figure).unwrap_or(0);
-        let used = self.young.get(figure).map(|young| young.max(new));
-        Some(match figure.tolerance() {
+        match figure.tolerance() {
             Tolerance::New(noise) if figure == Figure::BackupBytes => new + noise + self.bounded_bytes(old),
             Tolerance::New(noise) => new + noise,
-            Tolerance::Young(noise) => used? + noise,
-            Tolerance::Cost => 2 * used?,
-        })
+            Tolerance::Young { first_use, noise } => {
+                let young = self.young.get(figure).unwrap_or(u64::MAX);
+                young.clamp(new, new + first_use) + noise
+            }
+            Tolerance::Cost => 2 * new,
+        }
     }
 
     /// Bytes of a backup that the entries of bounded lists explain.
@@ -161,10 +162,17 @@ mod tests {
     }
 
     #[test]
+    fn growth_that_has_ended_before_n_rounds_is_not_taken_for_first_use() {
+        for &figure in Figure::value_variants() {
+            assert_eq!(grown("", &[(figure, [30, 1_000_000, 1_000_000])]), [figure]);
+        }
+    }
+
+    #[test]
     fn first_use_and_noise_are_no_growth() {
-        assert_eq!(grown("", &[(Threads, [5, 30, 38]), (PutCpu, [100, 60, 200])]), []);
+        assert_eq!(grown("", &[(Threads, [5, 12, 20]), (PutCpu, [100, 60, 200])]), []);
         assert_eq!(
-            grown("", &[(Threads, [5, 30, 39]), (PutCpu, [100, 60, 201])]),
+            grown("", &[(Threads, [5, 12, 21]), (PutCpu, [100, 60, 201])]),
             [Threads, PutCpu]
         );
     }
