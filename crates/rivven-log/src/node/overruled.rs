@@ -70,19 +70,35 @@ impl Node {
             }
             *slot = None;
             lock(&node.replicas.open).remove(&replica.key);
-            if let Err(error) = node.replicas.store.delete(replica.key) {
-                tracing::warn!(topic_id = topic.0, partition, %error, "cannot delete a replica before the next start");
+            let deleted = node.replicas.store.delete(replica.key);
+            let mut faults = lock(&node.faults);
+            match deleted {
+                Ok(()) => _ = faults.undeleted.remove(&replica.key),
+                Err(error) if faults.undeleted.insert(replica.key) => {
+                    tracing::warn!(topic_id = topic.0, partition, %error, "cannot delete a replica; trying again at each upkeep");
+                }
+                Err(_) => {}
             }
         };
         self.patiently(replica, work).await;
         self.end_keeping(key);
     }
 
-    /// Repeats the deletions that had to wait.
+    /// Repeats the deletions that had to wait, or have failed.
     pub(super) async fn close_kept(self: &Arc<Self>) {
         let kept: Vec<Key> = lock(&self.faults).kept.keys().copied().collect();
         for replica in kept.into_iter().filter_map(|key| self.replicas.get(key)) {
             if lock(&replica.state).is_closing {
+                self.close(&replica).await;
+            }
+        }
+        let undeleted = lock(&self.faults).undeleted.clone();
+        for key in undeleted {
+            let replica = self.replicas.get_or_add(key);
+            let is_back = lock(&replica.state).is_assigned;
+            if is_back {
+                lock(&self.faults).undeleted.remove(&key);
+            } else {
                 self.close(&replica).await;
             }
         }

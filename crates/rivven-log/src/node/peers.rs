@@ -234,5 +234,8 @@ fn dequeue<T>(queues: &Queues<T>, peer: NodeId, may_end: bool) -> Option<T> {
     let (queue, tasks) = queues.get_mut(&peer)?;
     let work = queue.pop_front();
     *tasks -= usize::from(work.is_none() && may_end);
+    if *tasks == 0 && queue.is_empty() {
+        queues.remove(&peer);
+    }
     work
 }

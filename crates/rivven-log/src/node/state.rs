@@ -1,7 +1,7 @@
 //! [`Node`] and [`Replica`]: the state that all drivers share.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io,
     ops::Range,
     sync::{
@@ -189,6 +189,8 @@ pub(super) struct Faults {
     pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
     /// Replicas that are not deleted, because they may have records that their leader lacks: state and remedy.
     pub(super) kept: BTreeMap<Key, Advice>,
+    /// Closed replicas that the store has failed to delete.
+    pub(super) undeleted: BTreeSet<Key>,
     /// Replicas that serve from deleted files, each with the number of checks that have found so.
     pub(super) lost_files: BTreeMap<Key, u32>,
 }

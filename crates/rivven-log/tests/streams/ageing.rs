@@ -136,3 +136,18 @@ async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
     let problem = until("the damage is found", || rig.problem("plane-cannot-serve")).await;
     assert!(problem.contains(&format!("at offset {offset} to")), "{problem}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_topic_leaves_nothing_although_the_first_attempt_has_failed() {
+    let rig = Rig::start(1).await;
+    rig.create(&[]).await.append("CUSTOMER").await.unwrap();
+    let node = &rig.nodes[&1];
+    node.disk.fails_next_deletion.store(true, Ordering::SeqCst);
+    rig.any().partitions().delete_topic("log").await.unwrap();
+    until("the files are gone", || {
+        (!any_file_has(&rig.store_dir(1), "CUSTOMER")).then_some(())
+    })
+    .await;
+    assert!(!node.disk.fails_next_deletion.load(Ordering::SeqCst));
+    assert_eq!(node.observer.replicas(), []);
+}

@@ -48,6 +48,7 @@ pub(crate) struct Node {
 pub(crate) struct Disk {
     pub(crate) hangs: AtomicBool,
     pub(crate) is_full: AtomicBool,
+    pub(crate) fails_next_deletion: AtomicBool,
     /// Bytes appended since the node has started.
     pub(crate) written: AtomicU64,
     /// Number of checks for lost files that are under way.
@@ -362,6 +363,9 @@ impl LogStore for Faulty<SegmentStore> {
     }
 
     fn delete(&self, replica: (TopicId, u32)) -> io::Result<()> {
+        if self.1.fails_next_deletion.swap(false, Ordering::SeqCst) {
+            return Err(io::Error::other("too many open files"));
+        }
         self.0.delete(replica)
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct VoteLease {
     lease: Duration,
     clock_speed: ClockSpeed,
     active_until: Mutex<Instant>,
-    /// Latest answer of each follower to this node as its leader. Not larger than the membership has ever been.
+    /// Latest answer of each follower to this node as its leader. Ended ones go when a new follower answers.
     grants: Mutex<BTreeMap<NodeId, Grant>>,
 }
 
@@ -57,12 +57,22 @@ impl VoteLease {
     /// Records that `voter` granted `lease` in answer to a heartbeat that `leader` had `sent` then.
     pub(crate) fn record_grant(&self, voter: NodeId, leader: WireVote, sent: Instant, lease: Duration) {
         let until = sent + self.clock_speed.real_time(lease * SHARE / 10);
-        self.grants().insert(voter, Grant::Until(leader, until));
+        self.record(voter, Grant::Until(leader, until));
     }
 
     /// Records that `voter` does not know the request for its lease.
     pub(crate) fn record_unknown(&self, voter: NodeId) {
-        self.grants().insert(voter, Grant::Unknown(Instant::now()));
+        self.record(voter, Grant::Unknown(Instant::now()));
+    }
+
+    fn record(&self, voter: NodeId, grant: Grant) {
+        let mut grants = self.grants();
+        if grants.insert(voter, grant).is_none() {
+            grants.retain(|_, grant| match grant {
+                Grant::Until(_, until) => Instant::now() < *until,
+                Grant::Unknown(at) => at.elapsed() < ASK_AGAIN,
+            });
+        }
     }
 
     /// Returns whether `voter` is worth asking for its lease.

@@ -39,6 +39,12 @@ const MIN_SURPLUS_BYTES: u64 = 2 << 20;
 const QUIET_BYTES: u64 = 256 << 10;
 const QUIET_TIME: Duration = Duration::from_secs(20);
 
+/// Smallest loss of size, in bytes, for which memory is returned. That is 128 partitions, whose replicas take far more.
+const MIN_FREED_BYTES: u64 = 16 << 10;
+
+/// Shortest time between two reports of such small losses, because each postpones the return of memory.
+const FREED_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Rule for taking snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotRule {
@@ -82,6 +88,9 @@ struct Counts {
     peak: u64,
     /// Largest size of the state since its snapshots were last replaced.
     stored_peak: u64,
+    /// Largest size of the state since memory was last reported as freed, and the time of that.
+    memory_peak: u64,
+    freed_at: Option<Instant>,
     reclaim: Option<Reclaim>,
 }
 
@@ -145,6 +154,18 @@ impl Counts {
         true
     }
 
+    /// Returns whether to report that the state has lost a quarter, also if that is not worth new snapshots.
+    fn take_small_loss(&mut self) -> bool {
+        self.memory_peak = self.memory_peak.max(self.size);
+        let is_due = self.memory_peak - self.size >= MIN_FREED_BYTES.max(self.memory_peak / 4)
+            && self.freed_at.is_none_or(|at| at.elapsed() >= FREED_INTERVAL);
+        if is_due {
+            self.memory_peak = self.size;
+            self.freed_at = Some(Instant::now());
+        }
+        is_due
+    }
+
     fn start_reclaim(&mut self) {
         self.stored_peak = self.size;
         // Tells later snapshots from those that are being written.
@@ -191,7 +212,7 @@ impl LogGrowth {
         self.counts.send_if_modified(|counts| {
             let had_surplus = counts.has_surplus(self.rule);
             let has_shrunk = counts.resized(size);
-            if has_shrunk {
+            if counts.take_small_loss() || has_shrunk {
                 self.freed.notify_one();
             }
             has_shrunk || !had_surplus && counts.has_surplus(self.rule)
@@ -435,6 +456,21 @@ mod tests {
             growth.add(0, 20_000);
             timeout(Duration::from_secs(1), &mut due).await.unwrap_err();
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_state_that_has_lost_a_quarter_frees_memory_but_not_all_the_time() {
+        let growth = by_growth();
+        let frees_at = |kib: u64| {
+            growth.resized(kib << 10);
+            growth.memory_freed().now_or_never().is_some()
+        };
+        assert_eq!(
+            [15, 0, 400, 301, 300, 0].map(frees_at),
+            [false, false, false, false, true, false]
+        );
+        tokio::time::sleep(FREED_INTERVAL).await;
+        assert!(frees_at(0) && !growth.is_reclaiming());
     }
 
     #[test]
