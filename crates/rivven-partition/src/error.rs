@@ -294,6 +294,25 @@ pub enum PartitionError {
         /// Description of the damage.
         what: String,
     },
+    /// The replica that an operator has named cannot move to that node.
+    #[error("the partition cannot move: {reason}")]
+    InvalidMove {
+        /// Cause and remedy.
+        reason: String,
+    },
+    /// A move would fill a node beyond 85 % of its capacity.
+    #[error(
+        "node {node} has no room for {bytes} more bytes: moves fill it up to {limit} bytes, which is 85 % of its \
+         capacity; choose another node, or make room"
+    )]
+    NoRoom {
+        /// Node that was to take the replica.
+        node: NodeId,
+        /// Size of the replica.
+        bytes: u64,
+        /// Size up to which moves fill the node.
+        limit: u64,
+    },
 }
 
 /// Rule for partitions that a change would violate.
@@ -383,6 +402,8 @@ impl PartitionError {
             Self::StaleEpoch { .. } => "stale-epoch",
             Self::IllegalChange { .. } => "illegal-change",
             Self::DamagedState { .. } => "damaged-state",
+            Self::InvalidMove { .. } => "invalid-move",
+            Self::NoRoom { .. } => "no-room",
         }
     }
 }

@@ -32,11 +32,16 @@ pub use ids::{LeaderEpoch, PartitionEpoch, TopicId};
 pub use limits::*;
 pub use map::history::{Changes, Compacted};
 pub use map::partition::Partition;
+pub use map::usage::{NodeUsage, ReplicaLoad, StorageLimits, Usage};
 pub use map::{PartitionMap, TopicRef};
 pub use node::level2::LeaderLease;
 pub use node::{Node, NodeAddrs, NodeStatus, Registration, Start};
-pub use place::{TopicSpec, grow, grow_with, place, place_with};
-pub use plan::{Imbalance, Plan, PlanOptions, PlanSummary, plan};
+pub use place::{TopicSpec, grow, grow_with, place, place_with, with_room};
+pub use plan::{
+    Imbalance, Plan, PlanOptions, PlanSummary, plan, plan_move, plan_with,
+    progress::{NodeProgress, progress},
+    sizes::{PlanSizes, PlannedNode},
+};
 pub use rebalance::{Rebalance, RebalanceStatus};
 pub use reconcile::{Reconciler, reconcile};
 pub use settings::policy::{InSyncRule, Liveness, Policy};

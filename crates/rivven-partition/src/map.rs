@@ -3,6 +3,7 @@
 pub(super) mod history;
 pub(super) mod leader_history;
 pub(crate) mod partition;
+pub(crate) mod usage;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 

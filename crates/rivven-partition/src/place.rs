@@ -14,10 +14,11 @@ use rivven_hashring::{DEFAULT_VIRTUAL_NODES, MAX_TOKENS, Ring, TopicKey};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-use self::quota::{Candidate, Quotas};
+use self::quota::{Candidate, Quotas, spread_level};
 use crate::{
     DEFAULT_REPLICATION_FACTOR, Effective, PartitionCommand, PartitionError, PartitionState, Scope, Settings,
-    ZoneRule,
+    Usage, ZoneRule,
+    map::usage::FILL_PERCENT,
     settings::policy::Liveness,
     topic::{check_counts, name::TopicName},
 };
@@ -183,6 +184,43 @@ pub fn grow_with(
         first,
         assignment: assignment(state, members, &topic.name, first..partitions, wanted)?,
     })
+}
+
+/// `members` without the nodes that have used 85 % of their capacity, for [`place`] and [`grow`].
+///
+/// Such a node stays if partitions of `replication_factor` would otherwise have fewer replicas, or have them in fewer
+/// zones. The fullest nodes are left out first.
+#[must_use]
+pub fn with_room(
+    state: &PartitionState,
+    members: &BTreeMap<NodeId, Liveness>,
+    usage: &Usage,
+    replication_factor: u16,
+) -> BTreeMap<NodeId, Liveness> {
+    let wanted = usize::from(replication_factor.min(crate::MAX_REPLICATION_FACTOR));
+    let safety = |members: &BTreeMap<NodeId, Liveness>| {
+        let mut zones = BTreeMap::<_, usize>::new();
+        for node in state.map().nodes() {
+            if node.takes_replicas() && members.get(&node.id()) == Some(&Liveness::Alive) {
+                *zones.entry(node.zone()).or_default() += 1;
+            }
+        }
+        let sizes: Vec<usize> = zones.into_values().collect();
+        let replicas = wanted.min(sizes.iter().sum());
+        (replicas, wanted.min(sizes.len()), spread_level(&sizes, replicas))
+    };
+    let mut full: Vec<_> = members.iter().collect();
+    full.retain(|(node, _)| usage.node(**node).bytes >= usage.limit(**node, FILL_PERCENT));
+    full.sort_by_key(|(node, _)| usage.limit(**node, 100).saturating_sub(usage.node(**node).bytes));
+    let needed = safety(members);
+    let mut left = members.clone();
+    for (node, liveness) in full {
+        left.remove(node);
+        if safety(&left) != needed {
+            left.insert(*node, *liveness);
+        }
+    }
+    left
 }
 
 /// Requirements for new partitions.

@@ -1,28 +1,38 @@
 //! Rebalance planning: even distribution of replicas and leaders with minimal data movement.
 
-mod indirect_moves;
+mod amounts;
+mod draft;
 mod layout;
 mod leaders;
-mod moves;
+pub(super) mod progress;
 mod quota;
+mod shares;
+pub(super) mod sizes;
+mod spread;
+mod tally;
 #[cfg(test)]
 mod tests;
+mod totals;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, rc::Rc};
 
 use rivven_types::NodeId;
 use serde::Serialize;
 
-use self::layout::Layout;
+use self::{
+    amounts::Quantity,
+    draft::{Draft, Place, Topic},
+    layout::{Layout, Loads},
+    sizes::{Copies, PlanSizes},
+    spread::Unit,
+};
 use crate::{
-    MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionError, PartitionState, PlannedMove, cell::Slot,
-    ids::PartitionKey, nodes::Nodes, settings::policy::Liveness,
+    MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionError, PartitionMap, PartitionState, PlannedMove,
+    TopicId, Usage, cell::Slot, ids::PartitionKey, map::usage::FILL_PERCENT, nodes::Nodes,
+    settings::policy::Liveness,
 };
 
 pub use self::layout::PlanOptions;
-
-/// Maximum number of further passes until a plan leaves nothing to the next one. One has always been enough.
-const MAX_CORRECTIONS: usize = 3;
 
 /// Planned partition moves, with their cost and effect. Computing a plan changes nothing.
 ///
@@ -47,7 +57,7 @@ pub struct PlanSummary {
     pub partitions: u64,
     /// Replicas that must be copied to another node.
     pub replica_moves: u64,
-    /// Minimum number of copies that any plan needs for this distribution.
+    /// Minimum number of copies that any plan needs for even counts. Even sizes may need more.
     pub lower_bound: u64,
     /// Partitions whose preferred leader changes, with or without a copy.
     pub leader_moves: u64,
@@ -57,6 +67,9 @@ pub struct PlanSummary {
     pub replicas: Imbalance,
     /// Distribution of preferred leaders over those nodes.
     pub leaders: Imbalance,
+    /// Bytes and time; `None` if no node has reported sizes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sizes: Option<PlanSizes>,
 }
 
 impl PlanSummary {
@@ -83,8 +96,8 @@ pub struct Imbalance {
     pub after: f64,
 }
 
-/// Plans an even distribution of replicas and leaders by the weights of the nodes: every share is within one of the
-/// exact value, with as few copies as the heuristics find.
+/// Plans an even distribution of replicas and leaders by the weights of the nodes: every share of a topic is within one
+/// of the exact value, with as few copies as the heuristics find. The rounding evens out the totals.
 ///
 /// Shares are computed for zones first, since a zone must hold no more replicas of a partition than necessary, then for
 /// nodes. Existing replicas stay in place if possible. A replica moves directly to a node with a free share; if the
@@ -98,47 +111,116 @@ pub fn plan(
     members: &BTreeMap<NodeId, Liveness>,
     options: &PlanOptions,
 ) -> Result<Plan, PartitionError> {
-    let map = state.map();
-    let mut layout = Layout::new(map, members, options)?;
-    let before = layout.loads();
-    let quotas = quota::replicas(&layout, &before.replicas);
-    let lower_bound = layout.lower_bound(&quotas);
-    let mut stuck = moves::make(&mut layout, &quotas, &before.replicas);
-    // Where the zone rule forced other moves than the quotas asked for, the rounding of the quotas may change.
-    for _ in 0..MAX_CORRECTIONS {
-        let held = layout.loads().replicas;
-        let quotas = quota::replicas(&layout, &held);
-        if stuck > 0 || quotas.iter().zip(&held).all(|(quota, held)| quota <= held) {
-            break;
-        }
-        stuck = moves::make(&mut layout, &quotas, &held);
-    }
-    leaders::spread(&mut layout);
-    let after = layout.loads();
+    plan_with(state, members, options, &Usage::default())
+}
 
-    let mut plan = Plan {
-        against: map.placement_generation(),
-        ids: ids(&map.nodes),
-        changed: Vec::new(),
-        targets: Vec::new(),
-        summary: PlanSummary {
-            partitions: 0,
-            replica_moves: 0,
-            lower_bound,
-            leader_moves: 0,
-            stuck,
-            replicas: Imbalance {
-                before: layout.max_over_mean(&before.replicas),
-                after: layout.max_over_mean(&after.replicas),
-            },
-            leaders: Imbalance {
-                before: layout.max_over_mean(&before.leaders),
-                after: layout.max_over_mean(&after.leaders),
-            },
-        },
-    };
-    layout.each_changed(|key, was, is| plan.note(key, was, is));
+/// Same as [`plan`], and then evens out bytes and traffic as far as each topic stays spread.
+///
+/// A node whose share would exceed 80 % of its capacity gets a smaller one. No node is filled beyond 85 %, in whatever
+/// order the moves run. Nothing moves while each node has 85 to 108 % of its share of the bytes, and 50 to 125 % of
+/// that of the traffic.
+///
+/// # Errors
+/// Same as [`plan`].
+pub fn plan_with(
+    state: &PartitionState,
+    members: &BTreeMap<NodeId, Liveness>,
+    options: &PlanOptions,
+    usage: &Usage,
+) -> Result<Plan, PartitionError> {
+    let map = state.map();
+    let layout = Layout::new(map, members, options)?;
+    let before = layout.loads();
+    let spans = Rc::clone(&layout.spans);
+    let topics = Topic::all(&spans, usage);
+    let mut draft = Draft::new(layout, &topics, usage, &ids(&map.nodes));
+    let (light, heavy) = Topic::split(topics);
+    let of_heavy = spread::run(&mut draft, &heavy, Unit::Bytes);
+    let of_light = spread::run(&mut draft, &light, Unit::Replicas);
+    totals::run(&mut draft, &light);
+    amounts::run(&mut draft, &heavy, Quantity::Bytes);
+    amounts::run(&mut draft, &heavy, Quantity::Traffic);
+    let stuck = of_heavy.stuck + of_light.stuck;
+    if stuck > 0 {
+        draft.layout.remove_vacancies();
+    }
+    leaders::spread(&mut draft.layout);
+    let mut plan = Plan::of(&draft, &before, map, usage);
+    plan.summary.lower_bound = of_heavy.lower_bound + of_light.lower_bound;
+    plan.summary.stuck = stuck;
     Ok(plan)
+}
+
+/// Plans to move the replica of one partition from the node `from` to the node `to`, and nothing else.
+///
+/// # Errors
+/// [`PartitionError::InvalidMove`], [`PartitionError::NoRoom`], or the partition or a node does not exist.
+pub fn plan_move(
+    state: &PartitionState,
+    members: &BTreeMap<NodeId, Liveness>,
+    usage: &Usage,
+    (topic, partition): (TopicId, u32),
+    from: NodeId,
+    to: NodeId,
+) -> Result<Plan, PartitionError> {
+    let map = state.map();
+    let unknown = || PartitionError::UnknownPartition { topic, partition };
+    let invalid = |reason: String| PartitionError::InvalidMove { reason };
+    map.partition_of(topic, partition).ok_or_else(unknown)?;
+    let slot_of = |node| map.nodes.slot(node).ok_or(PartitionError::UnknownNode { node });
+    let giver = slot_of(from)?;
+    let taker = slot_of(to)?;
+    let mut layout = Layout::new(map, members, &PlanOptions::default())?;
+    layout.keep_all();
+    let spans = Rc::clone(&layout.spans);
+    let topics = Topic::all(&spans, usage);
+    let moved = topics
+        .iter()
+        .find(|known| known.span.id == topic)
+        .ok_or_else(unknown)?;
+    let at = moved.span.free.clone().find(|at| layout.number(*at) == partition);
+    let at =
+        at.ok_or_else(|| invalid("it is moving already; wait for that, or cancel the rebalance".into()))?;
+    let position = layout.set(at).iter().position(|slot| *slot == giver);
+    let position = position.ok_or_else(|| {
+        invalid(format!(
+            "node {from} has no replica of it; name one of its replicas"
+        ))
+    })?;
+    if let Some(obstacle) = obstacle(&layout, Place { at, position }, taker) {
+        return Err(invalid(format!("node {to} {obstacle}; choose another node")));
+    }
+    let before = layout.loads();
+    let mut draft = Draft::new(layout, &topics, usage, &ids(&map.nodes));
+    if !draft.fits(moved, Place { at, position }, taker) {
+        return Err(PartitionError::NoRoom {
+            node: to,
+            bytes: usage.bytes(topic, partition),
+            limit: usage.limit(to, FILL_PERCENT),
+        });
+    }
+    draft.put(moved, Place { at, position }, taker);
+    if draft.layout.has_removed(draft.layout.set(at)) {
+        return Err(invalid(
+            "it has a replica on a removed node; move that one first".into(),
+        ));
+    }
+    let mut plan = Plan::of(&draft, &before, map, usage);
+    plan.summary.lower_bound = 1;
+    Ok(plan)
+}
+
+/// Reason why a node cannot take a place, whatever its room.
+fn obstacle(layout: &Layout, place: Place, taker: Slot) -> Option<&'static str> {
+    if layout.set(place.at).contains(&taker) {
+        Some("has a replica of it already")
+    } else if !layout.is_recipient(taker) {
+        Some("does not answer, is drained or has the weight 0")
+    } else if !layout.fits(place.at, place.position, taker) {
+        Some("is in a zone that has its share of the replicas")
+    } else {
+        None
+    }
 }
 
 fn ids(nodes: &Nodes) -> Vec<NodeId> {
@@ -146,13 +228,43 @@ fn ids(nodes: &Nodes) -> Vec<NodeId> {
 }
 
 impl Plan {
-    fn note(&mut self, key: PartitionKey, was: &[Slot], is: &[Slot]) {
-        let copies = is.iter().filter(|slot| !was.contains(slot)).count();
-        self.summary.partitions += 1;
-        self.summary.replica_moves += copies as u64;
-        self.summary.leader_moves += u64::from(was.first() != is.first());
-        self.targets.extend_from_slice(is);
-        self.changed.push((key, self.targets.len()));
+    fn of(draft: &Draft, before: &Loads, map: &PartitionMap, usage: &Usage) -> Self {
+        let layout = &draft.layout;
+        let after = layout.loads();
+        let mut plan = Self {
+            against: map.placement_generation(),
+            ids: ids(&map.nodes),
+            changed: Vec::new(),
+            targets: Vec::new(),
+            summary: PlanSummary {
+                partitions: 0,
+                replica_moves: 0,
+                lower_bound: 0,
+                leader_moves: 0,
+                stuck: 0,
+                replicas: Imbalance {
+                    before: layout.max_over_mean(&before.replicas),
+                    after: layout.max_over_mean(&after.replicas),
+                },
+                leaders: Imbalance {
+                    before: layout.max_over_mean(&before.leaders),
+                    after: layout.max_over_mean(&after.leaders),
+                },
+                sizes: None,
+            },
+        };
+        let mut copied = Vec::new();
+        layout.each_changed(|key, sender, was, is| {
+            let count: u32 = is.iter().map(|slot| u32::from(!was.contains(slot))).sum();
+            copied.extend((count > 0 && !usage.is_empty()).then_some(Copies { key, sender, count }));
+            plan.summary.partitions += 1;
+            plan.summary.replica_moves += u64::from(count);
+            plan.summary.leader_moves += u64::from(was.first() != is.first());
+            plan.targets.extend_from_slice(is);
+            plan.changed.push((key, plan.targets.len()));
+        });
+        plan.summary.sizes = (!usage.is_empty()).then(|| sizes::of(draft, map, usage, &copied));
+        plan
     }
 
     /// Placement generation that the plan is based on.

@@ -10,19 +10,23 @@ mod batch;
 mod index;
 mod need;
 mod repair;
+mod room;
 #[cfg(test)]
 mod tests;
 mod unverified;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use rivven_types::NodeId;
 
 use self::{batch::Change, index::Index, need::Need, view::View};
 use crate::{
     MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
-    PartitionState, RebalanceCommand, RebalanceStatus,
+    PartitionState, RebalanceCommand, RebalanceStatus, Usage,
     cell::Cell,
     ids::PartitionKey,
     settings::policy::{Liveness, Policy},
@@ -62,6 +66,7 @@ pub struct Reconciler {
     index: Index,
     slow: BTreeSet<NodeId>,
     failed_targets: repair::FailedTargets,
+    reports: room::Reports,
     /// State that balancing last failed to improve.
     last_attempt: Option<balance::LastAttempt>,
 }
@@ -88,6 +93,23 @@ impl Reconciler {
         self.slow = nodes;
     }
 
+    /// Sets the sizes and capacities by which new replicas are placed. They never start a move. Until the first call
+    /// there are none, and placement is by count.
+    ///
+    /// With `None` no copy begins, and [`Self::wants_usage`] tells when one waits. Elections never wait.
+    pub fn set_usage(&mut self, usage: Option<Arc<Usage>>) {
+        self.reports = room::Reports {
+            usage,
+            are_wanted: false,
+        };
+    }
+
+    /// Whether a copy waits for [`Self::set_usage`].
+    #[must_use]
+    pub const fn wants_usage(&self) -> bool {
+        self.reports.are_wanted
+    }
+
     /// Computes the commands that adapt the state to the live nodes; none if it already matches.
     ///
     /// `now_ms` is the caller's wall clock. Only differences to times in the state matter; a difference to the clock of
@@ -106,7 +128,12 @@ impl Reconciler {
         let repairs = self.repairs(&mut view);
         let quiet = repairs.elections.is_empty() && repairs.others.is_empty();
         let steps = if repairs.is_complete {
-            repair::steps(&mut self.index, &mut view, &mut self.failed_targets)
+            repair::steps(
+                &mut self.index,
+                &mut view,
+                &mut self.failed_targets,
+                &mut self.reports,
+            )
         } else {
             Vec::new()
         };

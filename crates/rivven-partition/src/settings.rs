@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use self::{
     keys::{
-        CLIENT_APPENDS, GROUP_RETENTION, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key,
+        CLIENT_APPENDS, COPY_RATE, GROUP_RETENTION, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key,
         LEADER_LEASE, MIN_IN_SYNC, REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD,
         STATE_SIZE, Scope, ZONES,
     },
@@ -182,7 +182,7 @@ impl Settings {
     pub fn quantity(&self, key: &str) -> Option<u64> {
         match key {
             RETENTION_TIME | GROUP_RETENTION => units::millis(self.get(key)?),
-            RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE => units::bytes(self.get(key)?),
+            RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE | COPY_RATE => units::bytes(self.get(key)?),
             _ => None,
         }
     }
@@ -292,6 +292,12 @@ impl<'a> Effective<'a> {
             .number(IN_FLIGHT_PER_NODE)
             .and_then(|number| number.try_into().ok());
         number.unwrap_or(MOVES_IN_FLIGHT_PER_NODE)
+    }
+
+    /// Rate at which a data plane should send stored data to other replicas. `None` leaves that to each node.
+    #[must_use]
+    pub fn copy_bytes_per_second(&self) -> Option<u64> {
+        self.cluster.quantity(COPY_RATE)
     }
 
     /// Imbalance that triggers leader balancing, in percent of the mean.

@@ -3,6 +3,8 @@
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    rc::Rc,
 };
 
 use rivven_types::NodeId;
@@ -48,6 +50,38 @@ pub(super) struct Host {
     pub(super) role: Role,
     pub(super) weight: u64,
     pub(super) zone: u16,
+    pub(super) is_removed: bool,
+}
+
+/// Rules for the replicas of a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Shape {
+    factor: usize,
+    /// Maximum number of replicas of a partition in one zone.
+    pub(super) level: usize,
+}
+
+/// Replica that the plan must not change.
+pub(super) struct Fixed {
+    pub(super) partition: u32,
+    pub(super) slot: Slot,
+}
+
+/// Topic as the plan has found it.
+pub(super) struct Span {
+    pub(super) id: TopicId,
+    /// Index in [`Layout::shapes`].
+    pub(super) shape: usize,
+    pub(super) partition_count: u32,
+    /// Indexes of the partitions that the plan may change.
+    pub(super) free: Range<usize>,
+    pub(super) fixed: Vec<Fixed>,
+    /// Number of replicas to distribute over the recipients, with the fixed ones.
+    pub(super) replicas: f64,
+    /// Whether replicas stay on other nodes than recipients.
+    pub(super) has_bystanders: bool,
+    /// Number of replicas that recipients have lost, because their partition or zone had too many.
+    pub(super) spares: f64,
 }
 
 /// Marker for a vacant replica position.
@@ -67,14 +101,22 @@ pub(super) struct Layout {
     /// Maximum number of replicas per zone, for each partition.
     levels: Vec<u8>,
     keys: Vec<PartitionKey>,
+    /// Current leader of each partition, or [`VACANT`].
+    leaders: Vec<Slot>,
+    /// Indexes of the partitions that may have lost a replica from the start, ascending.
+    pub(super) changed: Vec<usize>,
     /// Replicas per slot in partitions that the plan must not change.
     pub(super) fixed: Vec<u64>,
     /// Preferred leaders per slot in those partitions.
     pub(super) fixed_leaders: Vec<u64>,
     /// Replicas per slot, without those removed from overfull zones.
     held: Vec<u64>,
-    /// Maximum number of replicas per zone, summed over all partitions.
-    pub(super) zone_caps: Vec<u64>,
+    /// [`Span::spares`] of the topic that is being added.
+    spares: usize,
+    /// Nodes that can take replicas.
+    pub(super) recipients: Vec<Slot>,
+    pub(super) shapes: Vec<Shape>,
+    pub(super) spans: Rc<Vec<Span>>,
 }
 
 /// Replicas and preferred leaders per slot.
@@ -96,6 +138,7 @@ impl Layout {
                 role: role(node, members, options),
                 weight: node.weight().into(),
                 zone: *zone_names.entry(node.zone()).or_insert(next),
+                is_removed: node.status == NodeStatus::Removed,
             }
         });
         let hosts: Vec<Host> = hosts.collect();
@@ -118,7 +161,10 @@ impl Layout {
                 .zip(&hosts)
                 .map(|(slot, _)| map.loads.of(slot).replicas.into())
                 .collect(),
-            zone_caps: vec![0; zones.len()],
+            recipients: zones.concat(),
+            shapes: Vec::new(),
+            spares: 0,
+            spans: Rc::default(),
             hosts,
             zones,
             was: Vec::with_capacity(count * 3),
@@ -127,6 +173,8 @@ impl Layout {
             is_ends: Vec::with_capacity(count),
             levels: Vec::with_capacity(count),
             keys: Vec::with_capacity(count),
+            leaders: Vec::with_capacity(count),
+            changed: Vec::new(),
         };
         layout.fill(map, options, available);
         Ok(layout)
@@ -137,6 +185,8 @@ impl Layout {
         let inhabited = sizes.iter().filter(|size| **size > 0).count();
         let factors = 0..=usize::from(MAX_REPLICATION_FACTOR);
         let preferred: Vec<usize> = factors.map(|factor| spread_level(&sizes, factor)).collect();
+        let mut spans = Vec::with_capacity(map.topic_count());
+        let has_frozen = self.has_frozen();
         for topic in map.topics.iter() {
             let factor = usize::from(topic.replication_factor);
             let (level, room) = match zone_rule(map, topic, options) {
@@ -145,6 +195,7 @@ impl Layout {
             };
             let all_pinned = options.pinned_topics.contains(&topic.id);
             let before = self.keys.len();
+            let mut fixed = Vec::new();
             for (number, cell) in (0..).zip(topic.cells.iter()) {
                 let pinned =
                     all_pinned || !options.pins.is_empty() && options.pins.contains(&(topic.id, number));
@@ -152,18 +203,50 @@ impl Layout {
                     Some(key) if !pinned && cell.moving().is_none() => {
                         self.push(key, cell, (factor, room), level);
                     }
-                    _ => self.leave(cell),
+                    _ => self.leave(cell, number, &mut fixed),
                 }
             }
-            let partitions = (self.keys.len() - before) as u64;
-            for (cap, size) in self.zone_caps.iter_mut().zip(&sizes) {
-                *cap += partitions * level.min(*size) as u64;
-            }
+            let mut span = Span {
+                id: topic.id,
+                shape: self.index_of(Shape { factor, level }),
+                partition_count: topic.partition_count(),
+                free: before..self.keys.len(),
+                fixed,
+                replicas: 0.0,
+                has_bystanders: false,
+                spares: 0.0,
+            };
+            self.count_replicas(&mut span, has_frozen);
+            spans.push(span);
         }
+        self.spans = Rc::new(spans);
+    }
+
+    fn index_of(&mut self, shape: Shape) -> usize {
+        self.shapes
+            .iter()
+            .position(|known| *known == shape)
+            .unwrap_or_else(|| {
+                self.shapes.push(shape);
+                self.shapes.len() - 1
+            })
+    }
+
+    fn count_replicas(&mut self, span: &mut Span, has_frozen: bool) {
+        let mut bystanders = 0;
+        if has_frozen || !span.fixed.is_empty() {
+            bystanders = self
+                .holders(span)
+                .filter(|slot| *slot != VACANT && !self.is_recipient(*slot))
+                .count();
+        }
+        span.replicas = (self.holders(span).count() - bystanders) as f64;
+        span.has_bystanders = bystanders > 0;
+        span.spares = std::mem::take(&mut self.spares) as f64;
     }
 
     /// Counts the replicas of a partition that the plan must not change.
-    fn leave(&mut self, cell: &Cell) {
+    fn leave(&mut self, cell: &Cell, partition: u32, fixed: &mut Vec<Fixed>) {
         let target = cell.moving().map(|moving| &moving.target);
         let replicas: Vec<Slot> = match target {
             Some(target) => target.to_vec(),
@@ -171,6 +254,10 @@ impl Layout {
         };
         for slot in &replicas {
             add(&mut self.fixed, *slot);
+            fixed.push(Fixed {
+                partition,
+                slot: *slot,
+            });
         }
         if let Some(leader) = replicas.first() {
             add(&mut self.fixed_leaders, *leader);
@@ -183,6 +270,17 @@ impl Layout {
         self.was.extend(replicas.iter().map(|replica| replica.slot));
         self.was_ends
             .push(u32::try_from(self.was.len()).unwrap_or(u32::MAX));
+        self.levels.push(u8::try_from(level).unwrap_or(u8::MAX));
+        self.keys.push(key);
+        self.leaders
+            .push(cell.leader().map_or(VACANT, |leader| leader.slot));
+        if replicas.len() == factor.min(room) && self.all_stay(replicas, level) {
+            self.is.extend(replicas.iter().map(|replica| replica.slot));
+            self.is_ends
+                .push(u32::try_from(self.is.len()).unwrap_or(u32::MAX));
+            return;
+        }
+        self.changed.push(self.len() - 1);
         let start = self.is.len();
         let mut frozen = 0;
         let mut crowded = false;
@@ -203,14 +301,31 @@ impl Layout {
             self.thin_out_zone(start, replicas);
         }
         let wanted = factor.min(room + frozen);
+        let has_spares = crowded || replicas.len() > wanted;
         while self.is.len() - start > wanted {
             self.drop_one(start);
         }
         self.is.resize(start + wanted, VACANT);
         self.is_ends
             .push(u32::try_from(self.is.len()).unwrap_or(u32::MAX));
-        self.levels.push(u8::try_from(level).unwrap_or(u8::MAX));
-        self.keys.push(key);
+        if has_spares {
+            self.spares += self
+                .dropped(self.len() - 1)
+                .filter(|slot| self.is_recipient(*slot))
+                .count();
+        }
+    }
+
+    /// Quick test for the usual partition: all on recipients, and in different zones if that matters. It may miss one.
+    fn all_stay(&self, replicas: &[Replica], level: usize) -> bool {
+        let mut zones = 0_u64;
+        replicas.iter().all(|replica| {
+            let host = self.host(replica.slot);
+            let zone = 1 << (host.zone % 64);
+            let is_apart = zones & zone == 0 || level >= replicas.len();
+            zones |= zone;
+            is_apart && host.role == Role::Recipient
+        })
     }
 
     /// For a zone with too many replicas of the partition that starts at `start`: removes those on the nodes with the
@@ -266,6 +381,7 @@ impl Layout {
             role: Role::Frozen,
             weight: 0,
             zone: u16::MAX,
+            is_removed: false,
         };
         self.hosts.get(usize::from(slot)).copied().unwrap_or(NOBODY)
     }
@@ -282,7 +398,7 @@ impl Layout {
         self.keys.len()
     }
 
-    fn range(ends: &[u32], at: usize) -> std::ops::Range<usize> {
+    fn range(ends: &[u32], at: usize) -> Range<usize> {
         let end = |at: usize| ends.get(at).map_or(0, |end| *end as usize);
         let start = if at == 0 { 0 } else { end(at - 1) };
         start..end(at)
@@ -310,7 +426,7 @@ impl Layout {
     }
 
     /// Whether the zone rule permits a node of `zone` at `position` in partition `at`.
-    pub(super) fn zone_fits(&self, at: usize, position: usize, zone: u16) -> bool {
+    fn zone_fits(&self, at: usize, position: usize, zone: u16) -> bool {
         let level = self.levels.get(at).copied().unwrap_or(1);
         let others = self
             .set(at)
@@ -329,7 +445,7 @@ impl Layout {
 
     /// Planned replicas of all partitions, in order.
     pub(super) fn sets(&self) -> impl Iterator<Item = &[Slot]> {
-        slices(&self.is, &self.is_ends)
+        slices(&self.is, &self.is_ends, 0..self.len())
     }
 
     /// Planned loads of all nodes, including partitions that the plan must not change.
@@ -338,15 +454,11 @@ impl Layout {
             replicas: self.fixed.clone(),
             leaders: self.fixed_leaders.clone(),
         };
-        for set in self.sets() {
-            for slot in set {
-                // The slot of a vacancy is out of range and is ignored.
-                add(&mut loads.replicas, *slot);
-            }
-            if let Some(leader) = set.first() {
-                add(&mut loads.leaders, *leader);
-            }
-        }
+        // The slot of a vacancy is out of range and is ignored.
+        self.is.iter().for_each(|slot| add(&mut loads.replicas, *slot));
+        self.sets()
+            .filter_map(<[Slot]>::first)
+            .for_each(|leader| add(&mut loads.leaders, *leader));
         loads
     }
 
@@ -355,43 +467,67 @@ impl Layout {
         self.hosts.iter().any(|host| host.role == Role::Frozen)
     }
 
-    /// Whether any position is vacant.
-    pub(super) fn has_vacancies(&self) -> bool {
-        self.is.contains(&VACANT)
+    /// Number of partition `at` in its topic.
+    pub(super) fn number(&self, at: usize) -> u32 {
+        self.keys.get(at).map_or(0, |key| key.partition())
     }
 
-    /// Total number of replicas to distribute over the recipients, including those that the plan must not change.
-    pub(super) fn places(&self) -> u64 {
-        let frozen = if self.has_frozen() {
-            let kept = self
-                .is
-                .iter()
-                .filter(|slot| **slot != VACANT && !self.is_recipient(**slot));
-            kept.count()
-        } else {
-            0
-        };
-        let free = (self.is.len() - frozen) as u64;
-        let fixed = (0..)
-            .zip(&self.fixed)
-            .filter(|(slot, _)| self.is_recipient(*slot));
-        free + fixed.map(|(_, count)| count).sum::<u64>()
+    /// Current replicas of partition `at` that the plan removes.
+    pub(super) fn dropped(&self, at: usize) -> impl Iterator<Item = Slot> {
+        let set = self.set(at);
+        self.before(at).iter().copied().filter(|slot| !set.contains(slot))
     }
 
-    /// Minimum number of copies to reach the quotas: the sum of the deficits if every node keeps all its replicas.
-    pub(super) fn lower_bound(&self, quotas: &[u64]) -> u64 {
-        let mut held = self.fixed.clone();
-        self.was.iter().for_each(|slot| add(&mut held, *slot));
-        let lacks = quotas
-            .iter()
-            .zip(held)
-            .map(|(quota, held)| quota.saturating_sub(held));
-        lacks.sum()
+    /// Nodes of all planned replicas of a topic, with its vacancies.
+    pub(super) fn holders(&self, span: &Span) -> impl Iterator<Item = Slot> {
+        let free = Self::of_topic(&self.is, &self.is_ends, span).iter().copied();
+        free.chain(span.fixed.iter().map(|fixed| fixed.slot))
     }
 
-    /// Removes the positions that no node can take.
+    /// Number and current replicas of each free partition of a topic.
+    pub(super) fn current(&self, span: &Span) -> impl Iterator<Item = (u32, &[Slot])> {
+        let keys = self.keys.get(span.free.clone()).unwrap_or_default();
+        keys.iter()
+            .map(|key| key.partition())
+            .zip(slices(&self.was, &self.was_ends, span.free.clone()))
+    }
+
+    /// Index and planned replicas of each free partition of a topic.
+    pub(super) fn planned(&self, span: &Span) -> impl Iterator<Item = (usize, &[Slot])> {
+        span.free
+            .clone()
+            .zip(slices(&self.is, &self.is_ends, span.free.clone()))
+    }
+
+    /// Whether the plan changes a partition of a topic.
+    pub(super) fn has_changes(&self, span: &Span) -> bool {
+        Self::of_topic(&self.is, &self.is_ends, span) != Self::of_topic(&self.was, &self.was_ends, span)
+    }
+
+    fn of_topic<'a>(slots: &'a [Slot], ends: &[u32], span: &Span) -> &'a [Slot] {
+        let start = |at| Self::range(ends, at).start;
+        slots
+            .get(start(span.free.start)..start(span.free.end))
+            .unwrap_or_default()
+    }
+
+    /// Plans every partition with its current replicas.
+    pub(super) fn keep_all(&mut self) {
+        self.is.clone_from(&self.was);
+        self.is_ends.clone_from(&self.was_ends);
+    }
+
+    /// Removes the positions that no node can take. The state refuses a target with a removed node, so a partition that
+    /// still has one keeps its replicas.
     pub(super) fn remove_vacancies(&mut self) {
-        let sets = (0..self.len()).map(|at| self.set(at).iter().copied().filter(|slot| *slot != VACANT));
+        let sets = (0..self.len()).map(|at| {
+            let set = if self.has_removed(self.set(at)) {
+                self.before(at)
+            } else {
+                self.set(at)
+            };
+            set.iter().copied().filter(|slot| *slot != VACANT)
+        });
         let mut is = Vec::with_capacity(self.is.len());
         let mut ends = Vec::with_capacity(self.is_ends.len());
         for set in sets {
@@ -400,6 +536,10 @@ impl Layout {
         }
         self.is = is;
         self.is_ends = ends;
+    }
+
+    pub(super) fn has_removed(&self, set: &[Slot]) -> bool {
+        set.iter().any(|slot| self.host(*slot).is_removed)
     }
 
     /// Load of the most loaded recipient relative to the mean, adjusted for weights.
@@ -420,23 +560,12 @@ impl Layout {
         levels.fold(0.0, f64::max)
     }
 
-    /// Calls `each` for every partition whose replicas change.
-    pub(super) fn each_changed(&self, mut each: impl FnMut(PartitionKey, &[Slot], &[Slot])) {
-        let sets = slices(&self.was, &self.was_ends).zip(self.sets());
-        for (key, (was, is)) in self.keys.iter().zip(sets) {
-            if was != is {
-                each(*key, was, is);
-            }
-        }
-    }
-
-    /// Calls `each` for every position with a node that held no replica of the partition.
-    pub(super) fn each_new(&self, mut each: impl FnMut(usize, usize, Slot)) {
-        let sets = slices(&self.was, &self.was_ends).zip(self.sets());
-        for (at, (was, is)) in sets.enumerate() {
-            if was != is {
-                let new = is.iter().enumerate().filter(|(_, slot)| !was.contains(slot));
-                new.for_each(|(position, slot)| each(at, position, *slot));
+    /// Calls `each` for every partition whose replicas change, with its current leader.
+    pub(super) fn each_changed(&self, mut each: impl FnMut(PartitionKey, Slot, &[Slot], &[Slot])) {
+        let sets = slices(&self.was, &self.was_ends, 0..self.len()).zip(self.sets());
+        for ((key, leader), (was, is)) in self.keys.iter().zip(&self.leaders).zip(sets) {
+            if was.iter().ne(is) && !self.has_removed(is) {
+                each(*key, *leader, was, is);
             }
         }
     }
@@ -451,10 +580,14 @@ impl Layout {
 /// Step width of [`Layout::strided`]. Prime, so that it visits all partition numbers of topics with round sizes.
 const STRIDE: usize = 61;
 
-/// Splits a list at the given ends.
-fn slices<'a>(list: &'a [Slot], ends: &'a [u32]) -> impl Iterator<Item = &'a [Slot]> {
-    let mut start = 0;
-    ends.iter().map(move |end| {
+/// Parts of a list that belong to `partitions`.
+fn slices<'a>(
+    list: &'a [Slot],
+    ends: &'a [u32],
+    partitions: Range<usize>,
+) -> impl Iterator<Item = &'a [Slot]> {
+    let mut start = Layout::range(ends, partitions.start).start;
+    ends.get(partitions).unwrap_or_default().iter().map(move |end| {
         let part = list.get(start..*end as usize).unwrap_or_default();
         start = *end as usize;
         part

@@ -1,5 +1,7 @@
 //! Plans: exact shares, respected zones and pins, minimal copies, and no work left after execution.
 
+mod sized;
+
 use std::collections::BTreeSet;
 
 use proptest::{collection::vec, prelude::*};

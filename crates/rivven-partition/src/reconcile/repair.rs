@@ -9,16 +9,21 @@ use super::{
     batch::Change,
     index::Index,
     need::Need,
+    room::{Reports, Room},
     view::{Availability, View},
 };
 use crate::{
-    FLAP_MEMORY_MS, MovePhase, NodeStatus, RebalanceStatus, Step, ZoneRule,
+    FLAP_MEMORY_MS, MovePhase, NodeStatus, RebalanceStatus, Step, Usage, ZoneRule,
     cell::{Cell, Slot},
     ids::PartitionKey,
+    map::usage::{FILL_PERCENT, LAST_RESORT_PERCENT, NEARLY_FULL_PERCENT},
 };
 
 /// Maximum number of partitions for which one round searches replicas; the next round continues after them.
 const MAX_TRIED: usize = 4_096;
+
+/// Size below which a replica is rebuilt by count.
+const SMALL_BYTES: u64 = 1 << 20;
 
 /// Nodes on which a new replica has stayed failed, as on a full disk, with the last time of that.
 ///
@@ -41,6 +46,9 @@ struct Budget<'a> {
     per_node: usize,
     arrivals: BTreeMap<Slot, usize>,
     failed: &'a FailedTargets,
+    room: Room<'a>,
+    has_usage: bool,
+    wants_usage: &'a mut bool,
 }
 
 impl Budget<'_> {
@@ -49,15 +57,20 @@ impl Budget<'_> {
     }
 
     /// Reserves capacity for a move; `false` if the limits forbid it. Moves without copies are always allowed.
-    fn reserve(&mut self, added: &[Slot]) -> bool {
+    fn reserve(&mut self, key: PartitionKey, added: &[Slot]) -> bool {
         if added.is_empty() {
             return true;
         }
         if self.moves == 0 || !added.iter().all(|slot| self.takes(*slot)) {
             return false;
         }
+        if !self.has_usage {
+            *self.wants_usage = true;
+            return false;
+        }
         self.moves -= 1;
         for slot in added {
+            self.room.add(key, *slot);
             *self.arrivals.entry(*slot).or_insert(0) += 1;
         }
         true
@@ -65,7 +78,12 @@ impl Budget<'_> {
 }
 
 /// Next steps of partitions that are moving or need to move.
-pub(super) fn steps(index: &mut Index, view: &mut View<'_>, failed: &mut FailedTargets) -> Vec<Change> {
+pub(super) fn steps(
+    index: &mut Index,
+    view: &mut View<'_>,
+    failed: &mut FailedTargets,
+    reports: &mut Reports,
+) -> Vec<Change> {
     let mut changes = Vec::new();
     failed
         .0
@@ -77,11 +95,15 @@ pub(super) fn steps(index: &mut Index, view: &mut View<'_>, failed: &mut FailedT
         }
     }
     let effective = view.map.effective();
+    let no_usage = Usage::default();
     let mut budget = Budget {
         moves: effective.moves_in_flight().saturating_sub(index.active.len()),
         per_node: effective.moves_in_flight_per_node(),
         arrivals: index.arrivals(view.map),
         failed,
+        room: Room::new(view.map, reports.usage.as_deref().unwrap_or(&no_usage)),
+        has_usage: reports.usage.is_some(),
+        wants_usage: &mut reports.are_wanted,
     };
     repairs(index, view, &mut budget, &mut changes);
     match view.map.rebalance().map(|running| running.status) {
@@ -138,6 +160,18 @@ impl View<'_> {
         let ready = cell.adding().all(|slot| synced(&slot));
         // Replicas are removed only while enough others certainly have all data.
         let suffices = |slots: &[Slot]| self.is_enough(key, bits(slots) & self.intact(cell), slots.len());
+        // To complete a cancelled move would copy the partition there and back.
+        let is_cancelled = moving.planned
+            && moving.phase == MovePhase::Adding
+            && self
+                .map
+                .rebalance()
+                .is_some_and(|running| running.status == RebalanceStatus::Cancelling);
+        let loses_copy =
+            cell.adding().any(|slot| synced(&slot)) && !cell.removing().all(|slot| synced(&slot));
+        if is_cancelled && !loses_copy && suffices(&moving.prior) {
+            return self.end(key, cell, bits(&moving.prior), Step::Revert);
+        }
         if ready && suffices(&moving.target) {
             let in_sync = bits(&moving.target);
             return self.end(key, cell, in_sync, Step::Finish);
@@ -208,8 +242,19 @@ impl View<'_> {
         let reached = added
             .iter()
             .all(|slot| self.of(*slot).availability == Availability::Available);
+        // The data may have grown since the plan. A cancel returns a replica to a node that was as full before.
+        let percent = if moving.phase == MovePhase::Queued {
+            NEARLY_FULL_PERCENT
+        } else {
+            LAST_RESORT_PERCENT
+        };
+        let has_turn = reached && budget.moves > 0 && added.iter().all(|slot| budget.takes(*slot));
+        if has_turn && !added.iter().all(|slot| budget.room.fits(key, *slot, percent)) {
+            return Some(self.with_step(key, cell, Step::Forget));
+        }
         let ids = target.iter().map(|slot| self.map.nodes.id(*slot));
-        (reached && budget.reserve(&added)).then(|| self.with_step(key, cell, Step::Begin(ids.collect())))
+        (reached && budget.reserve(key, &added))
+            .then(|| self.with_step(key, cell, Step::Begin(ids.collect())))
     }
 
     /// Starts moving a partition to suitable replicas, if there are any.
@@ -240,7 +285,7 @@ impl View<'_> {
                 .at(*slot)
                 .is_some_and(|node| node.status != NodeStatus::Removed)
         });
-        if same || target.is_empty() || !budget.reserve(&added) {
+        if same || target.is_empty() || !budget.reserve(key, &added) {
             return None;
         }
         added.iter().for_each(|slot| self.add_replica(*slot));
@@ -250,7 +295,7 @@ impl View<'_> {
 
     /// Suitable replicas of a partition: existing ones keep their positions, lost ones are replaced if possible,
     /// missing ones are appended, surplus ones are dropped.
-    fn target(&self, key: PartitionKey, cell: &Cell, budget: &Budget<'_>) -> Option<Vec<Slot>> {
+    fn target(&self, key: PartitionKey, cell: &Cell, budget: &mut Budget<'_>) -> Option<Vec<Slot>> {
         let topic = self.map.topic_of(key.topic())?;
         let wanted = usize::from(topic.replication_factor);
         let zones = topic.effective().zones();
@@ -264,7 +309,7 @@ impl View<'_> {
             let lost = target.get(at).copied().filter(|slot| self.is_lost(cell, *slot));
             if let Some(lost) = lost.filter(|_| rebuilds) {
                 let others: Vec<Slot> = target.iter().copied().filter(|slot| *slot != lost).collect();
-                if let Some(successor) = self.pick(cell, &others, zones, budget)
+                if let Some(successor) = self.pick(key, cell, &others, zones, budget)
                     && let Some(place) = target.get_mut(at)
                 {
                     *place = successor;
@@ -272,7 +317,7 @@ impl View<'_> {
             }
         }
         while target.len() < wanted {
-            let Some(more) = self.pick(cell, &target, zones, budget) else {
+            let Some(more) = self.pick(key, cell, &target, zones, budget) else {
                 break;
             };
             target.push(more);
@@ -293,8 +338,15 @@ impl View<'_> {
     }
 
     /// Node for an additional replica besides `others`: one without a failed new replica, then in the zone with the
-    /// fewest of them, then the least loaded.
-    fn pick(&self, cell: &Cell, others: &[Slot], zones: ZoneRule, budget: &Budget<'_>) -> Option<Slot> {
+    /// fewest of them, then one with room, then with the least of the topic, then the least loaded.
+    fn pick(
+        &self,
+        key: PartitionKey,
+        cell: &Cell,
+        others: &[Slot],
+        zones: ZoneRule,
+        budget: &mut Budget<'_>,
+    ) -> Option<Slot> {
         let nodes = &self.map.nodes;
         let zone = |slot: Slot| nodes.at(slot).and_then(|node| node.zone());
         let crowd = |slot: Slot| others.iter().filter(|other| zone(**other) == zone(slot)).count();
@@ -302,16 +354,41 @@ impl View<'_> {
             let takes = nodes.at(*slot).is_some_and(|node| node.takes_replicas());
             takes
                 && self.of(*slot).availability == Availability::Available
-                && budget.takes(*slot)
                 && !others.contains(slot)
                 && cell.index_of(*slot).is_none()
                 && (zones == ZoneRule::Preferred || crowd(*slot) == 0)
         };
         let slots = (0..).map_while(|slot| nodes.at(slot).map(|_| slot));
         let has_failed = |slot: Slot| budget.failed.0.contains_key(&nodes.id(slot));
-        slots
-            .filter(fit)
-            .min_by_key(|slot| (has_failed(*slot), crowd(*slot), self.replica_load(*slot)))
+        let mut able: Vec<Slot> = slots.filter(fit).collect();
+        let free = able.iter().copied().find(|slot| budget.takes(*slot))?;
+        if budget.moves == 0 || !budget.has_usage {
+            // No copy begins in this round, so the choice is not worth a count.
+            return Some(free);
+        }
+        able.retain(|slot| budget.room.fits(key, *slot, LAST_RESORT_PERCENT));
+        // A better node that is only busy is worth the wait.
+        let rank = |slot: &Slot| {
+            (
+                has_failed(*slot),
+                crowd(*slot),
+                !budget.room.fits(key, *slot, FILL_PERCENT),
+            )
+        };
+        let best = able.iter().map(rank).min()?;
+        able.retain(|slot| rank(slot) == best && budget.takes(*slot));
+        let room = &mut budget.room;
+        able.into_iter().min_by_key(|slot| {
+            let weight = self.weight(*slot).max(1);
+            let of_topic = (room.replicas(key.topic(), *slot) << 30) / weight;
+            // Small partitions would all go to the node with the fewest bytes.
+            let bytes = if room.size(key) < SMALL_BYTES {
+                0
+            } else {
+                room.bytes(*slot) / weight
+            };
+            (of_topic, bytes, self.replica_load(*slot))
+        })
     }
 
     /// Change that only executes `step`, without affecting leader and in-sync replicas.

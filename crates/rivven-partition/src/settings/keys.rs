@@ -70,6 +70,7 @@ pub(super) const RETENTION_SIZE: &str = "retention-size";
 pub(super) const GROUP_RETENTION: &str = "group-retention-time";
 pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
 pub(super) const STATE_SIZE: &str = "state-size";
+pub(super) const COPY_RATE: &str = "copy-bytes-per-second";
 
 /// Largest quota of keys.
 const MAX_KEYS: u64 = 1_000_000_000;
@@ -270,6 +271,15 @@ const TABLE: &[Key] = &[
              program from which on clients can add nothing to it",
         default: "unlimited",
         check: |text| units::bytes(text).is_some(),
+    },
+    Key {
+        name: COPY_RATE,
+        level: 8,
+        scope: Scope::Cluster,
+        values: "auto: as each node is configured; unlimited, or a number with kB, MB, GB, KiB, MiB or GiB, such as \
+             20MiB: size that one node sends in a second to replicas that move or catch up",
+        default: "auto",
+        check: |text| text == "auto" || units::bytes(text).is_some(),
     },
 ];
 

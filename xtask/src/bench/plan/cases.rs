@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use anyhow::Result;
-use rivven_partition::{PlanOptions, plan};
+use rivven_partition::{PlanOptions, plan, plan_with};
 
 use super::{
     timing::{least, millis},
@@ -127,6 +127,16 @@ fn one(case: &Case, mut world: World, passes: u32, report: &mut Report) -> Resul
     });
     let summary = made.summary();
     report.add(case.name, "plan", millis(time), &[]);
+    let usage = world.usage();
+    let time = least(passes, || {
+        drop(black_box(plan_with(
+            &world.state,
+            &world.members,
+            &options,
+            &usage,
+        )))
+    });
+    report.add(case.name, "plan with sizes", millis(time), &[]);
     let bound = [("lower bound", summary.lower_bound as f64)];
     report.add(case.name, "copies", (summary.replica_moves as f64, ""), &bound);
     let before = [("before", summary.replicas.before)];

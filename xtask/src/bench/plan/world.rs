@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use rivven_partition::{
     Liveness, NORMAL_WEIGHT, NodeAddrs, NodeStatus, PartitionCommand, PartitionState, PlanOptions,
-    Registration, plan,
+    Registration, ReplicaLoad, Usage, plan,
 };
 use rivven_types::{BootEpoch, InstanceId, NodeId, internal::SplitMix64};
 
@@ -86,6 +86,22 @@ impl World {
         })?;
         self.members.insert(node, Liveness::Alive);
         Ok(())
+    }
+
+    /// Sizes and traffic that differ a thousandfold between topics, and twofold within one.
+    pub(super) fn usage(&self) -> Usage {
+        let map = self.state.map();
+        let mut usage = Usage::default();
+        let mut random = SplitMix64(1);
+        for topic in map.topics() {
+            let least = (0..random.below(4)).fold(1 << 20, |bytes, _| bytes * 10);
+            for (number, partition) in (0..).zip(topic.partitions()) {
+                let bytes = least + random.below(least);
+                let load = ReplicaLoad::new(bytes, bytes >> 12);
+                usage.add_replica(map, partition.leader().unwrap_or(0), (topic.id, number), load);
+            }
+        }
+        usage
     }
 
     pub(super) fn weigh(&mut self, node: NodeId, weight: u16) -> Result<()> {

@@ -1,0 +1,134 @@
+//! Evens out bytes or traffic by trades between two nodes that keep each topic spread.
+//!
+//! Nothing moves while all nodes are near their targets. Otherwise the trades that waste the fewest copies come first:
+//!
+//! - A *direct* trade copies only to a node that is far below its target before the plan, and gets copies anyway.
+//! - A *thrifty* trade copies hardly more than it takes off the gaps.
+//!
+//! Each trade lowers the sum of the squared gaps over the targets, so no later plan undoes it.
+
+mod pair;
+mod skim;
+
+pub(super) use self::pair::Quantity;
+use self::pair::{Held, Kind, Pair};
+use super::draft::{Draft, Effort, Topic};
+use crate::cell::Slot;
+
+/// Most replicas that the search for trades examines: under a second.
+const MAX_STEPS: usize = 1_000_000;
+
+pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], quantity: Quantity) {
+    if quantity == Quantity::Bytes {
+        skim::run(draft, topics);
+    }
+    let mut nodes = draft.layout.recipients.clone();
+    if topics.is_empty() || is_even(draft, quantity) {
+        return;
+    }
+    let mut market = Market {
+        held: list_replicas(draft, topics),
+        effort: Effort(MAX_STEPS),
+        draft,
+        topics,
+        quantity,
+    };
+    let kinds = [true, false].map(|is_direct| {
+        [true, false].map(|is_thrifty| Kind {
+            is_direct,
+            is_thrifty,
+        })
+    });
+    while !is_even(market.draft, quantity)
+        && kinds
+            .as_flattened()
+            .iter()
+            .any(|kind| market.round(&mut nodes, *kind))
+    {}
+}
+
+fn is_even(draft: &Draft, quantity: Quantity) -> bool {
+    let mut nodes = draft.layout.recipients.iter();
+    let tolerance = quantity.tolerance();
+    nodes.all(|slot| (-tolerance.far_below..=tolerance.far_above).contains(&quantity.deviation(draft, *slot)))
+}
+
+/// Replicas that may move, by slot and ascending.
+fn list_replicas(draft: &Draft, topics: &[Topic<'_>]) -> Vec<Vec<Held>> {
+    let mut lists = vec![Vec::new(); draft.layout.hosts.len()];
+    for (index, topic) in (0..).zip(topics) {
+        for (offset, at) in (0..).zip(topic.span.free.clone()) {
+            for slot in draft.layout.set(at) {
+                if let Some(list) = lists.get_mut(usize::from(*slot)) {
+                    list.push(Held::new(index, offset));
+                }
+            }
+        }
+    }
+    lists
+}
+
+struct Market<'a> {
+    draft: &'a mut Draft,
+    topics: &'a [Topic<'a>],
+    quantity: Quantity,
+    held: Vec<Vec<Held>>,
+    effort: Effort,
+}
+
+impl Market<'_> {
+    /// Lets the fullest nodes trade with the emptiest. Returns whether any have.
+    fn round(&mut self, nodes: &mut [Slot], kind: Kind) -> bool {
+        let Kind {
+            is_direct,
+            is_thrifty,
+        } = kind;
+        let quantity = self.quantity;
+        let tolerance = quantity.tolerance();
+        nodes.sort_by(|a, b| {
+            quantity
+                .deviation(self.draft, *a)
+                .total_cmp(&quantity.deviation(self.draft, *b))
+        });
+        let mut has_traded = false;
+        if is_direct && !nodes.iter().any(|slot| quantity.was_far_below(self.draft, *slot)) {
+            return false;
+        }
+        for giver in nodes.iter().rev().copied() {
+            for taker in nodes.iter().copied() {
+                if !self.effort.is_left() {
+                    return false;
+                }
+                let above = quantity.deviation(self.draft, giver);
+                let below = -quantity.deviation(self.draft, taker);
+                let is_across_target = above > 0.0 && below > 0.0;
+                let is_due = match is_direct {
+                    true => above.max(below) > tolerance.aim,
+                    false => above > tolerance.far_above || below > tolerance.far_below,
+                };
+                if !is_due || above + below <= tolerance.aim || is_thrifty && !is_across_target {
+                    continue;
+                }
+                let Ok(lists) = self.held.get_disjoint_mut([giver, taker].map(usize::from)) else {
+                    continue;
+                };
+                let mut pair = Pair {
+                    draft: self.draft,
+                    topics: self.topics,
+                    quantity,
+                    kind,
+                    giver,
+                    taker,
+                };
+                if pair.trade(lists, &mut self.effort) {
+                    has_traded = true;
+                    if !is_thrifty {
+                        break;
+                    }
+                }
+            }
+            self.effort.spend(1 + nodes.len() / 16);
+        }
+        has_traded
+    }
+}

@@ -1,0 +1,358 @@
+//! [`Pair`]: trades between a fuller and an emptier node. A trade moves one replica, or swaps two.
+
+use crate::{
+    MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS,
+    cell::Slot,
+    plan::{
+        draft::{Amounts, Draft, Effort, Place, Topic},
+        shares::Urgency::May,
+    },
+};
+
+/// Amount that a thrifty trade, and any other, may copy for each unit that it gains.
+const THRIFTY_COST: f64 = 1.1;
+const MAX_COST: f64 = 8.0;
+
+/// Least fraction of the wanted amount that a trade which is not thrifty must gain.
+const MIN_GAIN: f64 = 1.0 / 64.0;
+
+/// Number of replicas on each side of the best size that are tried for a swap.
+const SWAP_TRIES: usize = 4;
+
+/// Number of trades after which the search ends, if they suffice.
+const ENOUGH_TRADES: usize = 64;
+
+/// Quantity to even out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::plan) enum Quantity {
+    Bytes,
+    Traffic,
+}
+
+/// Deviations from a target, as fractions of it.
+pub(super) struct Tolerance {
+    /// Trades go on while any node deviates more.
+    pub(super) far_above: f64,
+    pub(super) far_below: f64,
+    /// Two nodes that deviate less do not trade.
+    pub(super) aim: f64,
+    /// Smaller targets count as this amount, so that nothing moves for trifles.
+    least_target: f64,
+}
+
+impl Quantity {
+    pub(super) const fn tolerance(self) -> Tolerance {
+        match self {
+            Self::Bytes => Tolerance {
+                far_above: 0.08,
+                far_below: 0.15,
+                aim: 0.03,
+                least_target: 1_048_576.0,
+            },
+            // Traffic varies from one plan to the next.
+            Self::Traffic => Tolerance {
+                far_above: 0.25,
+                far_below: 0.5,
+                aim: 0.1,
+                least_target: 262_144.0,
+            },
+        }
+    }
+
+    const fn amounts(self, draft: &Draft) -> &Amounts {
+        match self {
+            Self::Bytes => &draft.bytes,
+            Self::Traffic => &draft.traffic,
+        }
+    }
+
+    fn scale(self, draft: &Draft, slot: Slot) -> f64 {
+        self.amounts(draft)
+            .targets
+            .of(slot)
+            .max(self.tolerance().least_target)
+    }
+
+    pub(super) fn was_far_below(self, draft: &Draft, slot: Slot) -> bool {
+        let amounts = self.amounts(draft);
+        amounts.targets.of(slot) - amounts.before.of(slot)
+            > self.tolerance().far_below * self.scale(draft, slot)
+    }
+
+    /// Gap of a node as a fraction of its target.
+    pub(super) fn deviation(self, draft: &Draft, slot: Slot) -> f64 {
+        self.amounts(draft).gap(slot) / self.scale(draft, slot)
+    }
+}
+
+/// Replica in the list of a node: the index of its topic, and its offset among the free partitions of that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held(u32);
+
+const _: () = assert!(MAX_TOPICS < (u32::MAX / MAX_PARTITIONS_PER_TOPIC) as usize);
+
+impl Held {
+    pub(super) const fn new(topic: u32, offset: u32) -> Self {
+        Self(topic * MAX_PARTITIONS_PER_TOPIC + offset)
+    }
+
+    const fn topic(self) -> usize {
+        (self.0 / MAX_PARTITIONS_PER_TOPIC) as usize
+    }
+
+    const fn offset(self) -> usize {
+        (self.0 % MAX_PARTITIONS_PER_TOPIC) as usize
+    }
+}
+
+/// Replica that the other node can take.
+#[derive(Clone, Copy)]
+struct Offer<'a> {
+    held: Held,
+    topic: &'a Topic<'a>,
+    place: Place,
+    amount: f64,
+    bytes: f64,
+    /// Amount that the plan copies in addition; negative if the replica returns to its node.
+    cost: f64,
+}
+
+#[derive(Clone, Copy)]
+struct Trade<'a> {
+    given: Offer<'a>,
+    returned: Option<Offer<'a>>,
+    score: f64,
+}
+
+/// Trades that a round may make.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
+    pub(super) is_direct: bool,
+    pub(super) is_thrifty: bool,
+}
+
+pub(super) struct Pair<'a> {
+    pub(super) draft: &'a mut Draft,
+    pub(super) topics: &'a [Topic<'a>],
+    pub(super) quantity: Quantity,
+    pub(super) kind: Kind,
+    pub(super) giver: Slot,
+    pub(super) taker: Slot,
+}
+
+impl<'a> Pair<'a> {
+    /// Makes all thrifty trades that it finds, or the best other one, and updates the lists of giver and taker. Returns
+    /// whether there was any.
+    pub(super) fn trade(&mut self, [of_giver, of_taker]: [&mut Vec<Held>; 2], effort: &mut Effort) -> bool {
+        let mut trades = self.search(of_giver, of_taker, effort);
+        trades.sort_by(|a, b| b.score.total_cmp(&a.score));
+        let mut all_given = Vec::new();
+        let mut all_returned = Vec::new();
+        // The rounding of a topic's shares leaves room for one replica.
+        let mut shifted_topics = std::collections::BTreeSet::new();
+        for Trade { given, returned, .. } in trades {
+            let is_open = |offer: Offer<'_>, from, to| {
+                self.draft.holder(offer.place) == from && self.draft.fits(offer.topic, offer.place, to)
+            };
+            if self.judge(given, returned).is_none()
+                || !is_open(given, self.giver, self.taker)
+                || returned.is_some_and(|returned| !is_open(returned, self.taker, self.giver))
+            {
+                continue;
+            }
+            if returned.is_none_or(|returned| returned.held.topic() != given.held.topic()) {
+                let topics = returned.iter().chain([&given]).map(|offer| offer.held.topic());
+                if topics.clone().any(|topic| shifted_topics.contains(&topic)) {
+                    continue;
+                }
+                shifted_topics.extend(topics);
+            }
+            self.draft.put(given.topic, given.place, self.taker);
+            all_given.push(given.held);
+            if let Some(returned) = returned {
+                self.draft.put(returned.topic, returned.place, self.giver);
+                all_returned.push(returned.held);
+            }
+            if !self.kind.is_thrifty {
+                break;
+            }
+        }
+        transfer(&mut all_given, of_giver, of_taker);
+        transfer(&mut all_returned, of_taker, of_giver);
+        !all_given.is_empty()
+    }
+
+    /// Possible trades. Replicas of one topic can always be swapped. A replica is *loose* if its topic also stays spread
+    /// when it moves alone.
+    fn search(&self, mut of_giver: &[Held], mut of_taker: &[Held], effort: &mut Effort) -> Vec<Trade<'a>> {
+        let mut trades = Vec::new();
+        let mut found = 0.0;
+        let mut given = Vec::new();
+        let mut returned = Vec::new();
+        let mut loose_given = Vec::new();
+        let mut loose_returned = Vec::new();
+        while let Some(index) = of_giver
+            .first()
+            .into_iter()
+            .chain(of_taker.first())
+            .min()
+            .map(|held| held.topic())
+            && let Some(topic) = self.topics.get(index)
+        {
+            let on_giver = take_topic(&mut of_giver, index);
+            let on_taker = take_topic(&mut of_taker, index);
+            effort.spend(on_giver.len() + on_taker.len());
+            let giver_gap = self.topic_gap(topic, self.giver, on_giver);
+            let taker_gap = self.topic_gap(topic, self.taker, on_taker);
+            given.clear();
+            given.extend(
+                on_giver
+                    .iter()
+                    .filter_map(|held| self.offer(topic, *held, self.giver, self.taker)),
+            );
+            returned.clear();
+            returned.extend(
+                on_taker
+                    .iter()
+                    .filter_map(|held| self.offer(topic, *held, self.taker, self.giver)),
+            );
+            let known = trades.len();
+            self.find_swaps(&given, &mut returned, &mut trades);
+            if May.gives(giver_gap) && May.takes(taker_gap) {
+                trades.extend(given.iter().filter_map(|offer| self.judge(*offer, None)));
+                loose_given.append(&mut given);
+            } else if May.takes(giver_gap) && May.gives(taker_gap) {
+                loose_returned.append(&mut returned);
+            }
+            found += trades
+                .iter()
+                .skip(known)
+                .map(|trade| trade.score)
+                .fold(0.0, f64::max);
+            if trades.len() >= ENOUGH_TRADES && found >= self.wanted() {
+                return trades;
+            }
+        }
+        self.find_swaps(&loose_given, &mut loose_returned, &mut trades);
+        trades
+    }
+
+    fn topic_gap(&self, topic: &Topic<'_>, slot: Slot, free: &[Held]) -> f64 {
+        let fixed = topic.span.fixed.iter().filter(|fixed| fixed.slot == slot);
+        (free.len() + fixed.count()) as f64 - self.draft.shares.of(topic.span, slot)
+    }
+
+    fn offer(&self, topic: &'a Topic<'a>, held: Held, from: Slot, to: Slot) -> Option<Offer<'a>> {
+        let at = topic.span.free.start + held.offset();
+        let position = self.draft.layout.set(at).iter().position(|slot| *slot == from)?;
+        let place = Place { at, position };
+        let is_direct = || self.quantity.was_far_below(self.draft, to) || !self.draft.is_copy(place, to);
+        if self.kind.is_direct && !is_direct() || !self.draft.fits(topic, place, to) {
+            return None;
+        }
+        let load = self.draft.load(topic, at);
+        let amount = match self.quantity {
+            Quantity::Bytes => load.bytes as f64,
+            Quantity::Traffic => load.bytes_per_second as f64,
+        };
+        let copies = f64::from(self.draft.is_copy(place, to)) - f64::from(self.draft.is_copy(place, from));
+        Some(Offer {
+            held,
+            topic,
+            place,
+            amount,
+            bytes: load.bytes as f64,
+            cost: copies * amount,
+        })
+    }
+
+    /// Adds the best swap for each of `given`.
+    fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
+        // Few replicas return to their node, and these save a copy. So they are searched by themselves.
+        let saves = |offer: &Offer<'_>| offer.cost < 0.0;
+        returned.sort_unstable_by(|a, b| saves(a).cmp(&saves(b)).then(a.amount.total_cmp(&b.amount)));
+        for returned in returned.chunk_by(|a, b| saves(a) == saves(b)) {
+            let wanted = self.wanted();
+            for offer in given {
+                let best = returned.partition_point(|other| other.amount < offer.amount - wanted);
+                let near = returned
+                    .iter()
+                    .take(best + SWAP_TRIES)
+                    .skip(best.saturating_sub(SWAP_TRIES));
+                let swaps = near.filter_map(|other| self.judge(*offer, Some(*other)));
+                trades.extend(swaps.max_by(|a, b| a.score.total_cmp(&b.score)));
+            }
+        }
+    }
+
+    /// Amount whose move gives both nodes the same deviation.
+    fn levelling(&self) -> f64 {
+        let amounts = self.quantity.amounts(self.draft);
+        let giver_scale = self.quantity.scale(self.draft, self.giver);
+        let taker_scale = self.quantity.scale(self.draft, self.taker);
+        (amounts.gap(self.giver) * taker_scale - amounts.gap(self.taker) * giver_scale)
+            / (giver_scale + taker_scale)
+    }
+
+    /// Amount that a trade should move.
+    fn wanted(&self) -> f64 {
+        let amounts = self.quantity.amounts(self.draft);
+        match self.kind.is_thrifty {
+            true => amounts.gap(self.giver).min(-amounts.gap(self.taker)),
+            false => self.levelling(),
+        }
+    }
+
+    /// The trade, if it is worth its copies.
+    fn judge(&self, given: Offer<'a>, returned: Option<Offer<'a>>) -> Option<Trade<'a>> {
+        let moved = given.amount - returned.map_or(0.0, |offer| offer.amount);
+        let cost = given.cost + returned.map_or(0.0, |offer| offer.cost);
+        let amounts = self.quantity.amounts(self.draft);
+        let above = amounts.gap(self.giver);
+        let below = -amounts.gap(self.taker);
+        // Mean amount by which the two come closer to their targets.
+        let closed = (above.abs() - (above - moved).abs() + below.abs() - (below - moved).abs()) / 2.0;
+        if self.kind.is_thrifty && (closed < 1.0 || cost > THRIFTY_COST * closed) {
+            return None;
+        }
+        // Amount by which they come closer to each other.
+        let levelling = self.levelling();
+        let gain = moved.min(2.0 * levelling - moved);
+        if gain < 1.0 || !self.kind.is_thrifty && (cost > MAX_COST * gain || gain < MIN_GAIN * levelling) {
+            return None;
+        }
+        let bytes = given.bytes - returned.map_or(0.0, |offer| offer.bytes);
+        let keeps_bytes = || self.keeps_bytes(self.giver, -bytes) && self.keeps_bytes(self.taker, bytes);
+        let score = closed + gain - THRIFTY_COST * cost;
+        (self.quantity == Quantity::Bytes || keeps_bytes()).then_some(Trade {
+            given,
+            returned,
+            score,
+        })
+    }
+
+    /// Whether a change of its bytes gives a later plan no further reason to trade with a node.
+    fn keeps_bytes(&self, slot: Slot, change: f64) -> bool {
+        let gap = self.draft.bytes.gap(slot);
+        let tolerated = Quantity::Bytes.tolerance().aim * Quantity::Bytes.scale(self.draft, slot);
+        (gap + change).abs() <= gap.abs().max(tolerated)
+    }
+}
+
+/// Takes the replicas of a topic from the front of a list.
+fn take_topic<'a>(list: &mut &'a [Held], topic: usize) -> &'a [Held] {
+    let count = list.iter().take_while(|held| held.topic() == topic).count();
+    list.split_off(..count).unwrap_or_default()
+}
+
+/// Moves entries between two ascending lists.
+fn transfer(moved: &mut [Held], from: &mut Vec<Held>, to: &mut Vec<Held>) {
+    if moved.is_empty() {
+        return;
+    }
+    moved.sort_unstable();
+    let mut left = moved.iter().peekable();
+    from.retain(|held| left.next_if_eq(&held).is_none());
+    to.extend_from_slice(moved);
+    to.sort();
+}

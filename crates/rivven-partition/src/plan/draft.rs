@@ -1,0 +1,305 @@
+//! [`Draft`]: a plan in the making, with the bytes, the traffic and the room that it leaves to each node.
+
+use rivven_types::NodeId;
+
+use super::{
+    layout::{Layout, Span, VACANT},
+    shares::{PerNode, Shares},
+};
+use crate::{
+    ReplicaLoad, Usage,
+    cell::Slot,
+    map::usage::{FILL_PERCENT, RELIEVED_PERCENT},
+};
+
+/// A topic is *light* if its partitions have at most this fraction of the mean size and traffic. All light topics
+/// together then hardly affect the balance, so they are placed by count.
+const LIGHT_FRACTION: f64 = 1.0 / 32.0;
+
+/// Size and traffic of a partition that are light in any cluster.
+const LIGHT_BYTES: f64 = 16_384.0;
+const LIGHT_BYTES_PER_SECOND: f64 = 1_024.0;
+
+/// Most rounds in which the weights of nodes with little capacity are lowered.
+const MAX_WEIGHT_ROUNDS: usize = 64;
+
+/// Position of a replica in the layout.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    /// Index of the partition.
+    pub(super) at: usize,
+    pub(super) position: usize,
+}
+
+/// Topic with its reported figures.
+#[derive(Clone, Copy)]
+pub(super) struct Topic<'a> {
+    pub(super) span: &'a Span,
+    loads: &'a [ReplicaLoad],
+    /// Means of its partitions.
+    pub(super) bytes: f64,
+    traffic: f64,
+}
+
+impl<'a> Topic<'a> {
+    /// Topics of `spans`, which are ascending.
+    pub(super) fn all(spans: &'a [Span], usage: &'a Usage) -> Vec<Self> {
+        let mut reported = usage.topics.iter().peekable();
+        let with_loads = |span: &'a Span| {
+            while reported.next_if(|(id, _)| **id < span.id).is_some() {}
+            Self::new(
+                span,
+                reported
+                    .next_if(|(id, _)| **id == span.id)
+                    .map_or(&[], |(_, loads)| loads),
+            )
+        };
+        spans.iter().map(with_loads).collect()
+    }
+
+    fn new(span: &'a Span, loads: &'a [ReplicaLoad]) -> Self {
+        let mut sum = ReplicaLoad::default();
+        for load in loads {
+            sum.bytes = sum.bytes.saturating_add(load.bytes);
+            sum.bytes_per_second = sum.bytes_per_second.saturating_add(load.bytes_per_second);
+        }
+        let count = f64::from(span.partition_count.max(1));
+        Self {
+            span,
+            loads,
+            bytes: sum.bytes as f64 / count,
+            traffic: sum.bytes_per_second as f64 / count,
+        }
+    }
+
+    /// Splits topics into the light ones and the others, of which the largest come first.
+    pub(super) fn split(mut topics: Vec<Self>) -> (Vec<Self>, Vec<Self>) {
+        let replicas: f64 = topics.iter().map(|topic| topic.span.replicas).sum();
+        let limit = |figure: fn(&Self) -> f64| {
+            let sum: f64 = topics
+                .iter()
+                .map(|topic| figure(topic) * topic.span.replicas)
+                .sum();
+            sum / replicas.max(1.0) * LIGHT_FRACTION
+        };
+        let bytes = limit(|topic| topic.bytes).max(LIGHT_BYTES);
+        let traffic = limit(|topic| topic.traffic).max(LIGHT_BYTES_PER_SECOND);
+        let is_heavy = |topic: &Self| topic.bytes > bytes || topic.traffic > traffic;
+        let mut heavy: Vec<Self> = topics.iter().copied().filter(is_heavy).collect();
+        topics.retain(|topic| !is_heavy(topic));
+        // Topics of about one size keep the order of the layout, which is faster to read.
+        heavy.sort_by_cached_key(|topic| super::shares::whole(topic.bytes).leading_zeros());
+        (topics, heavy)
+    }
+
+    fn load(&self, partition: u32) -> ReplicaLoad {
+        self.loads.get(partition as usize).copied().unwrap_or_default()
+    }
+}
+
+/// Bytes or traffic of all nodes.
+pub(super) struct Amounts {
+    pub(super) before: PerNode,
+    pub(super) planned: PerNode,
+    /// Exact shares.
+    pub(super) targets: PerNode,
+}
+
+impl Amounts {
+    fn zeros(layout: &Layout) -> Self {
+        Self {
+            before: PerNode::zeros(layout),
+            planned: PerNode::zeros(layout),
+            targets: PerNode::zeros(layout),
+        }
+    }
+
+    pub(super) fn gap(&self, slot: Slot) -> f64 {
+        self.planned.of(slot) - self.targets.of(slot)
+    }
+}
+
+/// Number of further steps that a search may take. A plan whose search runs out is valid, but less even.
+pub(super) struct Effort(pub(super) usize);
+
+impl Effort {
+    /// Enough for any search in a small cluster, and some passes over a large one.
+    pub(super) const fn new(layout: &Layout, steps_per_partition: usize) -> Self {
+        Self(4_000_000 + layout.len() * steps_per_partition)
+    }
+
+    pub(super) const fn spend(&mut self, steps: usize) {
+        self.0 = self.0.saturating_sub(steps);
+    }
+
+    pub(super) const fn is_left(&self) -> bool {
+        self.0 > 0
+    }
+}
+
+/// Layout with its shares and sizes.
+pub(super) struct Draft {
+    pub(super) layout: Layout,
+    pub(super) shares: Shares,
+    pub(super) bytes: Amounts,
+    pub(super) traffic: Amounts,
+    /// Bytes that each node can still receive. Replicas that leave it add none, since moves run in any order.
+    room: PerNode,
+    /// Number of replicas that each node has taken and given so far.
+    pub(super) taken: PerNode,
+    pub(super) given: PerNode,
+}
+
+impl Draft {
+    /// `ids` has the node of each slot.
+    pub(super) fn new(layout: Layout, topics: &[Topic<'_>], usage: &Usage, ids: &[NodeId]) -> Self {
+        let mut draft = Self {
+            shares: Shares::new(&layout),
+            bytes: Amounts::zeros(&layout),
+            traffic: Amounts::zeros(&layout),
+            room: PerNode::zeros(&layout),
+            taken: PerNode::zeros(&layout),
+            given: PerNode::zeros(&layout),
+            layout,
+        };
+        draft.measure(topics);
+        let mut relieved = PerNode::zeros(&draft.layout);
+        for (slot, node) in (0..).zip(ids) {
+            let used = draft.bytes.before.of(slot).max(usage.node(*node).bytes as f64);
+            draft
+                .room
+                .set(slot, usage.limit(*node, FILL_PERCENT) as f64 - used);
+            relieved.set(slot, usage.limit(*node, RELIEVED_PERCENT) as f64);
+        }
+        draft.set_targets(topics, &relieved);
+        draft
+    }
+
+    fn measure(&mut self, topics: &[Topic<'_>]) {
+        // One list of pairs, since this is the innermost loop of a plan.
+        let mut sums = vec![[0.0; 2]; self.layout.hosts.len()];
+        let mut count = |slots: &[Slot], load: ReplicaLoad| {
+            for slot in slots {
+                if let Some([bytes, traffic]) = sums.get_mut(usize::from(*slot)) {
+                    *bytes += load.bytes as f64;
+                    *traffic += load.bytes_per_second as f64;
+                }
+            }
+        };
+        let mut changed = self.layout.changed.iter().copied().peekable();
+        for topic in topics.iter().filter(|topic| !topic.loads.is_empty()) {
+            for fixed in &topic.span.fixed {
+                count(&[fixed.slot], topic.load(fixed.partition));
+            }
+            for (number, slots) in self.layout.current(topic.span) {
+                count(slots, topic.load(number));
+            }
+            while let Some(at) = changed.next_if(|at| *at < topic.span.free.end) {
+                let load = topic.load(self.layout.number(at));
+                for slot in self.layout.dropped(at).filter(|_| at >= topic.span.free.start) {
+                    self.bytes.planned.add(slot, -(load.bytes as f64));
+                    self.traffic.planned.add(slot, -(load.bytes_per_second as f64));
+                }
+            }
+        }
+        for (slot, [bytes, traffic]) in (0..).zip(sums) {
+            for (amounts, sum) in [(&mut self.bytes, bytes), (&mut self.traffic, traffic)] {
+                amounts.before.set(slot, sum);
+                amounts.planned.add(slot, sum);
+            }
+        }
+    }
+
+    /// Lowers the weight of each node whose share of the bytes would exceed `most_bytes`.
+    ///
+    /// The result depends on sizes and capacities, but not on where the replicas are. So no later plan returns
+    /// replicas to a node only because it was relieved.
+    fn set_targets(&mut self, topics: &[Topic<'_>], most_bytes: &PerNode) {
+        let layout = &self.layout;
+        let bytes = topics
+            .iter()
+            .map(|topic| (topic.span.shape, topic.bytes * topic.span.replicas));
+        let bytes = self.shares.sum_by_shape(bytes);
+        let mut weights = PerNode(layout.hosts.iter().map(|host| host.weight as f64).collect());
+        for _ in 0..MAX_WEIGHT_ROUNDS {
+            self.shares.weigh(layout, &weights);
+            self.bytes.targets = self.shares.distribute(layout, bytes.iter().copied().enumerate());
+            let mut all_fit = true;
+            for slot in &layout.recipients {
+                let factor = (most_bytes.of(*slot) + 1.0) / (self.bytes.targets.of(*slot) + 1.0);
+                if factor < 0.999 {
+                    weights.set(*slot, weights.of(*slot) * factor.max(0.1));
+                    all_fit = false;
+                }
+            }
+            if all_fit {
+                break;
+            }
+        }
+        let traffic = topics
+            .iter()
+            .map(|topic| (topic.span.shape, topic.traffic * topic.span.replicas));
+        self.traffic.targets = self.shares.distribute(layout, traffic);
+    }
+
+    /// Gives a place to the node `to`; returns the previous node.
+    pub(super) fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) -> Slot {
+        let from = self.layout.put(place.at, place.position, to);
+        self.given.add(from, 1.0);
+        self.taken.add(to, 1.0);
+        if !topic.loads.is_empty() {
+            let load = self.load(topic, place.at);
+            for (slot, sign) in [(from, -1.0), (to, 1.0)] {
+                self.count(slot, load, sign);
+                if self.is_copy(place, slot) {
+                    self.room.add(slot, -sign * load.bytes as f64);
+                }
+            }
+        }
+        from
+    }
+
+    fn count(&mut self, slot: Slot, load: ReplicaLoad, sign: f64) {
+        self.bytes.planned.add(slot, sign * load.bytes as f64);
+        self.traffic
+            .planned
+            .add(slot, sign * load.bytes_per_second as f64);
+    }
+
+    pub(super) fn load(&self, topic: &Topic<'_>, at: usize) -> ReplicaLoad {
+        if topic.loads.is_empty() {
+            return ReplicaLoad::default();
+        }
+        if topic.span.fixed.is_empty() {
+            return topic
+                .loads
+                .get(at - topic.span.free.start)
+                .copied()
+                .unwrap_or_default();
+        }
+        topic.load(self.layout.number(at))
+    }
+
+    pub(super) fn holder(&self, place: Place) -> Slot {
+        self.layout
+            .set(place.at)
+            .get(place.position)
+            .copied()
+            .unwrap_or(VACANT)
+    }
+
+    /// Whether a node needs a copy to hold a place.
+    pub(super) fn is_copy(&self, place: Place, slot: Slot) -> bool {
+        !self.layout.before(place.at).contains(&slot)
+    }
+
+    pub(super) fn has_room(&self, slot: Slot) -> bool {
+        self.room.of(slot) > 0.0
+    }
+
+    /// Whether the zone rule and its room let the recipient `to` take a place.
+    pub(super) fn fits(&self, topic: &Topic<'_>, place: Place, to: Slot) -> bool {
+        self.layout.fits(place.at, place.position, to)
+            && (self.room.of(to) > self.load(topic, place.at).bytes as f64 || !self.is_copy(place, to))
+    }
+}

@@ -1,0 +1,100 @@
+//! [`NodeProgress`]: the bytes that moves, rebuilds and refills have yet to copy.
+
+use std::collections::BTreeMap;
+
+use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    MovePhase, PartitionMap, RebalanceStatus, Usage,
+    cell::{Cell, Slot},
+    map::usage::NEARLY_FULL_PERCENT,
+};
+
+/// Storage of one node, and the copies that it waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeProgress {
+    /// Id of the node.
+    pub node: NodeId,
+    /// Size of its replicas.
+    pub bytes: u64,
+    /// Size that they may have; `None` if the node has not told it.
+    pub capacity_bytes: Option<u64>,
+    /// Replicas that are not in sync, or that a rebalance has yet to add.
+    pub replicas_left: u64,
+    /// Bytes by which those are smaller than the largest replicas of their partitions.
+    pub bytes_left: u64,
+    /// Rate at which such replicas have recently grown.
+    pub bytes_per_second: u64,
+    /// Time for the remaining bytes at that rate; `None` while none arrive.
+    pub seconds_left: Option<u64>,
+    /// Size of the replicas that are to leave the node.
+    pub leaving_bytes: u64,
+}
+
+impl NodeProgress {
+    /// Whether less than a tenth of the capacity is left.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.capacity_bytes
+            .is_some_and(|capacity| self.bytes > capacity / 100 * NEARLY_FULL_PERCENT)
+    }
+}
+
+/// Progress of each node that has reported, by id. Needs only the sizes of partitions that move, or that have a replica
+/// out of sync.
+#[must_use]
+pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
+    let rows = usage.nodes.iter().map(|(node, reported)| NodeProgress {
+        node: *node,
+        bytes: reported.bytes,
+        capacity_bytes: reported.limits.capacity_bytes,
+        ..NodeProgress::default()
+    });
+    let mut rows: BTreeMap<NodeId, NodeProgress> = rows.map(|row| (row.node, row)).collect();
+    let reported = map
+        .topics
+        .iter()
+        .filter(|topic| !usage.topic(topic.id).is_empty());
+    for topic in reported {
+        for ((number, cell), load) in (0..).zip(topic.cells.iter()).zip(usage.topic(topic.id)) {
+            let present: Vec<Slot> = cell.replicas().iter().map(|replica| replica.slot).collect();
+            let wanted = destination(map, cell).unwrap_or(&present);
+            let complete = cell.in_sync & cell.intact(&map.nodes);
+            for slot in wanted {
+                let is_complete = cell.among(complete).any(|replica| replica.slot == *slot);
+                if let Some(row) = rows.get_mut(&map.nodes.id(*slot)).filter(|_| !is_complete) {
+                    let filled = usage
+                        .filled
+                        .get(&(row.node, topic.id, number))
+                        .copied()
+                        .unwrap_or(0);
+                    row.replicas_left += 1;
+                    row.bytes_left = row.bytes_left.saturating_add(load.bytes.saturating_sub(filled));
+                }
+            }
+            for slot in present.iter().filter(|slot| !wanted.contains(slot)) {
+                if let Some(row) = rows.get_mut(&map.nodes.id(*slot)) {
+                    row.leaving_bytes = row.leaving_bytes.saturating_add(load.bytes);
+                }
+            }
+        }
+    }
+    for row in rows.values_mut().filter(|row| row.replicas_left > 0) {
+        row.bytes_per_second = usage.node(row.node).fill_bytes_per_second;
+        row.seconds_left = (row.bytes_per_second > 0).then(|| row.bytes_left.div_ceil(row.bytes_per_second));
+    }
+    rows.into_values().collect()
+}
+
+/// Replicas that a moving partition will end with.
+fn destination<'a>(map: &PartitionMap, cell: &'a Cell) -> Option<&'a [Slot]> {
+    let moving = cell.moving()?;
+    let is_cancelled = map
+        .rebalance()
+        .is_some_and(|running| running.status == RebalanceStatus::Cancelling);
+    let returns = is_cancelled && moving.planned && moving.phase != MovePhase::Undoing;
+    Some(if returns { &moving.prior } else { &moving.target })
+}

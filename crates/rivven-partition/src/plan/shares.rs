@@ -1,0 +1,198 @@
+//! [`Shares`]: the exact fraction of a topic that each node should hold.
+//!
+//! The *gap* of a node is what it holds minus its exact share. A count is even if every gap is less than one.
+
+use super::layout::{Layout, Span, VACANT};
+use crate::cell::Slot;
+
+/// Difference below which two counts are equal. It is far above the errors of rounding.
+pub(super) const EPSILON: f64 = 1e-6;
+
+/// Figure for each node. A vacancy reads as 0, and ignores changes.
+#[derive(Clone, Debug)]
+pub(super) struct PerNode(pub(super) Vec<f64>);
+
+impl PerNode {
+    pub(super) fn zeros(layout: &Layout) -> Self {
+        Self(vec![0.0; layout.hosts.len()])
+    }
+
+    pub(super) fn add(&mut self, slot: Slot, amount: f64) {
+        if let Some(figure) = self.0.get_mut(usize::from(slot)) {
+            *figure += amount;
+        }
+    }
+
+    pub(super) fn set(&mut self, slot: Slot, amount: f64) {
+        if let Some(figure) = self.0.get_mut(usize::from(slot)) {
+            *figure = amount;
+        }
+    }
+
+    pub(super) fn of(&self, slot: Slot) -> f64 {
+        self.0.get(usize::from(slot)).copied().unwrap_or(0.0)
+    }
+}
+
+/// Urgency with which a node gives or takes a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Its count is not even.
+    Must,
+    /// Its count is even afterwards, or closer to that.
+    May,
+}
+
+impl Urgency {
+    pub(super) fn gives(self, gap: f64) -> bool {
+        match self {
+            Self::Must => gap > 1.0 - EPSILON,
+            Self::May => gap > EPSILON,
+        }
+    }
+
+    pub(super) fn takes(self, gap: f64) -> bool {
+        self.gives(-gap)
+    }
+}
+
+/// Topics with the same replication factor and the same limit per zone. They have the same fractions.
+struct Class {
+    partitions: f64,
+    /// Replicas to distribute over the recipients.
+    replicas: f64,
+    /// Replicas that each zone can still hold, beside those that stay on other nodes than recipients.
+    zone_caps: Vec<f64>,
+    fractions: PerNode,
+    largest_fraction: f64,
+}
+
+/// Fractions of all topics.
+pub(super) struct Shares(Vec<Class>);
+
+impl Shares {
+    /// Shares that are all 0 until [`Self::weigh`].
+    pub(super) fn new(layout: &Layout) -> Self {
+        let mut classes = Vec::new();
+        for (index, shape) in layout.shapes.iter().enumerate() {
+            let spans = || layout.spans.iter().filter(|span| span.shape == index);
+            let partitions: f64 = spans().map(|span| f64::from(span.partition_count)).sum();
+            let mut zone_caps = vec![partitions * shape.level as f64; layout.zones.len()];
+            let slots = spans()
+                .filter(|span| span.has_bystanders)
+                .flat_map(|span| layout.holders(span));
+            for slot in slots.filter(|slot| *slot != VACANT && !layout.is_recipient(*slot)) {
+                if let Some(cap) = zone_caps.get_mut(usize::from(layout.host(slot).zone)) {
+                    *cap -= 1.0;
+                }
+            }
+            classes.push(Class {
+                partitions,
+                replicas: spans().map(|span| span.replicas).sum(),
+                zone_caps,
+                fractions: PerNode::zeros(layout),
+                largest_fraction: 0.0,
+            });
+        }
+        Self(classes)
+    }
+
+    /// Distributes by `weights`: first over the zones within the zone rule, then over their nodes, each of which holds
+    /// at most one replica of a partition.
+    pub(super) fn weigh(&mut self, layout: &Layout, weights: &PerNode) {
+        for class in &mut self.0 {
+            let zones = layout
+                .zones
+                .iter()
+                .zip(&class.zone_caps)
+                .map(|(zone, cap)| Vessel {
+                    weight: zone.iter().map(|slot| weights.of(*slot)).sum(),
+                    cap: cap.clamp(0.0, class.partitions * zone.len() as f64),
+                });
+            for (zone, share) in layout.zones.iter().zip(pour(zones.collect(), class.replicas)) {
+                let nodes = zone.iter().map(|slot| Vessel {
+                    weight: weights.of(*slot),
+                    cap: class.partitions,
+                });
+                for (slot, share) in zone.iter().zip(pour(nodes.collect(), share)) {
+                    class.fractions.set(*slot, share / class.replicas.max(1.0));
+                }
+            }
+            class.largest_fraction = class.fractions.0.iter().copied().fold(0.0, f64::max);
+        }
+    }
+
+    /// Exact number of replicas of a topic that a node should hold.
+    pub(super) fn of(&self, span: &Span, slot: Slot) -> f64 {
+        self.0
+            .get(span.shape)
+            .map_or(0.0, |class| class.fractions.of(slot) * span.replicas)
+    }
+
+    /// Whether some node must hold a replica of the topic. Otherwise only its holders can have an uneven count.
+    pub(super) fn is_wide(&self, span: &Span) -> bool {
+        let class = self.0.get(span.shape);
+        class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
+    }
+
+    /// Share of each node in `amounts`, each of which belongs to the shape with the given index.
+    pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
+        let mut shares = PerNode::zeros(layout);
+        for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {
+            for slot in &layout.recipients {
+                shares.add(*slot, class.fractions.of(*slot) * sum);
+            }
+        }
+        shares
+    }
+
+    pub(super) fn sum_by_shape(&self, amounts: impl Iterator<Item = (usize, f64)>) -> Vec<f64> {
+        let mut sums = vec![0.0; self.0.len()];
+        for (shape, amount) in amounts {
+            if let Some(sum) = sums.get_mut(shape) {
+                *sum += amount;
+            }
+        }
+        sums
+    }
+}
+
+struct Vessel {
+    weight: f64,
+    cap: f64,
+}
+
+/// Distributes `total` by weight, with no share above its cap and without rounding.
+fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
+    let mut level = 0.0;
+    // The level only rises, and each round but the last fills a further vessel.
+    for _ in 0..=vessels.len() {
+        let is_full = |vessel: &&Vessel| vessel.weight * level >= vessel.cap;
+        let taken: f64 = vessels.iter().filter(is_full).map(|vessel| vessel.cap).sum();
+        let open = vessels.iter().filter(|vessel| !is_full(vessel));
+        let weight: f64 = open.map(|vessel| vessel.weight).sum();
+        if weight <= 0.0 || (total - taken) / weight <= level {
+            break;
+        }
+        level = (total - taken) / weight;
+    }
+    vessels
+        .iter()
+        .map(|vessel| vessel.cap.min(vessel.weight * level))
+        .collect()
+}
+
+/// Rounds to a whole number; a negative one is 0.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+pub(super) fn whole(number: f64) -> u64 {
+    (number + 0.5) as u64
+}
+
+/// Number of replicas that a node with this gap must give.
+pub(super) fn excess(gap: f64) -> f64 {
+    if Urgency::Must.gives(gap) {
+        (gap + EPSILON).floor()
+    } else {
+        0.0
+    }
+}

@@ -1,0 +1,332 @@
+//! Spreads each topic: fills its vacancies, and gives every node its exact share, rounded down or up.
+//!
+//! Moves from a node that must give to one that must take come first, since each mends two counts. Where the rounding
+//! leaves a choice, the gaps over all topics decide, so that the later stages have little to move.
+
+mod chain;
+mod ranking;
+
+use std::collections::VecDeque;
+
+use self::{chain::Search, ranking::Ranking};
+use super::{
+    draft::{Draft, Effort, Place, Topic},
+    layout::VACANT,
+    shares::{
+        EPSILON, PerNode,
+        Urgency::{self, May, Must},
+        excess, whole,
+    },
+    tally::Tally,
+};
+use crate::cell::Slot;
+
+/// Failed attempts of direct moves, and steps in the search for chains, for each partition.
+const DIRECT_STEPS: usize = 256;
+const CHAIN_STEPS: usize = 32;
+
+/// Number of the fullest nodes that are asked for replicas before all are listed.
+const FIRST_GIVERS: usize = 64;
+
+/// Quantity that decides where the rounding leaves a choice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    Replicas,
+    Bytes,
+}
+
+impl Unit {
+    fn of(self, topic: &Topic<'_>) -> f64 {
+        match self {
+            Self::Replicas => 1.0,
+            Self::Bytes => topic.bytes.max(1.0),
+        }
+    }
+}
+
+pub(super) struct Outcome {
+    /// Copies that any plan needs for even counts.
+    pub(super) lower_bound: u64,
+    /// Vacancies that no recipient can take.
+    pub(super) stuck: u64,
+}
+
+pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], unit: Unit) -> Outcome {
+    let mut tally = Tally::new(&draft.layout);
+    let forecast = Forecast::new(draft, &mut tally, topics, unit);
+    let mut spreader = Spreader {
+        ranking: Ranking::new(forecast.gaps, &draft.layout.recipients),
+        direct_effort: Effort::new(&draft.layout, DIRECT_STEPS),
+        chain_effort: Effort::new(&draft.layout, CHAIN_STEPS),
+        lacking: VecDeque::new(),
+        draft,
+        tally,
+        unit,
+    };
+    Outcome {
+        lower_bound: whole(forecast.copies),
+        stuck: forecast
+            .uneven
+            .into_iter()
+            .map(|topic| spreader.spread(topic))
+            .sum(),
+    }
+}
+
+/// Effect of the moves that the topics leave no choice about.
+struct Forecast<'a> {
+    uneven: Vec<&'a Topic<'a>>,
+    /// Gaps over all topics once each node has given and taken what it must.
+    gaps: PerNode,
+    copies: f64,
+}
+
+impl<'a> Forecast<'a> {
+    fn new(draft: &Draft, tally: &mut Tally, topics: &'a [Topic<'a>], unit: Unit) -> Self {
+        let shares = topics
+            .iter()
+            .map(|topic| (topic.span.shape, -unit.of(topic) * topic.span.replicas));
+        let mut gaps = draft.shares.distribute(&draft.layout, shares);
+        let mut uneven = Vec::new();
+        let mut copies = 0.0;
+        let mut all_given = 0.0;
+        let mut all_taken = 0.0;
+        for topic in topics {
+            tally.count(draft, topic);
+            let vacancies = f64::from(tally.vacancies);
+            let mut given = vacancies;
+            let mut taken = 0.0;
+            for slot in tally.nodes() {
+                let is_pinned = topic.span.free.is_empty();
+                let gap = if is_pinned {
+                    0.0
+                } else {
+                    tally.gap(draft, topic, *slot)
+                };
+                if !Must.gives(gap.abs()) {
+                    gaps.add(*slot, tally.held(*slot) * unit.of(topic));
+                    continue;
+                }
+                given += excess(gap);
+                taken += excess(-gap);
+                gaps.add(
+                    *slot,
+                    (tally.held(*slot) - excess(gap) + excess(-gap)) * unit.of(topic),
+                );
+            }
+            if given + taken > 0.0 {
+                uneven.push(topic);
+            }
+            // A recipient takes a spare replica back without a copy.
+            copies += vacancies.max(given.max(taken) - topic.span.spares);
+            all_given += given - topic.span.spares;
+            all_taken += taken - topic.span.spares;
+        }
+        if unit == Unit::Replicas {
+            for slot in &draft.layout.recipients {
+                all_given += excess(gaps.of(*slot));
+                all_taken += excess(-gaps.of(*slot));
+            }
+        }
+        let copies = all_given.max(all_taken).max(copies);
+        Self { uneven, gaps, copies }
+    }
+}
+
+struct Spreader<'a> {
+    draft: &'a mut Draft,
+    tally: Tally,
+    ranking: Ranking,
+    unit: Unit,
+    /// Nodes that must take replicas of the topic, in the order of their turns.
+    lacking: VecDeque<Slot>,
+    direct_effort: Effort,
+    chain_effort: Effort,
+}
+
+impl Spreader<'_> {
+    /// Returns the number of vacancies that no recipient can take.
+    fn spread(&mut self, topic: &Topic<'_>) -> u64 {
+        self.tally.count(self.draft, topic);
+        self.tally.list_places(self.draft, topic);
+        if topic.span.spares > 0.0 {
+            self.choose_spares(topic);
+        }
+        let nodes = || [VACANT].iter().chain(self.tally.nodes()).copied();
+        let mut crowded: Vec<Slot> = nodes()
+            .filter(|slot| Must.gives(self.gap(topic, *slot)))
+            .collect();
+        let lacking = nodes().filter(|slot| Must.takes(self.gap(topic, *slot)) && self.draft.has_room(*slot));
+        self.lacking = lacking.collect();
+        for (giver, taker) in [(Must, Must), (Must, May), (May, Must)] {
+            if self.has_work(topic, &mut crowded, giver, taker) {
+                match giver {
+                    Must => crowded
+                        .iter()
+                        .for_each(|from| self.give(topic, *from, giver, taker)),
+                    May => self.take_from_fullest(topic),
+                }
+                self.move_along_chains(
+                    topic,
+                    &mut crowded,
+                    Search {
+                        giver,
+                        taker,
+                        is_free: true,
+                    },
+                );
+            }
+        }
+        for (giver, taker) in [(Must, May), (May, Must)] {
+            self.move_along_chains(
+                topic,
+                &mut crowded,
+                Search {
+                    giver,
+                    taker,
+                    is_free: false,
+                },
+            );
+        }
+        if self.tally.vacancies == 0 {
+            0
+        } else {
+            self.fill_anyhow(topic)
+        }
+    }
+
+    /// Where a partition or a zone has a replica too many, lets the node with the most of the topic lose it.
+    fn choose_spares(&mut self, topic: &Topic<'_>) {
+        for at in topic.span.free.clone() {
+            for position in 0..self.draft.layout.set(at).len() {
+                let place = Place { at, position };
+                let from = self.draft.holder(place);
+                let layout = &self.draft.layout;
+                let better = layout.dropped(at).find(|to| {
+                    layout.is_recipient(from)
+                        && layout.is_recipient(*to)
+                        && self.gap(topic, from) - self.gap(topic, *to) > 1.0 + EPSILON
+                        && self.draft.fits(topic, place, *to)
+                });
+                if let Some(to) = better {
+                    self.put(topic, place, to);
+                }
+            }
+        }
+    }
+
+    /// Forgets the nodes that have become even. Returns whether nodes of these urgencies can be left.
+    fn has_work(
+        &mut self,
+        topic: &Topic<'_>,
+        crowded: &mut Vec<Slot>,
+        giver: Urgency,
+        taker: Urgency,
+    ) -> bool {
+        crowded.retain(|slot| Must.gives(self.gap(topic, *slot)));
+        self.lacking
+            .retain(|slot| Must.takes(self.tally.gap(self.draft, topic, *slot)));
+        (giver == May || !crowded.is_empty()) && (taker == May || !self.lacking.is_empty())
+    }
+
+    fn take_from_fullest(&mut self, topic: &Topic<'_>) {
+        for most in [FIRST_GIVERS, usize::MAX] {
+            if !self.lacking.is_empty() {
+                let givers: Vec<Slot> = self.ranking.emptiest_first().rev().take(most).collect();
+                givers
+                    .into_iter()
+                    .for_each(|from| self.give(topic, from, May, Must));
+            }
+        }
+    }
+
+    /// Moves replicas of the node `from` directly.
+    fn give(&mut self, topic: &Topic<'_>, from: Slot, giver: Urgency, taker: Urgency) {
+        if taker == Must && self.lacking.is_empty() {
+            return;
+        }
+        let count = self.tally.places(from).len();
+        // Each node and topic begins elsewhere, or a new node would get the first partitions of every topic.
+        let first = (topic.span.free.start + usize::from(from) * 7_919) % count.max(1);
+        for index in (first..count).chain(0..first) {
+            if !giver.gives(self.gap(topic, from)) || !self.direct_effort.is_left() {
+                return;
+            }
+            let place = self.tally.places(from).get(index).copied();
+            if let Some(place) = place.filter(|place| self.draft.holder(*place) == from)
+                && let Some(to) = self.next_taker(topic, place, taker)
+            {
+                self.put(topic, place, to);
+                if taker == Must && Must.takes(self.gap(topic, to)) {
+                    self.lacking.push_back(to);
+                }
+            }
+        }
+    }
+
+    fn next_taker(&mut self, topic: &Topic<'_>, place: Place, taker: Urgency) -> Option<Slot> {
+        let mut fits = |to: &Slot| {
+            self.direct_effort.spend(1);
+            taker.takes(self.tally.gap(self.draft, topic, *to)) && self.draft.fits(topic, place, *to)
+        };
+        match taker {
+            Must => {
+                let turn = self.lacking.iter().position(&mut fits)?;
+                self.lacking.remove(turn)
+            }
+            May => self.ranking.emptiest_first().find(fits),
+        }
+    }
+
+    fn move_along_chains(&mut self, topic: &Topic<'_>, crowded: &mut Vec<Slot>, search: Search) {
+        while self.has_work(topic, crowded, search.giver, search.taker)
+            && let Some(chain) = search.run(self.draft, topic, &self.tally, &mut self.chain_effort)
+        {
+            chain
+                .into_iter()
+                .for_each(|(place, to)| self.put(topic, place, to));
+        }
+    }
+
+    /// Fills the vacancies beyond the shares, or else with their previous nodes. Returns the number of the latter.
+    fn fill_anyhow(&mut self, topic: &Topic<'_>) -> u64 {
+        let mut vacancies = self.tally.places(VACANT).to_vec();
+        vacancies.retain(|place| self.draft.holder(*place) == VACANT);
+        let mut stuck = 0;
+        for place in vacancies {
+            let able = self
+                .ranking
+                .emptiest_first()
+                .filter(|to| self.draft.fits(topic, place, *to));
+            let best = able.min_by(|a, b| self.gap(topic, *a).total_cmp(&self.gap(topic, *b)));
+            stuck += u64::from(best.is_none());
+            let layout = &self.draft.layout;
+            // The state refuses a target with a removed node, so one stays only if no other is left.
+            let previous = || {
+                layout
+                    .dropped(place.at)
+                    .min_by_key(|slot| layout.host(*slot).is_removed)
+            };
+            if let Some(to) = best.or_else(previous) {
+                self.put(topic, place, to);
+            }
+        }
+        stuck
+    }
+
+    fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) {
+        let from = self.draft.holder(place);
+        // The ranking has counted what a node must give or take from the start.
+        if !Must.gives(self.gap(topic, from)) {
+            self.ranking.add(from, -self.unit.of(topic));
+        }
+        if !Must.takes(self.gap(topic, to)) {
+            self.ranking.add(to, self.unit.of(topic));
+        }
+        self.tally.put(self.draft, topic, place, to);
+    }
+
+    fn gap(&self, topic: &Topic<'_>, slot: Slot) -> f64 {
+        self.tally.gap(self.draft, topic, slot)
+    }
+}

@@ -1,0 +1,93 @@
+//! Chains of moves, for a replica that cannot move directly to a node that lacks one.
+//!
+//! The replica moves to a third node, which passes one of its own on: an augmenting path of a bipartite matching. A
+//! further move is *free* if its replica was going to be copied anyway, or returns to a node that has it.
+
+use crate::{
+    cell::Slot,
+    plan::{
+        draft::{Draft, Effort, Place, Topic},
+        layout::VACANT,
+        shares::Urgency,
+        tally::Tally,
+    },
+};
+
+/// Kind of chain to find.
+#[derive(Clone, Copy)]
+pub(super) struct Search {
+    pub(super) giver: Urgency,
+    pub(super) taker: Urgency,
+    pub(super) is_free: bool,
+}
+
+/// Node that the search has reached.
+#[derive(Clone, Copy)]
+struct Reached {
+    slot: Slot,
+    /// Index of the node before it, and the place that it takes from that one. `None` for a giver.
+    by: Option<(usize, Place)>,
+}
+
+impl Search {
+    /// Moves of a shortest chain, each as a place and its next node.
+    pub(super) fn run(
+        self,
+        draft: &Draft,
+        topic: &Topic<'_>,
+        tally: &Tally,
+        effort: &mut Effort,
+    ) -> Option<Vec<(Place, Slot)>> {
+        let gives = |slot: &Slot| self.giver.gives(tally.gap(draft, topic, *slot));
+        let takes = |slot: &Slot| self.taker.takes(tally.gap(draft, topic, *slot)) && draft.has_room(*slot);
+        if !effort.is_left() || !draft.layout.recipients.iter().any(takes) {
+            return None;
+        }
+        let givers = [VACANT].iter().chain(tally.nodes()).copied().filter(gives);
+        let mut reached: Vec<Reached> = givers.map(|slot| Reached { slot, by: None }).collect();
+        let mut unseen = draft.layout.recipients.clone();
+        unseen.retain(|slot| !gives(slot));
+        let mut index = 0;
+        while let Some(Reached { slot: from, by }) = reached.get(index).copied().filter(|_| effort.is_left())
+        {
+            // The last places are those that have moved.
+            for place in tally.places(from).iter().rev().copied() {
+                effort.spend(1);
+                // Two moves of one partition could break the zone rule together.
+                if draft.holder(place) != from
+                    || moves(&reached, index).any(|(other, _)| other.at == place.at)
+                {
+                    continue;
+                }
+                let may_copy = !self.is_free || by.is_none() || draft.is_copy(place, from);
+                if !may_copy && draft.layout.dropped(place.at).next().is_none() {
+                    continue;
+                }
+                effort.spend(unseen.len());
+                let fits =
+                    |to: &mut Slot| (may_copy || !draft.is_copy(place, *to)) && draft.fits(topic, place, *to);
+                for slot in unseen.extract_if(.., fits) {
+                    reached.push(Reached {
+                        slot,
+                        by: Some((index, place)),
+                    });
+                    if takes(&slot) {
+                        return Some(moves(&reached, reached.len() - 1).collect());
+                    }
+                }
+            }
+            index += 1;
+        }
+        None
+    }
+}
+
+/// Moves that lead to the node at `index`, the last one first.
+fn moves(reached: &[Reached], mut index: usize) -> impl Iterator<Item = (Place, Slot)> {
+    std::iter::from_fn(move || {
+        let node = reached.get(index)?;
+        let (before, place) = node.by?;
+        index = before;
+        Some((place, node.slot))
+    })
+}

@@ -1,0 +1,99 @@
+//! [`Room`]: the sizes of the nodes during one round, with the copies that the round has decided.
+
+use std::{
+    cell::{Cell, OnceCell},
+    collections::BTreeMap,
+    sync::Arc,
+};
+
+use crate::{PartitionMap, TopicId, Usage, cell::Slot, ids::PartitionKey};
+
+/// Reports that the reconciler decides by.
+#[derive(Debug)]
+pub(super) struct Reports {
+    /// `None` while copies wait for them.
+    pub(super) usage: Option<Arc<Usage>>,
+    /// Whether the last round has held a copy back for lack of them.
+    pub(super) are_wanted: bool,
+}
+
+impl Default for Reports {
+    fn default() -> Self {
+        Self {
+            usage: Some(Arc::default()),
+            are_wanted: false,
+        }
+    }
+}
+
+/// Counts only when it is asked, since most rounds start no copy.
+pub(super) struct Room<'a> {
+    map: &'a PartitionMap,
+    usage: &'a Usage,
+    /// Bytes by slot.
+    assigned: OnceCell<Vec<Cell<u64>>>,
+    /// Replicas of some topics on each node.
+    topics: BTreeMap<TopicId, BTreeMap<Slot, u64>>,
+}
+
+impl<'a> Room<'a> {
+    pub(super) const fn new(map: &'a PartitionMap, usage: &'a Usage) -> Self {
+        Self {
+            map,
+            usage,
+            assigned: OnceCell::new(),
+            topics: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, key: PartitionKey, slot: Slot) {
+        if let Some(sum) = self.sum(slot) {
+            sum.set(sum.get().saturating_add(self.size(key)));
+        }
+        if let Some(counts) = self.topics.get_mut(&key.topic()) {
+            *counts.entry(slot).or_default() += 1;
+        }
+    }
+
+    /// Number of replicas of a topic on a node.
+    pub(super) fn replicas(&mut self, topic: TopicId, slot: Slot) -> u64 {
+        let counts = self.topics.entry(topic).or_insert_with(|| {
+            let cells = self
+                .map
+                .topics
+                .get(topic)
+                .into_iter()
+                .flat_map(|topic| topic.cells.iter());
+            let mut counts = BTreeMap::new();
+            for replica in cells.flat_map(|cell| cell.replicas()) {
+                *counts.entry(replica.slot).or_default() += 1;
+            }
+            counts
+        });
+        counts.get(&slot).copied().unwrap_or(0)
+    }
+
+    /// Whether a node stays within `percent` of its capacity with a replica of the partition.
+    pub(super) fn fits(&self, key: PartitionKey, slot: Slot, percent: u64) -> bool {
+        self.bytes(slot).saturating_add(self.size(key)) <= self.usage.limit(self.map.nodes.id(slot), percent)
+    }
+
+    pub(super) fn size(&self, key: PartitionKey) -> u64 {
+        self.usage.bytes(key.topic(), key.partition())
+    }
+
+    pub(super) fn bytes(&self, slot: Slot) -> u64 {
+        self.sum(slot).map_or(0, Cell::get)
+    }
+
+    fn sum(&self, slot: Slot) -> Option<&Cell<u64>> {
+        let count = || {
+            self.usage
+                .assigned_bytes(self.map)
+                .into_iter()
+                .map(Cell::new)
+                .collect()
+        };
+        self.assigned.get_or_init(count).get(usize::from(slot))
+    }
+}
