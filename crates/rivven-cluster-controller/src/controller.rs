@@ -6,6 +6,7 @@
 
 pub(crate) mod lease;
 mod pace;
+mod reports;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -18,7 +19,7 @@ use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use self::{lease::LeaseKeeper, pace::Pace};
+use self::{lease::LeaseKeeper, pace::Pace, reports::Reports};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::controller";
@@ -47,11 +48,23 @@ const THIS_PROCESS: NodeId = 0;
 ///
 /// A member that gossip has not seen since the election counts as dead after twice the suspect timeout.
 pub async fn run(raft: &RaftHandle, context: &Context, published: &Published, peers: &Peers) {
-    let decisions = decide(raft, context, published, peers);
-    tokio::join!(observe::as_controller(peers), decisions);
+    let reports = Reports::default();
+    let decisions = decide(raft, context, published, peers, &reports);
+    tokio::join!(
+        observe::as_controller(peers),
+        decisions,
+        reports.fetch(context, published, peers)
+    );
 }
 
-async fn decide(raft: &RaftHandle, context: &Context, published: &Published, peers: &Peers) {
+async fn decide(
+    raft: &RaftHandle,
+    context: &Context,
+    published: &Published,
+    peers: &Peers,
+    reports: &Reports,
+) {
+    let mut reported = reports.usage.subscribe();
     let mut concluded = peers.subscribe();
     let node = raft.started().await;
     let status = node.watch();
@@ -90,6 +103,7 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
                 context,
                 published,
                 peers,
+                reports,
                 term: now.term,
                 grace_end: since + 2 * context.config.suspect_timeout,
                 predecessor: predecessor.filter(|_| since.elapsed() < PREDECESSOR_HOLD),
@@ -110,6 +124,7 @@ async fn decide(raft: &RaftHandle, context: &Context, published: &Published, pee
             _ = status.leadership_changed(now) => {}
             _ = concluded.changed() => {}
             _ = changes.changed() => {}
+            _ = reported.changed() => {}
             Some(_) = events.next() => {}
             () = context.pause(TICK) => {}
         }
@@ -122,6 +137,7 @@ struct Controller<'a> {
     context: &'a Context,
     published: &'a Published,
     peers: &'a Peers,
+    reports: &'a Reports,
     term: u64,
     /// Time from which a member that gossip has never seen counts as dead, not as late.
     grace_end: Instant,
@@ -204,6 +220,7 @@ impl Controller<'_> {
         let mut slow = self.peers.avoided();
         slow.extend(self.predecessor.filter(|node| state.map().leaders_of(*node) == 0));
         reconciler.set_slow(slow);
+        reconciler.set_usage(self.reports.current(state.map()));
         let liveness = self.liveness(state);
         let now_ms = unix_ms();
         let mut moved = mem::take(reconciler);
@@ -211,6 +228,9 @@ impl Controller<'_> {
         let work = move || (moved.reconcile(&state, &liveness, now_ms), moved);
         let (decided, moved) = self.context.scan(self.published, work).await;
         *reconciler = moved;
+        if reconciler.wants_usage() {
+            self.reports.are_wanted.send_replace(true);
+        }
         decided
     }
 

@@ -10,6 +10,7 @@ mod leftovers;
 mod positions;
 pub(super) mod restart;
 mod sealed;
+mod sizes;
 mod stranded;
 mod watchdog;
 

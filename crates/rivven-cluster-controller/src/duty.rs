@@ -228,7 +228,8 @@ pub struct DutySource {
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
-    tasks: TaskGroup,
+    pub(crate) tasks: TaskGroup,
+    pub(crate) sizes: crate::usage::cache::Cache,
     assignments: OnceLock<Arc<Assignments>>,
 }
 
@@ -247,6 +248,7 @@ impl DutySource {
             published: Arc::clone(published),
             peers: Arc::clone(peers),
             tasks: tasks.clone(),
+            sizes: Default::default(),
             assignments: OnceLock::new(),
         }
     }

@@ -12,6 +12,7 @@ mod partitions;
 pub mod registration;
 pub mod shutdown;
 pub mod singleton;
+mod usage;
 
 pub use data_plane::Extent;
 pub use drain::{DrainBlocker, DrainStatus};

@@ -1,6 +1,7 @@
 //! [`PartitionManager`]: topics, partitions and their leaders. Changes are replicated; reads are local.
 
 pub(super) mod rebalance;
+mod sizes;
 
 use std::{
     sync::{Arc, Weak},
@@ -14,7 +15,7 @@ use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
 use rivven_partition::{
     Applied, Changes, Compacted, NodeStatus, PartitionCommand, PartitionError, PartitionMap, PartitionState,
-    Topic, TopicId, TopicSpec, place_with,
+    Topic, TopicId, TopicSpec, place_with, with_room,
 };
 use rivven_raft::Consistency;
 use rivven_types::{NodeId, PeerAddr};
@@ -158,7 +159,8 @@ impl PartitionManager {
     /// Creates a topic and places its partitions on live nodes. Returns once this is durable on a quorum.
     ///
     /// The replication factor defaults to that of the configuration. If too few nodes are live because voters are still
-    /// starting, waits up to 5 s for them.
+    /// starting, waits up to 5 s for them. A node that has used 85 % of its capacity gets partitions only if they would
+    /// otherwise have fewer replicas or zones.
     ///
     /// Cancel safety: if the future is dropped, the topic may still be created.
     ///
@@ -169,8 +171,10 @@ impl PartitionManager {
         let context = self.context()?;
         let peers = self.peers()?;
         let mut spec = spec;
-        spec.replication_factor
+        let factor = *spec
+            .replication_factor
             .get_or_insert(context.config.replication_factor);
+        let usage = self.source()?.room().await;
         let place = |state: &PartitionState| {
             if state.map().topic(name).is_some() {
                 return Err(PartitionError::TopicExists {
@@ -180,7 +184,7 @@ impl PartitionManager {
             place_with(
                 context.config.virtual_nodes,
                 state,
-                &peers.liveness(state),
+                &with_room(state, &peers.liveness(state), &usage, factor),
                 name,
                 &spec,
             )

@@ -33,17 +33,29 @@ pub use rivven_cluster_runtime::HealthState;
 
 use std::collections::BTreeSet;
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use rivven_partition::{NodeProgress, PlanSizes};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
+use tokio::time::timeout;
 
 use crate::monitor::Monitor;
 
 pub use self::report::Reporter;
 
-/// Health of the whole cluster.
-pub async fn health(monitor: &Monitor, reporter: &Reporter) -> ClusterHealth {
-    let mut survey = survey::ask(monitor, reporter).boxed().await;
+/// Health of the whole cluster. Awaits the `plan` of a rebalance only if a node lacks room.
+pub async fn health(
+    monitor: &Monitor,
+    reporter: &Reporter,
+    progress: BoxFuture<'_, Vec<NodeProgress>>,
+    plan: BoxFuture<'_, Option<PlanSizes>>,
+) -> ClusterHealth {
+    let progress = timeout(survey::ASK_TIMEOUT, progress);
+    let (mut survey, progress) = tokio::join!(survey::ask(monitor, reporter).boxed(), progress);
+    survey.progress = progress.unwrap_or_default();
+    if findings::is_room_short(&survey) {
+        survey.plan = plan.await;
+    }
     survey.of_services = services::judge(monitor, &survey).boxed().await;
     judge::judge(&survey, unix_ms() / 1_000)
 }

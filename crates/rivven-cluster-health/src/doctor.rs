@@ -47,7 +47,12 @@ pub struct Diagnosis {
 pub async fn doctor(monitor: &Monitor, reporter: &Reporter, instruments: &Instruments) -> Diagnosis {
     let (answers, health) = tokio::join!(
         measure_all(monitor, instruments).boxed(),
-        health(monitor, reporter)
+        health(
+            monitor,
+            reporter,
+            Box::pin(async { Vec::new() }),
+            Box::pin(async { None })
+        )
     );
     let asked = monitor.context.local.node;
     let mut checks = checks::of(&answers, &Users::of(monitor), unix_ms() / 1_000);

@@ -11,7 +11,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_controller::{
     Duty, Extent, Failure, FailureCause, Follow, Lead, Release, Replica, data_plane::Call, duty::PartitionKey,
 };
-use rivven_partition::{Position, TopicId};
+use rivven_partition::{Position, ReplicaLoad, StorageLimits, TopicId};
 
 use crate::WeakCluster;
 
@@ -107,6 +107,19 @@ pub trait DataPlane: Send + Sync + 'static {
     fn extent(&self, replica: (TopicId, u32)) -> Option<Extent> {
         let _ = replica;
         None
+    }
+
+    /// Size and traffic of a replica, from memory: the call must not block. Plans even them out, and show the bytes and
+    /// the time that are left. By default `None`: each topic is spread by count.
+    fn replica_load(&self, replica: (TopicId, u32)) -> Option<ReplicaLoad> {
+        let _ = replica;
+        None
+    }
+
+    /// Capacity and copy rate of the storage, from memory. New partitions and moves avoid a node whose
+    /// [replicas](Self::replica_load) take 85 % of its capacity, and the health warns from 90 %. By default unknown.
+    fn storage_limits(&self) -> StorageLimits {
+        StorageLimits::default()
     }
 
     /// Called once, before any duty, while [`Cluster::start_with`](crate::Cluster::start_with) waits. Keep a clone
@@ -227,6 +240,14 @@ impl<D: DataPlane> AnyPlane for Erased<D> {
 
     fn extent(&self, replica: PartitionKey) -> Option<Extent> {
         catch_unwind(AssertUnwindSafe(|| self.0.extent(replica))).ok()?
+    }
+
+    fn replica_load(&self, replica: PartitionKey) -> Option<ReplicaLoad> {
+        catch_unwind(AssertUnwindSafe(|| self.0.replica_load(replica))).ok()?
+    }
+
+    fn storage_limits(&self) -> StorageLimits {
+        catch_unwind(AssertUnwindSafe(|| self.0.storage_limits())).unwrap_or_default()
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {

@@ -182,6 +182,11 @@ pub mod services {
     };
 }
 
+/// Sizes that a [`DataPlane`] reports, and those in plans and their progress.
+pub mod sizes {
+    pub use rivven_partition::{NodeProgress, PlanSizes, PlannedNode, ReplicaLoad, StorageLimits};
+}
+
 /// Steps of a remedy as data, in findings and in errors of a start.
 pub mod advice {
     pub use rivven_cluster_runtime::{Action, ActionKind};

@@ -231,7 +231,10 @@ impl LocalNode {
         authorities::serve(&self.router, &self.tokens, tasks);
         observe::serve(&self.router, &self.peers);
         cluster_health::serve_config(&self.router, &self.monitor);
-        self.plane().inspect(|host| host.serve(&self.router));
+        if let Some(host) = self.plane() {
+            host.serve(&self.router);
+            host.serve_usage(&self.router, context, published);
+        }
         let keyring = Arc::clone(&keys.keyring);
         let published = Arc::clone(published);
         tasks.spawn(gossip_keys::follow(keyring, Arc::clone(context), published));

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use futures_util::future::BoxFuture;
-use rivven_partition::Position;
+use rivven_partition::{Position, ReplicaLoad, StorageLimits};
 
 use super::Extent;
 use crate::duty::{Duty, Failure, PartitionKey};
@@ -30,6 +30,12 @@ pub trait AnyPlane: Send + Sync {
 
     /// `DataPlane::extent`; `None` after a panic.
     fn extent(&self, replica: PartitionKey) -> Option<Extent>;
+
+    /// `DataPlane::replica_load`; `None` after a panic.
+    fn replica_load(&self, replica: PartitionKey) -> Option<ReplicaLoad>;
+
+    /// `DataPlane::storage_limits`; none after a panic.
+    fn storage_limits(&self) -> StorageLimits;
 
     /// `DataPlane::stopping`.
     fn flush(&self) -> BoxFuture<'_, ()>;

@@ -13,7 +13,7 @@ use rivven_cluster_runtime::StartError;
 use rivven_partition::{PartitionMap, Start};
 use rivven_transport::{LocalIdentity, TaskGroup};
 use tokio::{
-    sync::watch,
+    sync::{Mutex, watch},
     time::{sleep, timeout},
 };
 
@@ -24,6 +24,7 @@ use super::{
     restart::Restart,
     sealed,
 };
+use crate::usage::meter::Meter;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
@@ -32,7 +33,7 @@ const LOG_TARGET: &str = "rivven_cluster::data_plane::host";
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Interval at which the extents of the replicas are written to the data directory, if they have changed.
-const EXTENT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const EXTENT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time limit for releasing the partitions that no other node has taken over, and for the calls of `follow` to return.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +54,8 @@ pub struct PlaneHost {
     pub(super) phase: watch::Sender<Phase>,
     /// Report about the previous end of this node, for its registration.
     pub restart: Arc<Restart>,
-    me: Start,
+    pub(super) meter: Arc<Mutex<Meter>>,
+    pub(super) me: Start,
     path: PathBuf,
 }
 
@@ -93,6 +95,7 @@ impl PlaneHost {
             inventory: watch::Sender::new(inventory),
             phase: watch::Sender::new(Phase::Serving),
             restart: Arc::new(Restart::new((me, intact_since), positions, store, (dir, tasks))),
+            meter: Arc::default(),
             me,
             path,
         })))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rivven_cluster_client::WriteError;
 use rivven_partition::{
     LEVEL_4_KEYS, PartitionCommand, PartitionError, PartitionState, Plan, PlanOptions, Rebalance,
-    RebalanceCommand, Scope, Settings, UncleanElection, grow_with, plan,
+    RebalanceCommand, Scope, Settings, UncleanElection, grow_with, with_room,
 };
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::NodeId;
@@ -52,11 +52,16 @@ impl PartitionManager {
         if let Some(partitions) = change.partitions {
             let context = self.context()?;
             let peers = self.peers()?;
+            let usage = self.source()?.room().await;
             let grow = |state: &PartitionState| {
+                let factor = state
+                    .map()
+                    .topic(name)
+                    .map_or(0, |topic| topic.replication_factor);
                 grow_with(
                     context.config.virtual_nodes,
                     state,
-                    &peers.liveness(state),
+                    &with_room(state, &peers.liveness(state), &usage, factor),
                     name,
                     partitions,
                 )
@@ -112,20 +117,15 @@ impl PartitionManager {
         Ok(self.propose(command).await?.generation())
     }
 
-    /// Plans an even distribution of replicas and leaders. Changes nothing.
+    /// Plans an even distribution of each topic, of bytes and traffic, and of leaders. Changes nothing.
     ///
-    /// Takes a tenth of a second for a million partitions, on a blocking thread.
+    /// Asks the nodes for their sizes; one that does not answer within 3 s keeps its replicas and gets no others. The
+    /// computation takes about a tenth of a second for a million partitions, on a blocking thread.
     ///
     /// # Errors
     /// [`WriteError`]: no node can take replicas, or no quorum answered.
     pub async fn plan(&self, options: &PlanOptions) -> Result<Plan, WriteError> {
-        let raft = self.running()?;
-        let state = self.newest(&raft).await?;
-        let liveness = self.peers()?.liveness(&state);
-        let options = options.clone();
-        let work = move || plan(&state, &liveness, &options);
-        let planned = self.context()?.scan(&self.published, work).await;
-        planned.map_err(WriteError::Partition)
+        self.plan_by(super::sizes::rebalance(options.clone())).await
     }
 
     /// Starts a rebalance with `plan`; the controller carries it out. Returns the id of the rebalance, or `None` if the

@@ -78,10 +78,10 @@ impl HealthFinding {
 
     /// Takes actions that have left their node open. Those that concern the whole cluster stay without one.
     pub(super) fn actions_on(self, node: NodeId, actions: Vec<Action>) -> Self {
-        use ActionKind::{ChangeTopic, ElectLeaders, Recover, RestoreBackup, StopOtherCluster};
+        use ActionKind::{ChangeTopic, ElectLeaders, Rebalance, Recover, RestoreBackup, StopOtherCluster};
 
         self.actions(actions.into_iter().map(|action| match action.kind {
-            ChangeTopic | ElectLeaders | Recover | RestoreBackup | StopOtherCluster => action,
+            ChangeTopic | ElectLeaders | Rebalance | Recover | RestoreBackup | StopOtherCluster => action,
             _ => action.on(node),
         }))
     }

@@ -18,11 +18,13 @@ mod recovery;
 mod releases;
 mod replication;
 mod reported;
+mod room;
 mod services;
 mod speed;
 
 pub(crate) use self::certificates::finding as certificate_finding;
 pub(super) use self::recovery::put_first as put_recovery_first;
+pub(super) use self::room::is_short as is_room_short;
 
 /// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
 /// out of the counts of `group`.
@@ -47,6 +49,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     let mut causes = stopping(survey);
     causes.extend(silent(survey, group));
     causes.extend(reported::of(survey));
+    room::add(survey, &mut causes);
     causes.extend(emptied(survey, group));
     recovery::name_returned(survey, &mut causes);
     causes.extend(certificates::of(survey, now_s));

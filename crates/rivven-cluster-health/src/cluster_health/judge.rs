@@ -50,6 +50,12 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
         tolerance,
         partitions,
         findings,
+        copies: survey
+            .progress
+            .iter()
+            .filter(|row| row.replicas_left > 0)
+            .cloned()
+            .collect(),
         nodes: rows(survey, group.as_ref()),
         topics: built_in::topics(survey),
         groups: built_in::groups(survey),

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
 use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
-use rivven_partition::NodeStatus;
+use rivven_partition::{NodeProgress, NodeStatus, PlanSizes};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
 use rivven_types::NodeId;
@@ -23,7 +23,7 @@ use super::{
 use crate::monitor::Monitor;
 
 /// Time limit of a call. Allows for several lost packets on a slow link.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit of a call to a node that has stopped answering this one.
 const GONE_TIMEOUT: Duration = Duration::from_millis(750);
@@ -56,6 +56,9 @@ pub(super) struct Survey {
     pub(super) farewells: BTreeMap<NodeId, String>,
     /// Findings that the services of the asked node draw from these answers.
     pub(super) of_services: Vec<ServiceFinding>,
+    pub(super) progress: Vec<NodeProgress>,
+    /// Rebalance that could start now, if a node lacks room.
+    pub(super) plan: Option<PlanSizes>,
 }
 
 /// Answer of one node.
@@ -155,7 +158,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             .collect(),
         drained,
         other_directories,
-        of_services: Vec::new(),
+        ..Survey::default()
     }
     .with_cut_links()
     .without_strangers()

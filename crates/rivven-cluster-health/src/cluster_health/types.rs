@@ -6,6 +6,7 @@ use rivven_cluster_runtime::{
     Action, GroupStatus, HealthState, Problem, ProblemKind, ServiceStatus, StateStatus, StoreStatus,
     TopicStatus,
 };
+use rivven_partition::NodeProgress;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,9 @@ pub struct ClusterHealth {
     pub partitions: PartitionHealth,
     /// One finding for each fault, the most important first. Those with the state `healthy` are for information only.
     pub findings: Vec<HealthFinding>,
+    /// Nodes that wait for copies of replicas, because of a move, a rebuild or a refill.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<NodeProgress>,
     /// All members, sorted by id, then addresses at which a founder is missing.
     pub nodes: Vec<NodeHealth>,
     /// Topics with records, by name, according to the nodes that answered. Up to 10 s old.

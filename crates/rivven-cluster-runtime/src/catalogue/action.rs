@@ -90,6 +90,8 @@ pub enum ActionKind {
     AddMemory,
     /// Raise the limit of open files of the node's process.
     RaiseFileLimit,
+    /// Start a rebalance, which moves replicas to nodes with more room.
+    Rebalance,
     /// A kind of a later release. Follow the message.
     #[default]
     #[serde(other)]
@@ -164,6 +166,7 @@ impl Action {
                 format!("topic elect {topics}{loss} --reason WHY")
             }
             Kind::ChangeTopic => format!("topic change {}{}", topic?, self.change_arguments()),
+            Kind::Rebalance => "rebalance start".to_owned(),
             Kind::SaveBackup => "snapshot save FILE".to_owned(),
             Kind::Recover => format!("recover --plan --data-dir {path}"),
             Kind::Start

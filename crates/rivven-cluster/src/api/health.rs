@@ -9,7 +9,7 @@ impl Cluster {
     ///
     /// Asks all members at the same time, for at most two seconds, so any node can answer, also without a quorum,
     /// during an election and before the cluster is founded. Members that do not answer have a row with the cause.
-    /// Costs each member one small call.
+    /// Costs each member a few small calls. If one lacks room, waits up to 0.75 s more for a plan that relieves it.
     ///
     /// ```
     /// # #[tokio::main]
@@ -26,7 +26,8 @@ impl Cluster {
     /// # }
     /// ```
     pub async fn health(&self) -> ClusterHealth {
-        cluster_health::health(&self.0.monitor, &self.0.reporter).await
+        let plan = Box::pin(self.0.duties.offered_plan());
+        cluster_health::health(&self.0.monitor, &self.0.reporter, self.0.duties.progress(), plan).await
     }
 
     /// Measures every member and compares them: disk syncs against the election timeout, round trips and lost packets

@@ -30,5 +30,6 @@ mod revocation;
 mod settings;
 mod sick_plane;
 mod singletons;
+mod sizes;
 mod three_nodes;
 mod transfers;

@@ -1,5 +1,7 @@
 //! [`Pace`]: admits large appends at the rate at which this node commits them.
 
+mod copies;
+
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -7,6 +9,8 @@ use std::{
 
 use rivven_cluster::transport::{FlowControl, FlowPermit};
 use tokio::time::Instant;
+
+pub(super) use self::copies::CopyThrottle;
 
 /// Share of the lag limit that appends may spend in queues.
 const QUEUE_SHARE: u32 = 8;
@@ -18,6 +22,8 @@ const FULL_LINK_LIMITS: u32 = 3;
 /// Large appends in flight.
 #[derive(Debug)]
 pub(super) struct Pace {
+    /// Rate of the copies that run beside them.
+    pub(super) copies: CopyThrottle,
     flow: FlowControl,
     lag_limit: Duration,
     /// Each admitted append holds a clone.
@@ -45,6 +51,7 @@ impl Pace {
     pub(super) fn new(lag_limit: Duration) -> Self {
         let (flow, seen) = Default::default();
         Self {
+            copies: CopyThrottle::default(),
             flow,
             lag_limit,
             seen,

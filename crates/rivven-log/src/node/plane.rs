@@ -10,6 +10,7 @@ use std::{
 
 use rivven_cluster::{
     DataPlane, Extent, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
+    sizes::{ReplicaLoad, StorageLimits},
 };
 use tokio::time::timeout;
 
@@ -168,6 +169,23 @@ impl DataPlane for Log {
         };
         let summary = lock(&replica.state).current()?;
         Some(Extent::new(summary.committed, summary.last))
+    }
+
+    fn replica_load(&self, key: Key) -> Option<ReplicaLoad> {
+        let bytes = lock(&self.replicas.get(key)?.state).summary?.bytes;
+        Some(ReplicaLoad::new(
+            bytes,
+            self.node.get()?.service.bytes_per_second(key),
+        ))
+    }
+
+    fn storage_limits(&self) -> StorageLimits {
+        let mut limits = StorageLimits::default();
+        if let Some(node) = self.node.get() {
+            limits.capacity_bytes = node.service.capacity_bytes();
+            limits.copy_bytes_per_second = Some(node.copy_bytes_per_second()).filter(|rate| *rate < u64::MAX);
+        }
+        limits
     }
 
     async fn started(&self, cluster: &WeakCluster) {

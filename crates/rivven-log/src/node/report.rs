@@ -9,7 +9,7 @@ use super::{
     capacity::Capacity,
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::Limits,
-    service::Advice,
+    service::{Advice, traffic::Stored},
     state::{Node, lock},
     warning::{Forecast, TopicSize},
 };
@@ -66,8 +66,39 @@ impl Report {
             ProblemKind::RetentionIgnored,
             ignored.map(|message| Advice::new(message, [])),
         );
+        service.set_usage(
+            Some(capacity.comfortable_bytes()).filter(|bytes| *bytes < u64::MAX),
+            in_sync(node),
+        );
         service.set_rows(store, topics.into_values().collect());
     }
+}
+
+impl Node {
+    /// Rate at which this node sends stored batches to followers that are behind.
+    pub(super) fn copy_bytes_per_second(&self) -> u64 {
+        let set = self.partitions.assignments().effective().copy_bytes_per_second();
+        set.unwrap_or(self.options.catch_up_bytes_per_second)
+    }
+}
+
+/// Replicas that grow only by appends.
+fn in_sync(node: &Node) -> Vec<Stored> {
+    let map = node.partitions.assignments();
+    let me = node.cluster.me().node;
+    let stored = node.replicas.assigned().into_iter().filter_map(|replica| {
+        let (topic, partition) = replica.key;
+        map.partition_of(topic, partition)?
+            .in_sync()
+            .find(|synced| *synced == me)?;
+        let summary = lock(&replica.state).summary?;
+        Some(Stored {
+            key: replica.key,
+            offsets: summary.start..summary.last.offset,
+            bytes: summary.bytes,
+        })
+    });
+    stored.collect()
 }
 
 /// Figures of the replicas, by topic.

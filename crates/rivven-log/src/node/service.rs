@@ -3,16 +3,21 @@
 //! It has rows and findings. Leaders are handed over, and files are closed, through the data plane; other replicas take
 //! the place of a backup.
 
+pub(super) mod traffic;
+
 use std::{
     collections::BTreeMap,
     sync::{Mutex, PoisonError},
 };
 
 use rivven_cluster::{
-    ProblemKind, StoreStatus, TopicStatus,
+    ProblemKind, StoreStatus, TopicId, TopicStatus,
     advice::Action,
     services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport},
 };
+use tokio::time::Instant;
+
+use self::traffic::{Stored, Traffic};
 
 /// Cause and remedy of a problem, and the steps of that remedy.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +51,8 @@ impl Advice {
 #[derive(Default)]
 struct Reported {
     rows: BuiltInRows,
+    traffic: Traffic,
+    capacity_bytes: Option<u64>,
     /// By code.
     findings: BTreeMap<&'static str, ServiceFinding>,
 }
@@ -61,6 +68,22 @@ impl Records {
         rows.topics = topics;
         rows.limit();
         self.with(|reported| reported.rows = rows);
+    }
+
+    /// Sets the figures by which the cluster places replicas.
+    pub(super) fn set_usage(&self, capacity_bytes: Option<u64>, in_sync: Vec<Stored>) {
+        self.with(|reported| {
+            reported.capacity_bytes = capacity_bytes;
+            reported.traffic.record(Instant::now(), in_sync);
+        });
+    }
+
+    pub(super) fn capacity_bytes(&self) -> Option<u64> {
+        self.with(|reported| reported.capacity_bytes)
+    }
+
+    pub(super) fn bytes_per_second(&self, replica: (TopicId, u32)) -> u64 {
+        self.with(|reported| reported.traffic.bytes_per_second(replica))
     }
 
     /// Reports the problem `kind`, or ends it.

@@ -1,0 +1,89 @@
+//! Reads the sizes of the replicas from the data plane, and tells them to other nodes.
+
+use std::sync::Arc;
+
+use rivven_cluster_runtime::context::Context;
+use rivven_cluster_state::published::Published;
+use rivven_partition::PartitionMap;
+use rivven_transport::Router;
+use tokio::time::{Instant, sleep};
+
+use super::{PlaneHost, host::EXTENT_INTERVAL};
+use crate::usage::{
+    meter::Reading,
+    wire::{AskUsage, Row},
+};
+
+impl PlaneHost {
+    /// Answers the calls for sizes. Also reads them now and then, so that the first caller gets a rate.
+    pub fn serve_usage(
+        self: &Arc<Self>,
+        router: &Router,
+        context: &Arc<Context>,
+        published: &Arc<Published>,
+    ) {
+        let reader = Reader {
+            host: Arc::clone(self),
+            context: Arc::clone(context),
+            published: Arc::clone(published),
+        };
+        router.serve(AskUsage, &reader, async |reader, question| {
+            if question.after.is_none() {
+                reader.refresh().await;
+            }
+            Ok(reader
+                .host
+                .meter
+                .lock()
+                .await
+                .page(question, reader.host.plane.storage_limits()))
+        });
+        self.tasks.spawn(async move {
+            loop {
+                sleep(EXTENT_INTERVAL).await;
+                reader.refresh().await;
+            }
+        });
+    }
+
+    fn read_sizes(&self, map: &PartitionMap) -> Vec<Reading> {
+        let keys: Vec<_> = self.inventory.borrow().keys().collect();
+        let read = |key @ (topic, number)| {
+            let load = self.plane.replica_load(key)?;
+            let partition = map.partition_of(topic, number)?;
+            Some(Reading {
+                row: Row {
+                    key,
+                    bytes: load.bytes,
+                    bytes_per_second: load.bytes_per_second,
+                },
+                is_in_sync: partition.in_sync().any(|node| node == self.me.node),
+                is_settled: partition.move_phase().is_none()
+                    && partition.in_sync().count() == partition.replicas().len(),
+            })
+        };
+        keys.into_iter().filter_map(read).collect()
+    }
+}
+
+#[derive(Clone)]
+struct Reader {
+    host: Arc<PlaneHost>,
+    context: Arc<Context>,
+    published: Arc<Published>,
+}
+
+impl Reader {
+    async fn refresh(&self) {
+        let mut meter = Arc::clone(&self.host.meter).lock_owned().await;
+        if meter.is_recent(Instant::now()) {
+            return;
+        }
+        let map = self.published.read(|state| state.map().clone());
+        let host = Arc::clone(&self.host);
+        let now = Instant::now();
+        self.context
+            .scan(&self.published, move || meter.record(now, host.read_sizes(&map)))
+            .await;
+    }
+}

@@ -1,0 +1,81 @@
+//! Asks the nodes for the sizes of their replicas. Nothing is sent until a decision or an operator needs them.
+
+pub(crate) mod cache;
+pub(crate) mod meter;
+pub(crate) mod wire;
+
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use rivven_cluster_peers::peers::Peers;
+use rivven_cluster_runtime::context::Context;
+use rivven_partition::{InSyncRule, Node, NodeStatus, PartitionMap, ReplicaLoad, Usage};
+use rivven_transport::{CallCtx, CallError};
+use rivven_transport_rpc::internal::lock;
+use rivven_types::NodeId;
+
+use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
+
+/// Number of nodes that are asked at a time, each for one page.
+const MAX_AT_ONCE: usize = 64;
+
+/// Answers of the nodes. One of an earlier release, or whose data plane tells no sizes, is in neither field.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    pub(crate) usage: Usage,
+    /// Nodes that seem to run, and have not answered in time.
+    pub(crate) silent: BTreeSet<NodeId>,
+}
+
+/// Asks all running nodes, with the time limit `limit` for each call.
+pub(crate) async fn ask(
+    context: &Context,
+    peers: &Peers,
+    map: &PartitionMap,
+    detail: Detail,
+    limit: Duration,
+) -> Answers {
+    if map.effective().in_sync() == InSyncRule::LiveReplica {
+        return Answers::default();
+    }
+    let answers = &Mutex::new(Answers::default());
+    let runs = |node: &&Node| node.status != NodeStatus::Removed && peers.may_be_alive(node.id());
+    let nodes: Vec<NodeId> = map.nodes().filter(runs).map(Node::id).collect();
+    let ask_node = |node| async move {
+        let mut question = Question { detail, after: None };
+        // One page more, for replicas that the node has yet to close.
+        for _ in 0..=map.partition_count().div_ceil(MAX_PAGE_REPLICAS) {
+            let answer = context
+                .transport
+                .call::<AskUsage>(node, &question, CallCtx::timeout(limit))
+                .await;
+            let mut answers = lock(answers);
+            let page = match answer {
+                Ok(Some(page)) => page,
+                Ok(None) => return,
+                Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => return,
+                Err(_) => {
+                    answers.silent.insert(node);
+                    return;
+                }
+            };
+            answers.usage.add_node(node, page.node_usage());
+            for row in &page.replicas {
+                answers.usage.add_replica(
+                    map,
+                    node,
+                    row.key,
+                    ReplicaLoad::new(row.bytes, row.bytes_per_second),
+                );
+            }
+            if page.replicas.len() < MAX_PAGE_REPLICAS {
+                return;
+            }
+            question.after = page.replicas.last().map(|row| row.key);
+        }
+    };
+    stream::iter(nodes)
+        .for_each_concurrent(MAX_AT_ONCE, ask_node)
+        .await;
+    std::mem::take(&mut *lock(answers))
+}

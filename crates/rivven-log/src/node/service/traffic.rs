@@ -1,0 +1,115 @@
+//! [`Traffic`]: the rate of appends to each replica, from its growth between upkeeps. No I/O happens here.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use rivven_cluster::TopicId;
+use tokio::time::Instant;
+
+/// Time over which the rate is a mean. A short burst should move no partition.
+const MEMORY: Duration = Duration::from_secs(600);
+
+/// Shortest time of a mean, for a replica that has just arrived.
+const MIN_TIME_MS: u64 = 30_000;
+
+/// Time without an append after which a replica has no traffic. An import that has ended should move nothing.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// Stored records of a replica that is in sync.
+pub(in crate::node) struct Stored {
+    pub(in crate::node) key: (TopicId, u32),
+    pub(in crate::node) offsets: Range<u64>,
+    pub(in crate::node) bytes: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Flow {
+    end: u64,
+    /// Appended bytes, of which the older ones have faded.
+    recent_bytes: u64,
+    /// Time in which they were appended, faded likewise. So a replica has its rate soon after a move.
+    recent_ms: u64,
+    idle: Duration,
+}
+
+#[derive(Default)]
+pub(in crate::node) struct Traffic {
+    at: Option<Instant>,
+    flows: BTreeMap<(TopicId, u32), Flow>,
+}
+
+impl Traffic {
+    /// Takes the figures of an upkeep, and forgets all other replicas. Sizes shrink by retention, so the appended bytes
+    /// are the new records times the mean size of the stored ones.
+    pub(in crate::node) fn record(&mut self, now: Instant, replicas: Vec<Stored>) {
+        let elapsed = self.at.replace(now).map_or(Duration::ZERO, |at| now - at);
+        let fade = |sum: u128| {
+            u64::try_from(sum * MEMORY.as_millis() / (MEMORY + elapsed).as_millis()).unwrap_or(u64::MAX)
+        };
+        let flow = |Stored { key, offsets, bytes }| {
+            let record_bytes = bytes
+                .checked_div(offsets.end.saturating_sub(offsets.start))
+                .unwrap_or(0);
+            let mut flow = Flow {
+                end: offsets.end,
+                ..Flow::default()
+            };
+            if let Some(before) = self.flows.get(&key) {
+                let appended = offsets
+                    .end
+                    .saturating_sub(before.end)
+                    .saturating_mul(record_bytes);
+                flow.recent_bytes = fade(u128::from(before.recent_bytes) + u128::from(appended));
+                flow.recent_ms = fade(u128::from(before.recent_ms) + elapsed.as_millis());
+                flow.idle = if appended == 0 {
+                    before.idle + elapsed
+                } else {
+                    Duration::ZERO
+                };
+            }
+            (key, flow)
+        };
+        self.flows = replicas.into_iter().map(flow).collect();
+    }
+
+    pub(in crate::node) fn bytes_per_second(&self, key: (TopicId, u32)) -> u64 {
+        let flow = self.flows.get(&key).filter(|flow| flow.idle < IDLE);
+        flow.map_or(0, |flow| {
+            flow.recent_bytes.saturating_mul(1_000) / flow.recent_ms.max(MIN_TIME_MS)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steady_appends_give_their_rate_although_retention_keeps_the_size() {
+        let key = (TopicId(1), 0);
+        let mut traffic = Traffic::default();
+        let began = Instant::now();
+        for step in 0..6 {
+            let offsets = step * 100..step * 100 + 500;
+            traffic.record(
+                began + Duration::from_secs(step * 10),
+                vec![Stored {
+                    key,
+                    offsets,
+                    bytes: 50_000,
+                }],
+            );
+        }
+        assert!((990..=1_000).contains(&traffic.bytes_per_second(key)));
+        traffic.record(
+            began + 2 * IDLE,
+            vec![Stored {
+                key,
+                offsets: 500..1_000,
+                bytes: 50_000,
+            }],
+        );
+        assert_eq!(traffic.bytes_per_second(key), 0);
+        traffic.record(began + Duration::from_secs(3_600), Vec::new());
+        assert!(traffic.flows.is_empty());
+    }
+}
