@@ -11,6 +11,7 @@ mod health;
 mod keys;
 mod locks;
 mod membership;
+mod placement;
 mod quotas;
 mod snapshot;
 mod states;
@@ -30,7 +31,7 @@ pub use self::{
     authorities::*, backup::*, certificates::*, drain::*, features::*, health::*, keys::*, membership::*,
     quotas::*, snapshot::*, tokens::*,
 };
-pub use self::{locks::*, states::*, transactions::*};
+pub use self::{locks::*, placement::*, states::*, transactions::*};
 
 /// Header with the log index that the answering node had applied when it answered.
 pub const APPLIED_INDEX_HEADER: &str = "x-rivven-applied-index";
@@ -172,58 +173,6 @@ pub struct ChangeTopicBody {
     /// Settings by key; `null` removes a setting.
     #[serde(default)]
     pub settings: BTreeMap<String, Option<String>>,
-}
-
-/// Answer of `GET /v1/rebalance`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RebalanceBody {
-    /// Running rebalance; `null` if there is none.
-    pub rebalance: Option<RebalanceStateBody>,
-}
-
-/// Progress of a rebalance. Counts are in partitions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RebalanceStateBody {
-    /// Id of the rebalance.
-    pub id: u64,
-    /// `filling`, `running`, `paused` or `cancelling`.
-    pub status: String,
-    /// Total number of moves.
-    pub moves: u32,
-    /// Moves that have not started.
-    pub queued: u32,
-    /// Moves in progress.
-    pub active: u32,
-    /// Completed moves, without those that were undone.
-    pub done: u32,
-    /// Moves that were dropped because the partition changed in another way.
-    pub dropped: u32,
-}
-
-/// Answer of `GET /v1/rebalance/plan`, and of `POST /v1/rebalance` with the plan that was started.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PlanBody {
-    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<u64>,
-    /// Generation of the assignments that the plan is based on.
-    pub against: u64,
-    /// Partitions that get other replicas or another preferred leader.
-    pub partitions: u64,
-    /// Number of replicas that are copied.
-    pub replica_moves: u64,
-    /// Lowest number of copies that reaches the same distribution.
-    pub lower_bound: u64,
-    /// Planned copies divided by that lowest number.
-    pub ratio: f64,
-    /// Partitions whose preferred leader changes.
-    pub leader_moves: u64,
-    /// Replicas that should move, but cannot.
-    pub stuck: u64,
-    /// Replicas of the fullest node divided by the mean, before and after.
-    pub replicas_max_over_mean: (f64, f64),
-    /// Preferred leaders of the fullest node divided by the mean, before and after.
-    pub leaders_max_over_mean: (f64, f64),
 }
 
 /// Answer of `GET /v1/nodes`.

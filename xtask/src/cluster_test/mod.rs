@@ -9,6 +9,7 @@ mod disks;
 mod facts;
 mod fail_over;
 mod foreign_nodes;
+mod fourth_node;
 pub(crate) mod hosts;
 mod idle_strangers;
 mod kafka;

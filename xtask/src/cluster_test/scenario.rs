@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use super::{
     addresses, client, clocks,
     context::Context,
-    cuts, disks, fail_over, foreign_nodes,
+    cuts, disks, fail_over, foreign_nodes, fourth_node,
     hosts::{Capability, DISK_MB},
     idle_strangers, kafka, kill_leader, members, monitoring, nemesis,
     nemesis::Extra,
@@ -94,6 +94,9 @@ pub(super) enum Scenario {
     /// Prometheus scrapes nodes with records: the queries of the dashboard give the true figures, and lag, a full disk and
     /// lost nodes fire their alerts until they end
     Monitoring,
+    /// a fourth node joins three with topics that differ a thousandfold: a rebalance leaves no node with over 1.1 times
+    /// the mean, copies at most 1.2 times what must move, and at most doubles the p99 of appends
+    FourthNode,
     /// nodes of the previous release restart one by one with this one, and back, under load: no write fails
     Upgrade,
     /// the same with nodes of commit 210dbfa
@@ -116,7 +119,8 @@ impl Scenario {
         help.map_or_else(String::new, ToString::to_string)
     }
 
-    /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs.
+    /// Returns `false` if the scenario runs only when it is named, because it builds or needs further programs, or
+    /// takes long.
     pub(super) const fn runs_by_default(self) -> bool {
         self.earlier_release().is_none()
             && !matches!(
@@ -131,6 +135,7 @@ impl Scenario {
                     | Self::UnderLoad
                     | Self::EtcdUnderLoad
                     | Self::KafkaClients
+                    | Self::FourthNode
                     | Self::Monitoring
             )
     }
@@ -145,6 +150,7 @@ impl Scenario {
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
+                | Self::FourthNode
                 | Self::Monitoring
         ) {
             true => 2 * DISK_MB,
@@ -244,6 +250,7 @@ impl Scenario {
             Self::UnderLoad => nemesis::under_load::run(context).await,
             Self::EtcdUnderLoad => nemesis::under_load::run_etcd(context).await,
             Self::KafkaClients => kafka::run(context).await,
+            Self::FourthNode => fourth_node::run(context).await,
             Self::Monitoring => monitoring::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
             Self::UpgradeRecords => upgrade::records::run(context).await,

@@ -144,6 +144,8 @@ impl From<WriteError> for ApiError {
             WriteError::Partition(
                 P::TopicExists { .. }
                 | P::NotEnoughNodes { .. }
+                | P::InvalidMove { .. }
+                | P::NoRoom { .. }
                 | P::StalePlan { .. }
                 | P::RebalanceUnderWay { .. }
                 | P::RebalanceStatus { .. },

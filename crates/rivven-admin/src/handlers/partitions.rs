@@ -18,7 +18,7 @@ use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQ
 use crate::{
     api::{
         AssignmentsBody, ChangeTopicBody, ChangedBody, CreatedTopicBody, NewTopicBody, PartitionBody,
-        PlanBody, PositionBody, PositionsBody, RebalanceBody, RebalanceStateBody, TopicBody, TopicsBody,
+        PositionBody, PositionsBody, ProgressBody, RebalanceStateBody, SizedPlanBody, TopicBody, TopicsBody,
         UncleanElectionBody, UncleanElectionsBody,
     },
     error::ApiError,
@@ -259,7 +259,12 @@ pub(crate) fn positions(params: &mut Params<'_>) -> Prepared<PositionsBody> {
     })
 }
 
-pub(crate) fn rebalance(cluster: &Cluster) -> RebalanceBody {
+pub(crate) fn rebalance(_: &mut Params<'_>) -> Prepared<ProgressBody> {
+    answer(async |api| Ok(progress(&api.cluster).await))
+}
+
+async fn progress(cluster: &Cluster) -> ProgressBody {
+    let nodes = cluster.partitions().progress().await;
     let running = cluster.partitions().rebalance();
     let rebalance = running.map(|running| RebalanceStateBody {
         id: running.id,
@@ -270,15 +275,15 @@ pub(crate) fn rebalance(cluster: &Cluster) -> RebalanceBody {
         done: running.done,
         dropped: running.dropped(),
     });
-    RebalanceBody { rebalance }
+    ProgressBody { rebalance, nodes }
 }
 
-pub(crate) fn plan_rebalance(params: &mut Params<'_>) -> Prepared<PlanBody> {
+pub(crate) fn plan_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
     let options = PlanQuery::take(&mut params.query)?;
     answer(async move |api| Ok(plan_body(&options.plan(&api.cluster).await?, None)))
 }
 
-pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<PlanBody> {
+pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
     let options = PlanQuery::take(&mut params.query)?;
     answer(async move |api| {
         let plan = options.plan(&api.cluster).await?;
@@ -301,6 +306,14 @@ struct PlanQuery {
     options: PlanOptions,
     /// Topics, or single partitions, that are not moved.
     pins: Vec<(String, Option<u32>)>,
+    single: Option<SingleMove>,
+}
+
+/// Move of one replica, in place of a whole rebalance.
+struct SingleMove {
+    partition: PartitionName,
+    from: NodeId,
+    to: NodeId,
 }
 
 impl PlanQuery {
@@ -312,7 +325,7 @@ impl PlanQuery {
         };
         let exclude = words(query.take("exclude")).into_iter();
         let exclude: Result<_, _> = exclude.map(|word| word.parse::<NodeId>()).collect();
-        let pins: Option<_> = words(query.take("pin")).into_iter().map(pin).collect();
+        let pins: Option<Vec<_>> = words(query.take("pin")).into_iter().map(pin).collect();
         let (Ok(exclude), Some(pins)) = (exclude, pins) else {
             return Err(ApiError::bad_request(
                 "bad-parameter",
@@ -327,11 +340,40 @@ impl PlanQuery {
             zones: query.take_choice("zones", &zones)?,
             ..PlanOptions::default()
         };
-        Ok(Self { options, pins })
+        let partition = query.take_parsed("move", "a partition such as orders/3")?;
+        let has_options = options != PlanOptions::default() || !pins.is_empty();
+        let single = match (partition, query.take_number("from")?, query.take_number("to")?) {
+            (None, None, None) => None,
+            (Some(partition), Some(from), Some(to)) if !has_options => {
+                Some(SingleMove { partition, from, to })
+            }
+            _ => {
+                return Err(ApiError::bad_request(
+                    "bad-parameter",
+                    "the move of one replica takes `move`, `from` and `to`, and no other parameter",
+                    "write ?move=orders/3&from=1&to=4",
+                ));
+            }
+        };
+        Ok(Self {
+            options,
+            pins,
+            single,
+        })
     }
 
     async fn plan(self, cluster: &Cluster) -> Result<Plan, ApiError> {
-        let Self { mut options, pins } = self;
+        let Self {
+            mut options,
+            pins,
+            single,
+        } = self;
+        if let Some(SingleMove { partition, from, to }) = single {
+            let partitions = cluster.partitions();
+            return Ok(partitions
+                .plan_move(&partition.topic, partition.number, from, to)
+                .await?);
+        }
         let map = cluster.partitions().assignments();
         for (name, partition) in pins {
             let topic = map.topic(&name).ok_or_else(|| unknown_topic(&name))?;
@@ -369,18 +411,20 @@ fn unknown_topic(name: &str) -> ApiError {
     )
 }
 
-fn plan_body(plan: &Plan, id: Option<u64>) -> PlanBody {
+fn plan_body(plan: &Plan, id: Option<u64>) -> SizedPlanBody {
     let summary = plan.summary();
-    PlanBody {
+    SizedPlanBody {
         id,
         against: plan.against(),
         partitions: summary.partitions,
         replica_moves: summary.replica_moves,
         lower_bound: summary.lower_bound,
-        ratio: summary.ratio(),
+        // JSON has no infinity, and a plan for even sizes can have copies that even counts do not need.
+        ratio: summary.ratio().min(summary.replica_moves.max(1) as f64),
         leader_moves: summary.leader_moves,
         stuck: summary.stuck,
         replicas_max_over_mean: (summary.replicas.before, summary.replicas.after),
         leaders_max_over_mean: (summary.leaders.before, summary.leaders.after),
+        sizes: summary.sizes.clone(),
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     error::{BYTES, EVENT_STREAM, ErrorBody, JSON, TEXT},
     handlers::{
         Raw, authorities, certificates, cluster, drain, keys, map_view, members, nodes, page, partitions,
-        quotas, snapshot, tokens, view, watch,
+        quotas, snapshot, tokens, watch,
     },
     handlers::{assignment_watch, leases, locks, long_poll, openapi, states, txn},
     health::{self, PROMETHEUS},
@@ -198,12 +198,12 @@ endpoints! {
         partitions::elect_unclean, "partition.elect-unclean";
     /// Ask the replicas of a partition where their data ends.
     POSITIONS: GET "/v1/positions", View, CORE_READ, () => PositionsBody, partitions::positions;
-    /// Read the progress of the rebalance.
-    REBALANCE: GET "/v1/rebalance", View, CORE_READ, () => RebalanceBody, |_| view(partitions::rebalance);
+    /// Read the progress of the rebalance, and of all other copies of replicas.
+    REBALANCE: GET "/v1/rebalance", View, CORE_READ, () => ProgressBody, partitions::rebalance;
     /// List the moves that a rebalance would make.
-    PLAN_REBALANCE: GET "/v1/rebalance/plan", View, CORE_READ, () => PlanBody, partitions::plan_rebalance;
-    /// Plan and start a rebalance of partitions across nodes.
-    START_REBALANCE: POST "/v1/rebalance", Manage, CORE_WRITE, () => PlanBody,
+    PLAN_REBALANCE: GET "/v1/rebalance/plan", View, CORE_READ, () => SizedPlanBody, partitions::plan_rebalance;
+    /// Plan and start a rebalance of partitions across nodes, or the move of one replica.
+    START_REBALANCE: POST "/v1/rebalance", Manage, CORE_WRITE, () => SizedPlanBody,
         partitions::start_rebalance, "rebalance.start";
     /// Pause a running rebalance.
     PAUSE_REBALANCE: POST "/v1/rebalance/{id}/pause", Manage, CORE_WRITE, () => ChangedBody,

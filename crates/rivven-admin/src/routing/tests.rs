@@ -76,6 +76,8 @@ fn invalid_requests_are_refused_with_their_status() {
             POST /v1/members/4/promote?role=voter, DELETE /v1/members/4?plan=maybe,
             GET /v1/rebalance/plan?exclude=three, GET /v1/rebalance/plan?replace_down=yes,
             GET /v1/rebalance/plan?pin=orders/x, GET /v1/rebalance/plan?zones=soft,
+            POST /v1/rebalance?move=orders/3&to=4, POST /v1/rebalance?move=orders&from=1&to=4,
+            POST /v1/rebalance?from=1&to=4, POST /v1/rebalance?move=orders/3&from=1&to=4&exclude=2,
             POST /v1/unclean-elections?topic=a&partition=0&node=1, PUT /v1/nodes/3/weight,
             PUT /v1/nodes/3/weight?percent=70000
         400 bad-encoding: GET /v1/kv/%zz

@@ -165,6 +165,8 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &["rebalance plan --exclude 3", "rebalance plan --replace-down"],
     ),
     ("rebalance start", &["rebalance start --exclude 3 --pin payments"]),
+    ("rebalance move", &["rebalance move orders/3 --from 1 --to 4"]),
+    ("rebalance rate", &["rebalance rate 20MiB", "rebalance rate auto"]),
     ("rebalance status", &["rebalance status"]),
     ("rebalance pause", &["rebalance pause 7"]),
     ("rebalance resume", &["rebalance resume 7"]),

@@ -4,6 +4,7 @@
 mod escape;
 mod list;
 pub(crate) mod progress;
+pub(crate) mod sizes;
 mod style;
 
 use std::{

@@ -7,17 +7,20 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use comfy_table::Table;
-use rivven_admin::PlanBody;
-use rivven_cluster::NodeId;
+use rivven_admin::{SizedPlanBody, internal::endpoints};
+use rivven_cluster::{NodeId, sizes::NodeProgress};
 
 use self::drain::{DrainArgs, ResumeArgs};
 use super::{
     args::{AskArgs, ChangeArgs},
     failure::{Failure, not_written},
-    output::{Output, joined, table},
+    output::{Output, joined, sizes, table},
     typed::trimmed,
 };
 use crate::client::percent_encoded;
+
+/// Setting that `rebalance rate` changes.
+const COPY_RATE: &str = "copy-bytes-per-second";
 
 /// Goal of a rebalance.
 #[derive(Clone, Debug, Args)]
@@ -49,7 +52,20 @@ pub(crate) enum RebalanceCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Show the progress of the running rebalance.
+    /// Move the replica of one partition to another node, as a rebalance of its own.
+    Move(MoveArgs),
+    /// Set the rate at which each node sends data to replicas that move or catch up. Applies at once.
+    ///
+    /// This is the setting `copy-bytes-per-second`. It stays after the rebalance. A replica catches up only if the rate
+    /// exceeds that of its appends.
+    Rate {
+        /// Size per second, such as 20MiB; `unlimited`; or `auto` for the default of 100MiB.
+        #[arg(value_parser = trimmed::<String>)]
+        size: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Show the progress of the running rebalance, and the bytes, rate and time left of all copies.
     Status {
         #[command(flatten)]
         ask: AskArgs,
@@ -60,6 +76,25 @@ pub(crate) enum RebalanceCommand {
     Resume(ControlArgs),
     /// Return every partition to the replicas that it had before the rebalance.
     Cancel(ControlArgs),
+}
+
+/// Replica to move.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// Partition, such as `orders/3`.
+    #[arg(value_name = "TOPIC/N", value_parser = trimmed::<String>)]
+    partition: String,
+    /// Node that has the replica.
+    #[arg(long, value_name = "ID", value_parser = trimmed::<NodeId>)]
+    from: NodeId,
+    /// Node that is to get it.
+    #[arg(long, value_name = "ID", value_parser = trimmed::<NodeId>)]
+    to: NodeId,
+    /// Show the bytes and the time, and change nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
 }
 
 /// Running rebalance.
@@ -103,31 +138,39 @@ pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(
     match command {
         RebalanceCommand::Plan { goal, ask } => {
             let query = query(&goal);
-            let plan = ask.ask(async |client| client.plan(&query).await)?;
-            if out.json(&plan) {
-                return Ok(());
-            }
-            out.table(plan_table(&plan));
+            let plan = ask.ask(async |client| client.call(endpoints::PLAN_REBALANCE.query(&query)).await)?;
+            show_plan(&plan, out);
         }
-        RebalanceCommand::Start { goal, change } => {
-            let query = query(&goal);
-            let plan = change.ask(async |client| client.start_rebalance(&query).await)?;
-            if out.json(&plan) {
-                return Ok(());
+        RebalanceCommand::Start { goal, change } => start(&query(&goal), &change, out)?,
+        RebalanceCommand::Move(MoveArgs {
+            partition,
+            from,
+            to,
+            plan,
+            change,
+        }) => {
+            let query = format!("move={}&from={from}&to={to}", percent_encoded(&partition));
+            if !plan {
+                return start(&query, &change, out);
             }
-            out.table(plan_table(&plan));
-            match plan.id {
-                Some(id) => out.line(format_args!("started rebalance {id}")),
-                None => out.line("nothing is to be moved"),
-            }
+            let plan =
+                change.ask(async |client| client.call(endpoints::PLAN_REBALANCE.query(&query)).await)?;
+            show_plan(&plan, out);
+        }
+        RebalanceCommand::Rate { size, change } => {
+            let size = size.trim_end_matches("/s");
+            let setting = || (COPY_RATE.to_owned(), (size != "auto").then(|| size.to_owned()));
+            let changed = change.ask(async |client| client.configure([setting()].into()).await)?;
+            out.done(&changed, format_args!("{COPY_RATE} is {size}"));
         }
         RebalanceCommand::Status { ask } => {
-            let status = ask.ask(async |client| client.rebalance().await)?;
+            let status = ask.ask(async |client| client.call(endpoints::REBALANCE).await)?;
             if out.json(&status) {
                 return Ok(());
             }
             let Some(running) = status.rebalance else {
                 out.line("no rebalance is under way");
+                show_copies(&status.nodes, out);
                 return Ok(());
             };
             let mut table = table([
@@ -149,12 +192,43 @@ pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(
             let row = [running.id.to_string(), running.status];
             table.add_row(row.into_iter().chain(counts.map(|count| count.to_string())));
             out.table(table);
+            show_copies(&status.nodes, out);
         }
         RebalanceCommand::Pause(args) => control(&args, "pause", out)?,
         RebalanceCommand::Resume(args) => control(&args, "resume", out)?,
         RebalanceCommand::Cancel(args) => control(&args, "cancel", out)?,
     }
     Ok(())
+}
+
+fn start(query: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
+    let plan = change.ask(async |client| client.call(endpoints::START_REBALANCE.query(query)).await)?;
+    show_plan(&plan, out);
+    match plan.id {
+        _ if out.is_json() => {}
+        Some(id) => out.line(format_args!("started rebalance {id}")),
+        None => out.line("nothing is to be moved"),
+    }
+    Ok(())
+}
+
+fn show_plan(plan: &SizedPlanBody, out: &mut Output) {
+    if out.json(plan) {
+        return;
+    }
+    out.table(plan_table(plan));
+    if let Some(planned) = &plan.sizes {
+        out.line("");
+        out.table(sizes::planned_nodes(planned));
+        out.line(format_args!("\n{}", sizes::cost(planned)));
+    }
+}
+
+fn show_copies(nodes: &[NodeProgress], out: &mut Output) {
+    if let Some(table) = sizes::copies(nodes) {
+        out.line("");
+        out.table(table);
+    }
 }
 
 fn control(args: &ControlArgs, action: &str, out: &mut Output) -> Result<(), Failure> {
@@ -262,7 +336,7 @@ fn query(goal: &GoalArgs) -> String {
     query.join("&")
 }
 
-fn plan_table(plan: &PlanBody) -> Table {
+fn plan_table(plan: &SizedPlanBody) -> Table {
     let mut table = table([
         "PARTITIONS",
         "COPIES",

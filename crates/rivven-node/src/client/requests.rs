@@ -312,17 +312,19 @@ impl AdminClient {
 
     /// Plans a rebalance. `query` has the parameters of the admin API, such as `exclude=3`.
     pub async fn plan(&mut self, query: &str) -> Result<PlanBody, ClientError> {
-        self.call(endpoints::PLAN_REBALANCE.query(query)).await
+        self.call(endpoints::PLAN_REBALANCE.query(query).answering())
+            .await
     }
 
     /// Plans a rebalance like [`Self::plan`], and starts it.
     pub async fn start_rebalance(&mut self, query: &str) -> Result<PlanBody, ClientError> {
-        self.call(endpoints::START_REBALANCE.query(query)).await
+        self.call(endpoints::START_REBALANCE.query(query).answering())
+            .await
     }
 
     /// Progress of the running rebalance.
     pub async fn rebalance(&mut self) -> Result<RebalanceBody, ClientError> {
-        self.call(endpoints::REBALANCE).await
+        self.call(endpoints::REBALANCE.answering()).await
     }
 
     /// Controls a rebalance; `action` is `pause`, `resume` or `cancel`.

@@ -32,6 +32,7 @@ mod memory;
 mod monitoring;
 mod operating;
 mod output;
+mod placement;
 mod proxy;
 mod quotas;
 mod records;

@@ -203,6 +203,10 @@ fn wide_columns(node: &NodeHealth) -> [String; 3] {
 pub(super) fn lasting(health: &HealthBody) -> HealthBody {
     let mut health = health.clone();
     health.at_s = 0;
+    for copy in &mut health.copies {
+        copy.bytes_per_second = 0;
+        copy.seconds_left = None;
+    }
     for node in &mut health.nodes {
         node.round_trip_us = None;
         node.lag = None;

@@ -6,7 +6,11 @@ use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::GroupStatus;
 
-use crate::cli::output::{joined, printable, table};
+use crate::cli::output::{
+    joined, printable,
+    sizes::{copies, size},
+    table,
+};
 
 /// Most topics or groups that are shown without `-o wide`. Those with the most lag come first.
 const MAX_ROWS: usize = 10;
@@ -31,6 +35,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
     });
     let most = if is_wide { usize::MAX } else { MAX_ROWS };
     let tables = [
+        copies(&health.copies),
         filled(
             ["STORE OF NODE", "USED", "FREE", "DISK"],
             stores.collect(),
@@ -84,12 +89,4 @@ fn filled<const N: usize>(header: [&str; N], rows: Vec<[String; N]>, most: usize
         table.add_row([format!("{} more with -o wide", count - most)]);
     }
     (count > 0).then_some(table)
-}
-
-fn size(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip([10, 20, 30, 40]);
-    match units.take_while(|(_, bits)| bytes >> bits > 0).last() {
-        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
-        None => format!("{bytes} B"),
-    }
 }

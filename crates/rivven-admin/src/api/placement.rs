@@ -1,0 +1,101 @@
+//! Plans and progress of rebalances.
+//!
+//! The bodies with sizes extend two that can get no new fields, and keep their names in the OpenAPI document.
+
+use rivven_cluster::partition::{NodeProgress, PlanSizes};
+use serde::{Deserialize, Serialize};
+
+/// Answer of `GET /v1/rebalance`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceBody {
+    /// Running rebalance; `null` if there is none.
+    pub rebalance: Option<RebalanceStateBody>,
+}
+
+/// Progress of a rebalance. Counts are in partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalanceStateBody {
+    /// Id of the rebalance.
+    pub id: u64,
+    /// `filling`, `running`, `paused` or `cancelling`.
+    pub status: String,
+    /// Total number of moves.
+    pub moves: u32,
+    /// Moves that have not started.
+    pub queued: u32,
+    /// Moves in progress.
+    pub active: u32,
+    /// Completed moves, without those that were undone.
+    pub done: u32,
+    /// Moves that were dropped because the partition changed in another way.
+    pub dropped: u32,
+}
+
+/// Answer of `GET /v1/rebalance/plan`, and of `POST /v1/rebalance` with the plan that was started.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PlanBody {
+    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Generation of the assignments that the plan is based on.
+    pub against: u64,
+    /// Partitions that get other replicas or another preferred leader.
+    pub partitions: u64,
+    /// Number of replicas that are copied.
+    pub replica_moves: u64,
+    /// Lowest number of copies that reaches the same distribution.
+    pub lower_bound: u64,
+    /// Planned copies divided by that lowest number.
+    pub ratio: f64,
+    /// Partitions whose preferred leader changes.
+    pub leader_moves: u64,
+    /// Replicas that should move, but cannot.
+    pub stuck: u64,
+    /// Replicas of the fullest node divided by the mean, before and after.
+    pub replicas_max_over_mean: (f64, f64),
+    /// Preferred leaders of the fullest node divided by the mean, before and after.
+    pub leaders_max_over_mean: (f64, f64),
+}
+
+/// Answer of `GET /v1/rebalance`: a [`RebalanceBody`] with the bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "RebalanceBody")]
+#[non_exhaustive]
+pub struct ProgressBody {
+    /// Running rebalance; `null` if there is none.
+    pub rebalance: Option<RebalanceStateBody>,
+    /// Nodes that report sizes, with all copies to them, also those outside a rebalance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<NodeProgress>,
+}
+
+/// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`] with the bytes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename = "PlanBody")]
+#[non_exhaustive]
+pub struct SizedPlanBody {
+    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Generation of the assignments that the plan is based on.
+    pub against: u64,
+    /// Partitions that get other replicas or another preferred leader.
+    pub partitions: u64,
+    /// Number of replicas that are copied.
+    pub replica_moves: u64,
+    /// Lowest number of copies that reaches the same distribution.
+    pub lower_bound: u64,
+    /// Planned copies divided by that lowest number.
+    pub ratio: f64,
+    /// Partitions whose preferred leader changes.
+    pub leader_moves: u64,
+    /// Replicas that should move, but cannot.
+    pub stuck: u64,
+    /// Replicas of the fullest node divided by the mean, before and after.
+    pub replicas_max_over_mean: (f64, f64),
+    /// Preferred leaders of the fullest node divided by the mean, before and after.
+    pub leaders_max_over_mean: (f64, f64),
+    /// Bytes and time; missing if no node reports sizes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sizes: Option<PlanSizes>,
+}

@@ -1,0 +1,68 @@
+//! Bytes, rates and times of plans and of their progress.
+
+use comfy_table::Table;
+use rivven_cluster::partition::{NodeProgress, PlanSizes};
+
+use super::table;
+
+pub(crate) fn size(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip([10, 20, 30, 40]);
+    match units.take_while(|(_, bits)| bytes >> bits > 0).last() {
+        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+fn time(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds.div_ceil(60)),
+        _ => format!("{:.1} h", seconds as f64 / 3_600.0),
+    }
+}
+
+/// Effect of a plan on each node.
+pub(crate) fn planned_nodes(sizes: &PlanSizes) -> Table {
+    let mut table = table(["NODE", "SIZE", "CAPACITY", "TRAFFIC PER SECOND"]);
+    for node in &sizes.nodes {
+        table.add_row([
+            node.node.to_string(),
+            format!("{} -> {}", size(node.bytes_before), size(node.bytes_after)),
+            node.capacity_bytes.map_or_else(|| "-".to_owned(), size),
+            format!("{} -> {}", size(node.traffic_before), size(node.traffic_after)),
+        ]);
+    }
+    table
+}
+
+/// Cost of a plan, in one line.
+pub(crate) fn cost(sizes: &PlanSizes) -> String {
+    let copied = format!("copies {}", size(sizes.copied_bytes));
+    match sizes.bytes_per_second.zip(sizes.seconds) {
+        Some((rate, seconds)) => format!("{copied} at up to {}/s, in {} or more", size(rate), time(seconds)),
+        None => copied,
+    }
+}
+
+/// Nodes that wait for copies; `None` if there are none.
+pub(crate) fn copies(nodes: &[NodeProgress]) -> Option<Table> {
+    let mut table = table([
+        "COPIES TO NODE",
+        "REPLICAS",
+        "STORED",
+        "LEFT",
+        "RATE",
+        "TIME LEFT",
+    ]);
+    for node in nodes.iter().filter(|node| node.replicas_left > 0) {
+        table.add_row([
+            node.node.to_string(),
+            node.replicas_left.to_string(),
+            size(node.bytes),
+            size(node.bytes_left),
+            format!("{}/s", size(node.bytes_per_second)),
+            node.seconds_left.map_or_else(|| "-".to_owned(), time),
+        ]);
+    }
+    (!table.is_empty()).then_some(table)
+}
