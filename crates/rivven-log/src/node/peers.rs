@@ -10,10 +10,11 @@ use rivven_cluster::{
     NodeId,
     transport::{CallCtx, Method},
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::{
     metrics::CATCH_UP_BYTES,
+    pace::CopyThrottle,
     state::{Due, Leading, Node, Queues, lock},
 };
 use crate::{
@@ -29,6 +30,7 @@ const MAX_LIVE_CALLS: usize = 4;
 const LIVE_BYTES: usize = 2 << 20;
 
 /// Maximum number of calls of [`CatchUp`] in flight to one node, each with one piece of at most [`Batch::MAX_BYTES`].
+/// Pieces that appends wait for have as many of their own.
 const MAX_CATCH_UP_CALLS: usize = 8;
 
 /// Timeout of a call on an idle line. A follower gets no other piece meanwhile, so a lost call must end soon.
@@ -104,25 +106,42 @@ fn queue_stored(node: &Arc<Node>, due: &Due, order: Order, is_awaited: bool) {
     let replica = Arc::clone(&due.replica);
     let peer = due.to.node;
     let work = (Due { replica, ..*due }, order);
-    let push = |queue: &mut VecDeque<_>| match is_awaited {
-        true => queue.push_front(work),
-        false => queue.push_back(work),
-    };
-    if enqueue(&node.catching_up, peer, MAX_CATCH_UP_CALLS, push) {
-        node.tasks.spawn(send_stored(Arc::clone(node), peer));
+    if enqueue(
+        stored_queues(node, is_awaited),
+        peer,
+        MAX_CATCH_UP_CALLS,
+        |queue| queue.push_back(work),
+    ) {
+        node.tasks.spawn(send_stored(Arc::clone(node), peer, is_awaited));
+    }
+}
+
+const fn stored_queues(node: &Node, is_awaited: bool) -> &Queues<(Due, Order)> {
+    if is_awaited {
+        &node.awaited
+    } else {
+        &node.catching_up
     }
 }
 
 /// Reads and sends pieces for `peer`, until none is due.
-async fn send_stored(node: Arc<Node>, peer: NodeId) {
-    while let Some((due, order)) = dequeue(&node.catching_up, peer, true) {
+async fn send_stored(node: Arc<Node>, peer: NodeId, is_awaited: bool) {
+    while let Some((due, order)) = dequeue(stored_queues(&node, is_awaited), peer, true) {
+        let is_urgent =
+            |leading: &mut Leading| leading.core.awaits(due.to) || leading.status.borrow().are_too_few;
+        let is_throttled = !is_awaited && due.replica.leading(due.epoch, is_urgent) == Some(false);
+        let max_bytes = match is_throttled {
+            true => CopyThrottle::piece_bytes(node.copy_bytes_per_second()).min(MAX_READ_BYTES),
+            false => MAX_READ_BYTES,
+        };
         let mut answer = Answer::Refused;
-        if let Some(content) = stored_content(&node, &due, order).await {
+        if let Some(content) = stored_content(&node, &due, order, max_bytes).await {
             metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
-            let is_urgent =
-                |leading: &mut Leading| leading.core.awaits(due.to) || leading.status.borrow().are_too_few;
-            if due.replica.leading(due.epoch, is_urgent) == Some(false) {
-                sleep_until(reserve(&node, content.size())).await;
+            if is_throttled {
+                node.pace
+                    .copies
+                    .admit(content.size(), || node.copy_bytes_per_second())
+                    .await;
             }
             let bytes = match content {
                 Content::Batches { .. } => content.size(),
@@ -152,7 +171,7 @@ async fn call<M: Method>(
     response.ok()
 }
 
-async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Content> {
+async fn stored_content(node: &Arc<Node>, due: &Due, order: Order, max_bytes: usize) -> Option<Content> {
     let epoch = due.epoch;
     due.replica.leading(epoch, |_| ())?;
     let offset = order.after.map_or(0, |after| after.offset);
@@ -164,7 +183,7 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
         let Some(after) = order.after else {
             return Ok(Some(storage.beginning()));
         };
-        let mut batches = storage.read(after.offset, MAX_READ_BYTES)?;
+        let mut batches = storage.read(after.offset, max_bytes)?;
         if let Some(lost) = batches.first().filter(|batch| batch.is_placeholder()) {
             // The follower may have the first of these records.
             batches = storage
@@ -184,15 +203,6 @@ async fn stored_content(node: &Arc<Node>, due: &Due, order: Order) -> Option<Con
     let placeholder = move |storage: &Storage| storage.placeholder(lost).filter(|_| storage.is_in(epoch));
     let batches = vec![node.inspect(&due.replica, placeholder).await??];
     Some(Content::Batches { after, batches })
-}
-
-/// Takes `bytes` from the rate for catching up, and returns the time at which they may be sent.
-fn reserve(node: &Node, bytes: usize) -> Instant {
-    let rate = node.options.catch_up_bytes_per_second;
-    let mut until = lock(&node.throttled_until);
-    let begins = Instant::now().max(*until);
-    *until = begins + Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate);
-    begins
 }
 
 fn address(due: &Due, order: Order, content: Content) -> Addressed {

@@ -60,7 +60,7 @@ pub struct LogOptions {
     /// 3 s.
     pub stall_limit: Duration,
     /// Rate at which this node sends stored batches to followers that are behind. Default: 100 MiB/s. They catch up only
-    /// if it exceeds the rate of appends.
+    /// if it exceeds the rate of appends. The setting `copy-bytes-per-second` of the cluster overrides it.
     pub catch_up_bytes_per_second: u64,
     /// Interval of retention, checkpoints and gauges. Default: 10 s.
     pub upkeep_interval: Duration,
@@ -150,8 +150,8 @@ pub(super) struct Node {
     pub(super) bytes_in_flight: AtomicUsize,
     pub(super) live: Queues<Due>,
     pub(super) catching_up: Queues<(Due, Order)>,
-    /// Time until which the rate for catching up is used.
-    pub(super) throttled_until: Mutex<Instant>,
+    /// Stored pieces that appends wait for. They must not queue behind the throttled ones.
+    pub(super) awaited: Queues<(Due, Order)>,
     pub(super) faults: Mutex<Faults>,
     pub(super) clock: Mutex<Option<Reading>>,
     /// Held while records are set aside, so that their limit holds.
@@ -251,7 +251,7 @@ impl Node {
             bytes_in_flight: AtomicUsize::new(0),
             live: Queues::default(),
             catching_up: Queues::default(),
-            throttled_until: Mutex::new(Instant::now()),
+            awaited: Queues::default(),
             faults: Mutex::default(),
             clock: Mutex::default(),
             setting_aside: Mutex::default(),
