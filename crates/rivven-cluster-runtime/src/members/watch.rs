@@ -9,6 +9,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_client::Refusal;
 use rivven_cluster_state::published::Published;
+use rivven_partition::NodeStatus;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_swim::{MemberEvent, MemberState, MemberView};
 use rivven_transport::{LocalIdentity, PeerStatus, Transport};
@@ -78,11 +79,12 @@ fn is_displacing(transport: &Transport, published: &Published, member: &MemberVi
 fn follow_addresses(context: &Context, published: &Published, dialled: &mut BTreeMap<NodeId, PeerAddr>) {
     let Context { local, transport, .. } = context;
     published.read(|state| {
-        dialled.retain(|id, _| state.map().node(*id).is_some());
         for node in state.map().nodes() {
             let id = node.registration.node;
             let addr = &node.registration.addrs.quic;
-            if id != local.node && dialled.get(&id) != Some(addr) {
+            if node.status == NodeStatus::Removed {
+                dialled.remove(&id);
+            } else if id != local.node && dialled.get(&id) != Some(addr) {
                 transport.set_address(id, addr.clone());
                 dialled.insert(id, addr.clone());
             }

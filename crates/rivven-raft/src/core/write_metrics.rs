@@ -123,19 +123,6 @@ const MAX_FOLLOWERS: usize = 64;
 #[derive(Default)]
 struct LagGauges(BTreeMap<NodeId, Gauge>);
 
-impl LagGauges {
-    /// Ends the gauges of removed members, which would otherwise take the places of new ones.
-    fn keep_members(&mut self, is_member: impl Fn(NodeId) -> bool) {
-        self.0.retain(|node, gauge| {
-            let stays = is_member(*node);
-            if !stays {
-                gauge.set(0.0);
-            }
-            stays
-        });
-    }
-}
-
 impl Drop for LagGauges {
     fn drop(&mut self) {
         self.0.values().for_each(|gauge| gauge.set(0.0));
@@ -148,8 +135,6 @@ pub(crate) async fn report_lag(metrics: TokioWatchReceiver<RaftMetrics>, ticks: 
     loop {
         ticks.sleep(LAG_INTERVAL).await;
         let lags = lags(&metrics.borrow_watched());
-        let members = metrics.borrow_watched().membership_config.clone();
-        gauges.keep_members(|node| members.membership().get_node(&node).is_some());
         for node in lags.keys() {
             if gauges.0.len() < MAX_FOLLOWERS {
                 gauges
