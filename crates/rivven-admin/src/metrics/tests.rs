@@ -164,7 +164,7 @@ fn metrics_of_libraries_keep_their_former_names_beside_the_new_ones() {
 
 #[test]
 fn every_metric_has_a_name_of_its_own_with_its_unit() {
-    let mut names = std::collections::BTreeSet::new();
+    let mut names = BTreeSet::new();
     for (name, metric) in names::reported_metrics() {
         let is_counter = metric.kind == rivven_types::MetricKind::Counter;
         assert_eq!(name.ends_with("_total"), is_counter, "{name}");
