@@ -10,6 +10,7 @@ mod group;
 mod judge;
 mod partitions;
 mod report;
+mod room;
 mod services;
 mod survey;
 #[cfg(test)]
@@ -53,7 +54,7 @@ pub async fn health(
     let progress = timeout(survey::ASK_TIMEOUT, progress);
     let (mut survey, progress) = tokio::join!(survey::ask(monitor, reporter).boxed(), progress);
     survey.progress = progress.unwrap_or_default();
-    if findings::is_room_short(&survey) {
+    if room::is_short(&survey) {
         survey.plan = plan.await;
     }
     survey.of_services = services::judge(monitor, &survey).boxed().await;

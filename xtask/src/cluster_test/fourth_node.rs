@@ -26,22 +26,19 @@ use super::{
 };
 
 /// Name of each topic, and the size of its records. Partitions have 20 to 75 of them.
-const TOPICS: [(&str, usize); 4] = [
-    ("tiny", 100),
-    ("small", 1_000),
-    ("medium", 10_000),
-    (LARGE, 100_000),
-];
+const TOPICS: [(&str, usize); 4] = [("tiny", 50), ("small", 500), ("medium", 5_000), (LARGE, 50_000)];
 const LARGE: &str = "large";
 
+const BATCH_BYTES: usize = 200_000;
+
 /// Rate of each node, at which the copies take about [`QUIET_TIME`].
-const RATE: &str = "1MiB";
+const RATE: &str = "400kB";
 
 /// Time for which appends are measured before the rebalance, and again after it.
-const QUIET_TIME: Duration = Duration::from_secs(15);
+const QUIET_TIME: Duration = Duration::from_secs(20);
 
 /// Pause of the writer of each partition.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Fewest appends that tell a 99th percentile.
 const MIN_APPENDS: usize = 500;
@@ -66,7 +63,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
         context.harness.ids().len() == 3,
         "the scenario begins with three nodes"
     );
-    (1..=3).try_for_each(|node| enable_records(context, node))?;
+    (1..=3).try_for_each(|node| configure(context, node))?;
     context.formed().await?;
     let mut admin = context.harness.client(1)?;
     for (name, _) in TOPICS {
@@ -80,7 +77,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     let stop = Stop::default();
     let writers = start_writers(context, Arc::clone(&stop.0)).await?;
     context.harness.add(4)?;
-    enable_records(context, 4)?;
+    configure(context, 4)?;
     context.harness.node_mut(4)?.start()?;
     context.harness.wait_ready(&[4], STEP_LIMIT).await?;
     settled_sizes(context).await?;
@@ -138,9 +135,14 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     context.harness.stop_all().await
 }
 
-fn enable_records(context: &Context<'_>, node: NodeId) -> Result<()> {
+fn configure(context: &Context<'_>, node: NodeId) -> Result<()> {
     context.harness.configure(node, |config| {
         config.records.enabled = Some(true);
+        // An election on a busy machine would decide the latency.
+        config.raft.election_timeout_min_ms = Some(2_000);
+        config.raft.election_timeout_max_ms = Some(4_000);
+        config.gossip.protocol_period_ms = None;
+        config.gossip.suspect_timeout_ms = None;
         Ok(())
     })
 }
@@ -158,8 +160,9 @@ async fn start_writers(
         let logs = LogClient::from(&client).with_timeout(STEP_LIMIT);
         for (name, bytes) in TOPICS {
             for log in logs.partitions(name).await? {
-                for _ in 0..4 + log.partition() {
-                    log.append_all(vec!["x".repeat(bytes); 5]).await?;
+                let records = vec!["x".repeat(bytes); 20 + 5 * log.partition() as usize];
+                for batch in records.chunks(BATCH_BYTES / bytes) {
+                    log.append_all(batch.to_vec()).await?;
                 }
             }
         }

@@ -7,6 +7,7 @@ use super::{
     HealthFinding,
     group::Group,
     report::NodeReport,
+    room,
     survey::{NoReport, Survey},
 };
 
@@ -18,13 +19,11 @@ mod recovery;
 mod releases;
 mod replication;
 mod reported;
-mod room;
 mod services;
 mod speed;
 
 pub(crate) use self::certificates::finding as certificate_finding;
 pub(super) use self::recovery::put_first as put_recovery_first;
-pub(super) use self::room::is_short as is_room_short;
 
 /// All findings, causes and effects alike; within a state the most important first. Takes the nodes that they impair
 /// out of the counts of `group`.

@@ -124,6 +124,9 @@ impl Totals<'_> {
     ) -> Option<(Place, usize)> {
         let draft = &*self.draft;
         let set = draft.layout.set(at);
+        if is_free && set.iter().eq(draft.layout.before(at)) {
+            return None;
+        }
         // The first replica comes last in most partitions, or a new node would get only preferred leaders.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {

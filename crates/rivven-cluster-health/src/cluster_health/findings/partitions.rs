@@ -278,10 +278,21 @@ fn with_cause(
         ),
         None if members < example.wanted => too_few_nodes(finding, example, members),
         None if example.complete == 0 => ("They are filled once one of them leads.".to_owned(), finding),
+        None if is_nothing_copied(survey) => (
+            "No copy has begun. If that lasts, `rebuild` is off, or no node in a fitting zone has room for one within \
+             95 % of its capacity: see `rivven-node rebalance plan`."
+                .to_owned(),
+            finding,
+        ),
         None => ("The others are being filled.".to_owned(), finding),
     };
     let message = format!("{} {cause}", finding.message);
     finding.message(message)
+}
+
+/// Whether all nodes have told their sizes, and none waits for a copy.
+fn is_nothing_copied(survey: &Survey) -> bool {
+    survey.progress.len() == survey.answers.len() && survey.progress.iter().all(|row| row.replicas_left == 0)
 }
 
 /// Advice for a topic that needs more than these `members`. After a restore or recovery the others are still to join,

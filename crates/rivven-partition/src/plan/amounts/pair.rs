@@ -24,7 +24,7 @@ const ENOUGH_TRADES: usize = 64;
 
 /// Quantity to even out.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::plan) enum Quantity {
+pub(crate) enum Quantity {
     Bytes,
     Traffic,
 }

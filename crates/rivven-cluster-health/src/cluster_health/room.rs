@@ -4,10 +4,10 @@ use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
 use rivven_partition::NodeProgress;
 use rivven_types::NodeId;
 
-use crate::cluster_health::{HealthFinding, finding::command_of, survey::Survey};
+use super::{HealthFinding, finding::command_of, survey::Survey};
 
 /// Whether a node lacks room, so that a plan is worth its cost.
-pub(in crate::cluster_health) fn is_short(survey: &Survey) -> bool {
+pub(super) fn is_short(survey: &Survey) -> bool {
     let mut problems = survey.reports().flat_map(|(_, report)| &report.problems);
     problems.any(|problem| problem.kind() == Some(ProblemKind::StoreNearlyFull))
         || unwarned(survey).next().is_some()
