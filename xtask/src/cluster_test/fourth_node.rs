@@ -65,7 +65,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     );
     (1..=3).try_for_each(|node| configure(context, node))?;
     context.formed().await?;
-    let mut admin = context.harness.client(1)?;
+    let mut admin = context.harness.client(1)?.with_timeout(STEP_LIMIT);
     for (name, _) in TOPICS {
         let topic = CreateTopicBody {
             name: name.into(),
@@ -84,6 +84,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     context
         .harness
         .client(1)?
+        .with_timeout(STEP_LIMIT)
         .configure([("copy-bytes-per-second".into(), Some(RATE.into()))].into())
         .await?;
 
@@ -91,7 +92,12 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     sleep(QUIET_TIME).await;
     let sent_before = sent_bytes(context).await?;
     let began = Instant::now();
-    let plan = context.harness.client(1)?.start_rebalance("").await?;
+    let plan = context
+        .harness
+        .client(1)?
+        .with_timeout(STEP_LIMIT)
+        .start_rebalance("")
+        .await?;
     context.floor("copies", plan.replica_moves.try_into()?, TOPICS.len())?;
     settled_sizes(context).await?;
     let ended = Instant::now();
@@ -229,7 +235,12 @@ async fn settled_sizes(context: &Context<'_>) -> Result<Vec<u64>> {
 async fn sent_bytes(context: &Context<'_>) -> Result<u64> {
     let mut sum = 0;
     for node in context.harness.ids() {
-        let (_, text) = context.harness.client(node)?.text("/metrics").await?;
+        let (_, text) = context
+            .harness
+            .client(node)?
+            .with_timeout(STEP_LIMIT)
+            .text("/metrics")
+            .await?;
         for line in text
             .lines()
             .filter(|line| line.starts_with("rivven_stream_catch_up_bytes_total"))
