@@ -344,8 +344,8 @@ mod tests {
         })
     }
 
-    #[test]
-    fn the_count_begins_anew_with_what_a_snapshot_that_was_kept_covers() {
+    #[tokio::test]
+    async fn the_count_begins_anew_with_what_a_snapshot_that_was_kept_covers() {
         let growth = by_growth();
         growth.add(1, (8 << 20) - 65);
         assert!(!is_due(&growth));
@@ -368,8 +368,8 @@ mod tests {
         );
     }
 
-    #[test]
-    fn what_is_due_stays_due_for_the_next_core_until_a_snapshot_is_kept() {
+    #[tokio::test]
+    async fn what_is_due_stays_due_for_the_next_core_until_a_snapshot_is_kept() {
         let growth = by_growth();
         growth.add(0, 8 << 20);
         assert!(is_due(&growth));
