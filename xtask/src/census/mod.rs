@@ -132,7 +132,7 @@ async fn age(site: &mut Site, census: &mut Census, rounds: RangeInclusive<u32>) 
             .await
             .with_context(|| format!("round {round}"))?;
     }
-    site.note(&format!("{label} has ended"));
+    site.note("the churn has ended");
     let mut lowest = Count::default();
     'rests: for rest in 1..=MAX_RESTS {
         site.pause().await?;

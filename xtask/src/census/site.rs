@@ -118,7 +118,8 @@ impl Site {
         for node in self.harness.ids() {
             retry(&format!("node {node} is ready"), async || {
                 let (status, checks) = self.admin(node)?.text("/readyz").await?;
-                ensure!(status.is_success(), "{checks}");
+                let failed: Vec<_> = checks.lines().filter(|line| !line.starts_with("[+]")).collect();
+ensure!(status.is_success(), "{}", failed.join("; "));
                 Ok(())
             })
             .await?;
