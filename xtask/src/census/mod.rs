@@ -35,6 +35,10 @@ use crate::{bench::usage, cluster_test::hosts};
 /// Ratio of the rounds before the last count to those before the one in the middle.
 const AGE_FACTOR: u32 = 10;
 
+/// Length of a pause. A census of few rounds has few pauses, and must also outlive the first certificates.
+const MIN_PAUSE_DAYS: u32 = 10;
+const MAX_PAUSE_DAYS: u32 = 100;
+
 /// Pauses after which everything that ends by itself must have ended.
 const MAX_RESTS: u32 = 6;
 
@@ -77,7 +81,8 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
     runtime.block_on(async {
         // Both signals end the run normally, so that processes and directories are removed.
         let mut terminate = signal(SignalKind::terminate())?;
-        let mut site = Site::new(&binary, args.keep)?;
+        let pause_days = (MAX_PAUSE_DAYS / args.rounds).max(MIN_PAUSE_DAYS);
+        let mut site = Site::new(&binary, pause_days, args.keep)?;
         if args.keep {
             println!("logs and lists are in {}", site.harness.dir().display());
         }
@@ -162,7 +167,7 @@ async fn time(site: &mut Site, census: &mut Census) -> Result<Count> {
         "timing a new cluster for: {}",
         Figure::list(&census.grown(&costs))
     ));
-    let mut control = Site::new(site.harness.binary(), false)?;
+    let mut control = Site::new(site.harness.binary(), site.pause_days, false)?;
     churn::found(&mut control).await?;
     for _ in 0..MAX_TIMINGS {
         let new = count::costs(&mut control).await?;

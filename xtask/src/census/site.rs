@@ -29,7 +29,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const DISK_MB: u64 = 2_048;
 
 const DAY_S: i64 = 86_400;
-const PAUSE_DAYS: i64 = 10;
 
 /// Time after which libfaketime has certainly read a new offset: it keeps one until the second after the next.
 const CLOCK_DELAY: Duration = Duration::from_secs(2);
@@ -46,13 +45,14 @@ pub(super) struct Site {
     uptime: Uptime,
     /// Script that starts a node.
     program: PathBuf,
+    pub(super) pause_days: u32,
     day: i64,
     began: Instant,
 }
 
 impl Site {
     /// Creates the founders, which run the `xtask` program `binary`, without starting them.
-    pub(super) fn new(binary: &Path, keep: bool) -> Result<Self> {
+    pub(super) fn new(binary: &Path, pause_days: u32, keep: bool) -> Result<Self> {
         let network = Network::in_memory(DISK_MB)?;
         let mut options = HarnessOptions::new(binary);
         options.keep = keep;
@@ -67,6 +67,7 @@ impl Site {
             program: harness.dir().join("census-node"),
             harness,
             network,
+            pause_days,
             day: 0,
             began: Instant::now(),
         };
@@ -80,7 +81,7 @@ impl Site {
         FOUNDERS.into_iter().try_for_each(|node| site.prepare(node))?;
         site.harness.configure(WITNESS, |config| {
             config.tls.issuer.ca_key = Some(site.authority().join("ca.key"));
-            config.tls.issuer.certificate_life_days = Some(90);
+            config.tls.issuer.certificate_life_days = Some(365);
             Ok(())
         })?;
         Ok(site)
@@ -102,7 +103,7 @@ impl Site {
         for node in &running {
             self.harness.node(*node)?.pause()?;
         }
-        self.day += PAUSE_DAYS;
+        self.day += i64::from(self.pause_days);
         self.set_clocks()?;
         sleep(CLOCK_DELAY).await;
         self.uptime.set(self.day * DAY_S)?;
@@ -119,7 +120,7 @@ impl Site {
             retry(&format!("node {node} is ready"), async || {
                 let (status, checks) = self.admin(node)?.text("/readyz").await?;
                 let failed: Vec<_> = checks.lines().filter(|line| !line.starts_with("[+]")).collect();
-ensure!(status.is_success(), "{}", failed.join("; "));
+                ensure!(status.is_success(), "{}", failed.join("; "));
                 Ok(())
             })
             .await?;
