@@ -127,11 +127,14 @@ impl Count {
         *known = value.max(*known);
     }
 
-    /// Keeps the lower value of each figure.
+    /// Keeps the lower value of each figure, but the higher peak: a later pause may have caused it.
     pub(super) fn lower(&mut self, other: &Self) {
         for (figure, value) in other.iter() {
             let known = self.0.entry(figure).or_insert(value);
-            *known = value.min(*known);
+            *known = match figure == Figure::PeakMemory {
+                true => value.max(*known),
+                false => value.min(*known),
+            };
         }
     }
 

@@ -40,7 +40,7 @@ const MIN_PAUSE_DAYS: u32 = 10;
 const MAX_PAUSE_DAYS: u32 = 100;
 
 /// Pauses after which everything that ends by itself must have ended.
-const MAX_RESTS: u32 = 6;
+const MAX_RESTS: u32 = 5;
 
 /// Time for which the nodes are counted after the first of these pauses. It grows with each, for a busy machine.
 const COUNTING_TIME: Duration = Duration::from_secs(2);
@@ -141,7 +141,7 @@ async fn age(site: &mut Site, census: &mut Census, rounds: RangeInclusive<u32>) 
     let mut lowest = Count::default();
     'rests: for rest in 1..=MAX_RESTS {
         site.pause().await?;
-        let deadline = Instant::now() + rest * COUNTING_TIME;
+        let deadline = Instant::now() + rest * rest * COUNTING_TIME;
         while Instant::now() < deadline {
             sleep(COUNTING_INTERVAL).await;
             lowest.lower(&count::holdings(site, &label).await?);
