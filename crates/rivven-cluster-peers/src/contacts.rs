@@ -24,6 +24,9 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(750);
 /// Interval at which a call without an answer is sent again.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Maximum number of times that one call is sent. Its time limit follows a measured round trip, which may be long.
+const MAX_REPEATS: u32 = 64;
+
 /// Number of consecutive failed calls after which a member counts as silent. One fails with every restart, and two on a
 /// slow link that loses packets.
 const FAILED_CALLS_UNTIL_SILENT: u32 = 3;
@@ -283,10 +286,10 @@ pub async fn call_repeatedly<M: Method>(
     request: &M::Request,
     limit: Duration,
 ) -> (Result<M::Response, CallError>, Duration) {
-    let mut at = Instant::now();
-    let deadline = at + limit;
+    let began = Instant::now();
+    let deadline = began + limit;
     let mut calls = Vec::new();
-    while calls.is_empty() || at < deadline {
+    for at in delays(limit).map(|delay| began + delay) {
         calls.push(Box::pin(async move {
             if Instant::now() < at {
                 sleep_until(at).await;
@@ -295,9 +298,14 @@ pub async fn call_repeatedly<M: Method>(
             let result = transport.call::<M>(node, request, CallCtx::until(deadline)).await;
             (result, sent.elapsed())
         }));
-        at += REPEAT_INTERVAL;
     }
     select_all(calls).await.0
+}
+
+/// Times after which a call with the time limit `limit` is sent; at least one.
+fn delays(limit: Duration) -> impl Iterator<Item = Duration> {
+    let all = (0..MAX_REPEATS).map(|number| REPEAT_INTERVAL * number);
+    all.take_while(move |delay| delay.is_zero() || *delay < limit)
 }
 
 fn now() -> Now {
@@ -344,6 +352,12 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_repeats_of_a_call_do_not_grow_with_a_time_limit_of_days() {
+        let repeats = |ms| delays(Duration::from_millis(ms)).count();
+        assert_eq!([0, 750, 751, 864_000_000].map(repeats), [1, 3, 4, 64]);
+    }
 
     #[test]
     fn a_member_is_silent_from_the_third_question_without_an_answer_until_the_next_answer() {

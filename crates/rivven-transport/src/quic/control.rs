@@ -19,7 +19,7 @@ use super::{
     control_message::{GoAway, LEN, Message},
     crowd::queue_of,
     frame::FrameError,
-    limits::{DRAIN_TIME, PING_INTERVAL},
+    limits::{DRAIN_TIME, MAX_ROUND_TRIP, PING_INTERVAL},
     outbound::{Leave, Outbound},
     ping_check::{Counts, PingAction, PingCheck, tolerated_pings},
     route::{Link, Route},
@@ -120,7 +120,7 @@ async fn send_pings(
             () = tick => {}
         }
         let stats = connection.stats();
-        let tolerated = tolerated_pings(shared.silence, stats.path.rtt);
+        let tolerated = tolerated_pings(shared.silence, stats.path.rtt.min(MAX_ROUND_TRIP));
         check.expect_queue(*lock(&route.queue));
         let counts = Counts {
             received: stats.udp_rx.datagrams,

@@ -206,6 +206,10 @@ pub(super) const MIN_BULK_WINDOW: u64 = 512 << 10;
 /// Requested size of the socket's buffers in bytes.
 pub(super) const SOCKET_BUFFER: usize = 4 << 20;
 
+/// Longest round trip from which time limits are derived. A packet that is in flight while the process is suspended
+/// measures the whole pause.
+pub(super) const MAX_ROUND_TRIP: Duration = Duration::from_secs(10);
+
 /// Maximum number of known peers.
 pub(super) const MAX_PEERS: usize = 10_000;
 

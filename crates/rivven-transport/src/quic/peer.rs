@@ -16,7 +16,7 @@ use rivven_types::{NodeId, PeerAddr};
 use super::{
     addresses::Addresses,
     hello::{Purpose, Refusal},
-    limits::MAX_PEER_CONNECTIONS,
+    limits::{MAX_PEER_CONNECTIONS, MAX_ROUND_TRIP},
     port_probe::PortProbe,
     route::Route,
 };
@@ -136,11 +136,11 @@ impl Peer {
     pub(super) fn link(&self) -> Option<LinkEstimate> {
         let Some(connection) = self.main.current() else {
             let round_trip = lock(&self.known).open().last()?.1.rtt();
-            return Some(LinkEstimate::new(round_trip, None));
+            return Some(LinkEstimate::new(round_trip.min(MAX_ROUND_TRIP), None));
         };
         let path = connection.stats().path;
         let rate = u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1);
-        let mut link = LinkEstimate::new(path.rtt, u64::try_from(rate).ok());
+        let mut link = LinkEstimate::new(path.rtt.min(MAX_ROUND_TRIP), u64::try_from(rate).ok());
         link.packet_bytes = Some(path.current_mtu);
         link.queue = *lock(&self.main.queue);
         Some(link)
