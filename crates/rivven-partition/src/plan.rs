@@ -6,6 +6,7 @@ mod layout;
 mod leaders;
 pub(super) mod progress;
 mod quota;
+mod relief;
 mod shares;
 pub(super) mod sizes;
 mod spread;
@@ -140,6 +141,7 @@ pub fn plan_with(
     totals::run(&mut draft, &light);
     amounts::run(&mut draft, &heavy, Quantity::Bytes);
     amounts::run(&mut draft, &heavy, Quantity::Traffic);
+    relief::run(&mut draft, heavy.iter().chain(&light), usage, &ids(&map.nodes));
     let stuck = of_heavy.stuck + of_light.stuck;
     if stuck > 0 {
         draft.layout.remove_vacancies();

@@ -211,6 +211,29 @@ fn a_full_node_is_relieved_only_by_a_plan_and_gets_nothing_back() {
 }
 
 #[test]
+fn a_node_that_one_large_partition_fills_is_relieved_for_good() {
+    for large in [60, 80, 100, 140] {
+        for capacity in [100, 130, 160] {
+            let mut world = World::new(&[""; 4]);
+            world.topic(2, &[22; 12]);
+            world.capacities_mib = [(1, capacity), (2, 640), (3, 640), (4, 640)].into();
+            world.rebalance();
+            let grown = world.on(1).next().unwrap();
+            world.loads.insert(grown, ReplicaLoad::new(large * MIB, 0));
+            for _ in 0..3 {
+                world.rebalance();
+                assert!(
+                    world.mib(1) * 10 <= capacity * 9,
+                    "{large}, {capacity}: {}",
+                    world.mib(1)
+                );
+            }
+            assert!(world.plan().is_empty(), "{large}, {capacity}");
+        }
+    }
+}
+
+#[test]
 fn replicas_without_room_are_stuck_and_stay() {
     let mut world = World::new(&[""; 2]);
     world.topic(1, &[10; 20]);
