@@ -13,6 +13,8 @@ pub struct StoreStatus {
     pub free_bytes: Option<u64>,
     /// Size of its disk; `None` likewise.
     pub disk_bytes: Option<u64>,
+    /// Size that all replicas may have, by the limit of the store and its disk; `None` if unknown.
+    pub capacity_bytes: Option<u64>,
 }
 
 /// Records of one topic, on one node or in the cluster.

@@ -1,6 +1,6 @@
 //! [`Report`]: sizes and lag of this node's replicas, for the status and the metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use super::{
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::Limits,
     service::{Advice, traffic::Stored},
-    state::{Node, lock},
+    state::{Key, Node, lock},
     warning::{Forecast, TopicSize},
 };
 
@@ -22,6 +22,9 @@ pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
     forecast: Forecast,
+    /// Replicas that were in sync, and the size of the others.
+    synced: BTreeSet<Key>,
+    unsynced_bytes: u64,
 }
 
 impl Report {
@@ -52,6 +55,9 @@ impl Report {
         let mut store = StoreStatus::default();
         store.bytes = topics.values().map(|topic| topic.bytes).sum();
         (store.free_bytes, store.disk_bytes) = space.map(|space| (space.free, space.size)).unzip();
+        store.capacity_bytes = Some(capacity.bytes()).filter(|bytes| *bytes < u64::MAX);
+        let synced = in_sync(node);
+        self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
             // A store can refuse a write without ever being measured as full. It has room once the warning ends.
@@ -68,9 +74,24 @@ impl Report {
         );
         service.set_usage(
             Some(capacity.comfortable_bytes()).filter(|bytes| *bytes < u64::MAX),
-            in_sync(node),
+            synced,
         );
         service.set_rows(store, topics.into_values().collect());
+    }
+
+    /// Tells the forecast how much the replicas have grown that were missing or not in sync at the last report.
+    fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
+        let replicas = node.replicas.assigned();
+        let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {
+            let others = replicas.iter().filter(|replica| !keys.contains(&replica.key));
+            others
+                .filter_map(|replica| Some(lock(&replica.state).summary?.bytes))
+                .sum()
+        };
+        self.forecast
+            .discount_copies(bytes_outside(&self.synced).saturating_sub(self.unsynced_bytes));
+        self.synced = synced.iter().map(|stored| stored.key).collect();
+        self.unsynced_bytes = bytes_outside(&self.synced);
     }
 }
 

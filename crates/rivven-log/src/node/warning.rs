@@ -41,6 +41,13 @@ struct Sample {
 }
 
 impl Forecast {
+    /// Takes `bytes` that moves and refills have brought since the last upkeep out of the growth. They do not go on.
+    pub(super) fn discount_copies(&mut self, bytes: u64) {
+        for sample in &mut self.0 {
+            sample.room = sample.room.saturating_sub(bytes);
+        }
+    }
+
     /// Takes the figures of an upkeep. Returns advice if the store is nearly full, or will be full soon.
     ///
     /// Growth counts only from a quarter of the capacity on, since every new store grows fast. It does not count if the
@@ -230,6 +237,18 @@ mod tests {
     fn no_deletion_is_advised_if_it_cannot_make_room() {
         let message = warning(20, 500, None).unwrap();
         assert!(message.ends_with("remove other files from it"), "{message}");
+    }
+
+    #[test]
+    fn copies_of_replicas_are_no_growth() {
+        let mut forecast = Forecast::default();
+        let mut now = Instant::now();
+        for used in [3_000, 3_100, 3_200, 3_300] {
+            let (capacity, topics) = figures(used, 10_000 - used, None, None);
+            now += Duration::from_secs(10);
+            forecast.discount_copies(100 << 20);
+            assert!(forecast.warn(now, &capacity, topics).is_none());
+        }
     }
 
     #[test]

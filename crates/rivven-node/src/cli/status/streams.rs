@@ -19,9 +19,9 @@ const MAX_ROWS: usize = 10;
 pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item = Table> {
     let stores = health.nodes.iter().filter_map(|node| {
         let store = node.store.as_ref()?;
-        let [free, disk] =
-            [store.free_bytes, store.disk_bytes].map(|bytes| bytes.map_or_else(|| "-".to_owned(), size));
-        Some([joined(node.node_id, ""), size(store.bytes), free, disk])
+        let [free, disk, capacity] = [store.free_bytes, store.disk_bytes, store.capacity_bytes]
+            .map(|bytes| bytes.map_or_else(|| "-".to_owned(), size));
+        Some([joined(node.node_id, ""), size(store.bytes), free, disk, capacity])
     });
     let mut topics = health.topics.clone();
     topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));
@@ -37,7 +37,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
     let tables = [
         copies(&health.copies),
         filled(
-            ["STORE OF NODE", "USED", "FREE", "DISK"],
+            ["STORE OF NODE", "USED", "FREE", "DISK", "CAPACITY"],
             stores.collect(),
             usize::MAX,
         ),
