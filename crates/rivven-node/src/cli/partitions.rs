@@ -189,10 +189,15 @@ pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(
                 running.done,
                 running.dropped,
             ];
+            let is_copying = status.nodes.iter().any(|node| node.bytes_per_second > 0);
+            let is_waiting = !is_copying && running.status != "paused";
             let row = [running.id.to_string(), running.status];
             table.add_row(row.into_iter().chain(counts.map(|count| count.to_string())));
             out.table(table);
             show_copies(&status.nodes, out);
+            if is_waiting {
+                out.line("\nno node reports progress; if that lasts, `rivven-node status` names the one that is down or full");
+            }
         }
         RebalanceCommand::Pause(args) => control(&args, "pause", out)?,
         RebalanceCommand::Resume(args) => control(&args, "resume", out)?,

@@ -74,12 +74,17 @@ pub(super) fn separator(text: &str) -> Result<String, &'static str> {
 }
 
 fn delimiter(text: &str) -> Result<String, &'static str> {
-    separator(
-        &text
-            .replace("\\n", "\n")
-            .replace("\\r", "\r")
-            .replace("\\0", "\0"),
-    )
+    let escapes = [("\\n", "\n"), ("\\r", "\r"), ("\\0", "\0")];
+    let unescaped = escapes.iter().fold(separator(text)?, |text, (escape, meant)| {
+        text.replace(escape, meant)
+    });
+    // An unknown escape would never match, and make one record of the whole input.
+    match unescaped.contains('\\') {
+        true => {
+            Err("it knows only \\n, \\r, \\t and \\0; let the shell write other characters, as in $'\\x1e'")
+        }
+        false => Ok(unescaped),
+    }
 }
 
 fn header(text: &str) -> Result<(String, String), String> {
@@ -111,6 +116,7 @@ async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> R
     })?;
     let mut run = Run {
         resume: args.resume.clone().unwrap_or_default(),
+        point: Point::first(&args.topic),
         ..Run::default()
     };
     let mut is_open = true;
@@ -292,7 +298,7 @@ impl Run {
 }
 
 fn other_input() -> Failure {
-    let message = "the token of --resume is of another input, so nothing was stored; give the same one from its beginning";
+    let message = "the token of --resume is of another input or topic, so nothing was stored; give the same input from its beginning";
     Failure::usage("bad-parameter", message)
 }
 

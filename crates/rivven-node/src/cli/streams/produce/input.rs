@@ -73,6 +73,8 @@ impl<'a> Lines<'a> {
         }
         match line.len() {
             0 => Ok(None),
+            // Editors and `echo` end the line after the last delimiter.
+            _ if matches!(&line[..], b"\n" | b"\r\n") => Ok(None),
             MAX_LINE_BYTES.. => Err(too_long()),
             _ => Ok(Some(line.into())),
         }
@@ -213,7 +215,7 @@ mod tests {
     #[test]
     fn only_the_whole_delimiter_ends_a_record() {
         assert_eq!(
-            lines(&b"a\r\n-b\r--c"[..], Some("--"), false).unwrap(),
+            lines(&b"a\r\n-b\r--c--\n"[..], Some("--"), false).unwrap(),
             ["a\r\n-b\r", "c"]
         );
         assert_eq!(lines(&b"a\rb\nc\rd"[..], None, false).unwrap(), ["a\rb", "c\rd"]);

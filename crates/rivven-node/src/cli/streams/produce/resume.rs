@@ -14,6 +14,14 @@ pub(super) struct Point {
 }
 
 impl Point {
+    /// Beginning of an input. The checksum includes the `topic`, because no other has the records.
+    pub(super) fn first(topic: &str) -> Self {
+        Self {
+            records: 0,
+            checksum: crc32c::crc32c(topic.as_bytes()),
+        }
+    }
+
     pub(super) fn after(self, text: &[u8]) -> Self {
         Self {
             records: self.records + 1,
