@@ -355,12 +355,16 @@ async fn a_reset_has_the_rights_of_its_caller_and_a_stray_key_fails_only_its_gro
     assert!(refusal.contains("key-quota"), "{refusal}");
 
     for stray in ["offsets/note", "members/note"] {
-        node.ok(&shop, &format!("PUT /v1/kv/rivven/groups/shop-0/{stray}"), b"7");
-        let list = node.command("group list");
-        assert!(
-            list.contains("shop-1") && list.contains(&format!("shop-0/{stray}")),
-            "{list}"
-        );
+        // A coordinator that starts meanwhile deletes an unreadable member, but not this key.
+        node.ok(&node.admin, "PUT /v1/kv/rivven/groups/shop-0/other", b"");
+        until("the list names the stray key", async || {
+            node.ok(&shop, &format!("PUT /v1/kv/rivven/groups/shop-0/{stray}"), b"7");
+            let list = node.command("group list");
+            assert!(list.contains("shop-1"), "{list}");
+            anyhow::ensure!(list.contains(&format!("shop-0/{stray}")), "{list}");
+            Ok(())
+        })
+        .await;
         node.command("group delete shop-0");
         assert!(!node.command("group list").contains("shop-0"));
     }
