@@ -294,5 +294,6 @@ fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
     }
     assert!(matches!(rig.ask("more", join(None)), Answer::Full(text) if text.contains("20000 members")));
     assert_eq!(rig.record("19999").assigned.len(), 5);
-    assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(126));
+    // Three of the 128 operations of a transaction are for the head, `active` and `idle`.
+    assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(125));
 }
