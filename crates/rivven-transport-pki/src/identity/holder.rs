@@ -76,7 +76,8 @@ mod tests {
         let record = record_of(holder.subject(), &der).unwrap();
         let now = WallClock::now().as_secs();
         assert!(record.issued_s.abs_diff(now) <= 5, "{record:?}");
-        assert_eq!(record.serial.len(), 32, "{record:?}");
+        // The number has 127 random bits, and is written without leading zero bytes.
+        assert!((24..=32).contains(&record.serial.len()), "{record:?}");
 
         let mut revoked = Revocations::default();
         assert!(!revoked.contains(&record));
