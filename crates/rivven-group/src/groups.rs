@@ -245,6 +245,35 @@ impl Group {
     ///
     /// Fails with [`GroupError::NotEmpty`] if a member subscribes to the topic, or the members change meanwhile.
     pub async fn delete_offsets(&self, topic: &str, id: TopicId) -> Result<(), GroupError> {
+        let range = KeyRange::prefix(record::topic_offsets_prefix(&self.name, id));
+        let began = record::began_key(&self.name, topic);
+        self.while_unread(topic, id, vec![KvOp::DeleteRange { range }, KvOp::delete(began)])
+            .await
+    }
+
+    /// Sets offsets in the topic with this name and id, by partition. The group may have members that read other topics.
+    ///
+    /// Fails like [`Self::delete_offsets`]. Each 127 are set atomically.
+    pub async fn reset_topic(
+        &self,
+        topic: &str,
+        id: TopicId,
+        offsets: &BTreeMap<u32, Offset>,
+    ) -> Result<(), GroupError> {
+        let offsets: Vec<_> = offsets
+            .iter()
+            .map(|(number, offset)| (PartitionId::of(id, *number), offset.clone()))
+            .collect();
+        for puts in puts(&self.name, &offsets)?.chunks(MAX_TXN_OPS - 1) {
+            // As in `reset`, an expiry that is under way must fail.
+            let unmark = KvOp::delete(record::idle_key(&self.name));
+            self.while_unread(topic, id, [puts, &[unmark]].concat()).await?;
+        }
+        Ok(())
+    }
+
+    /// Executes `ops` unless a member reads the topic.
+    async fn while_unread(&self, topic: &str, id: TopicId, ops: Vec<KvOp>) -> Result<(), GroupError> {
         let kv = &self.link.kv;
         // Every write of a member replaces this key.
         let active_key = record::active_key(&self.name);
@@ -258,11 +287,8 @@ impl Group {
             return Err(GroupError::NotEmpty);
         }
         let revision = active.map_or(0, |entry| entry.mod_revision);
-        let range = KeyRange::prefix(record::topic_offsets_prefix(&self.name, id));
-        let txn = KvTxn::new()
-            .when(KvCompare::mod_revision(active_key, revision))
-            .then(KvOp::DeleteRange { range })
-            .then(KvOp::delete(record::began_key(&self.name, topic)));
+        let mut txn = KvTxn::new().when(KvCompare::mod_revision(active_key, revision));
+        txn.then = ops;
         complete(kv, txn).await
     }
 

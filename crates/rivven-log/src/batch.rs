@@ -85,10 +85,12 @@ impl Batch {
         Self { header, bytes }
     }
 
-    /// Batch that stands for lost records, or for as many of them as fit: it has empty ones, and no producer.
-    pub(crate) fn placeholder(epoch: LeaderEpoch, offsets: Range<u64>) -> Self {
-        let count = usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX);
-        let count = count.min(MAX_BODY_BYTES / LENGTH_BYTES);
+    /// Batch that stands for lost records: at least one, and as many of `offsets` as fit. A read of them fails with
+    /// [`LogError::Unreadable`](crate::LogError::Unreadable).
+    #[must_use]
+    pub fn placeholder(epoch: LeaderEpoch, offsets: Range<u64>) -> Self {
+        let count = usize::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(usize::MAX);
+        let count = count.clamp(1, MAX_BODY_BYTES / LENGTH_BYTES);
         let header = Header {
             offset: offsets.start,
             epoch,
@@ -99,7 +101,9 @@ impl Batch {
         Self::new(header, &vec![0; count * LENGTH_BYTES])
     }
 
-    pub(crate) const fn is_placeholder(&self) -> bool {
+    /// Whether it stands for lost records. It then has an empty record for each, the time 0, and no producer.
+    #[must_use]
+    pub const fn is_placeholder(&self) -> bool {
         self.header.sequence.is_none()
     }
 
@@ -162,6 +166,39 @@ impl Batch {
     #[must_use]
     pub const fn time_ms(&self) -> u64 {
         self.header.time_ms
+    }
+
+    /// Epoch of the leader that accepted the batch.
+    #[must_use]
+    pub const fn epoch(&self) -> LeaderEpoch {
+        self.header.epoch
+    }
+
+    /// Batch with the records from `offset` on; `None` if there is none.
+    #[must_use]
+    pub fn starting_at(self, offset: u64) -> Option<Self> {
+        if offset <= self.offset() {
+            return Some(self);
+        }
+        let skipped = offset - self.offset();
+        let body = record::skip(self.body(), skipped);
+        let header = Header {
+            offset,
+            count: count_records(body)?,
+            sequence: self.header.sequence.map(|sequence| Sequence {
+                number: sequence.number + skipped,
+                ..sequence
+            }),
+            ..self.header
+        };
+        Some(Self::new(header, body))
+    }
+
+    pub(crate) fn with_epoch(&self, epoch: LeaderEpoch) -> Self {
+        match epoch == self.epoch() {
+            true => self.clone(),
+            false => Self::new(Header { epoch, ..self.header }, self.body()),
+        }
     }
 
     /// First of `batches`, and those that follow while all have at most `max_bytes`.

@@ -1,6 +1,7 @@
 //! [`LogClient`]: appends and reads, on a node or in another program.
 
 mod appender;
+mod backup;
 mod gather;
 mod handle;
 mod many;
@@ -12,13 +13,14 @@ mod truncation;
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::{Client, Cluster, calls::Requester};
+use rivven_cluster::{Client, Cluster, TopicId, WriteError, calls::Requester};
 
 use self::handle::Shared;
-use crate::LogError;
+use crate::{LogError, wire::SAVED_RECORDS};
 
 pub use self::{
     appender::{Appended, Receipt},
+    backup::RestoredEpochs,
     handle::PartitionLog,
     many::Reader,
     producer::Producer,
@@ -84,6 +86,20 @@ impl LogClient {
         Ok(numbers
             .map(|number| PartitionLog::new(&self.0, topic, (topic_id, number)))
             .collect())
+    }
+
+    /// Notes for the status that the records of a topic were saved at `time_ms`, in milliseconds since 1970.
+    ///
+    /// # Errors
+    /// The write has failed. A restricted client needs the permission to write `rivven/saved-records/`.
+    pub async fn note_backup(&self, topic: TopicId, time_ms: u64) -> Result<(), WriteError> {
+        let key = format!("{SAVED_RECORDS}{}", topic.0);
+        self.0
+            .requester
+            .kv()
+            .put(key, time_ms.to_string())
+            .await
+            .map(drop)
     }
 
     /// Producer for a whole topic, which chooses the partition of each record. Keep it and clone it.

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod arrivals;
+mod backups;
 mod capacity;
 mod clock;
 mod deleted;

@@ -19,7 +19,10 @@ pub(crate) use self::{
     leader::{Leader, Order, View, Watermark},
     piece::{Answer, Content, Piece},
     producers::{Expiry, PRODUCER_EXPIRY},
-    storage::{Accepted, Proposal, Storage, Summary},
+    storage::{
+        Accepted, Proposal, Storage, Summary,
+        restore::{Restored, SavedBatches},
+    },
 };
 
 /// Whether a test has planted the defect of this name, to check that a simulation finds it.

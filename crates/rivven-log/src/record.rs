@@ -146,6 +146,14 @@ pub(crate) fn count_records(mut body: &[u8]) -> Option<u32> {
     (count > 0).then_some(count)
 }
 
+/// Body of a batch without its first `count` records.
+pub(crate) fn skip(mut body: &[u8], mut count: u64) -> &[u8] {
+    while count > 0 && take(&mut body).is_some() {
+        count -= 1;
+    }
+    body
+}
+
 /// Whether a record in the body of a batch has more than a value.
 pub(crate) fn has_attributes(mut body: &[u8]) -> bool {
     std::iter::from_fn(|| take(&mut body)).any(|(attributes, _)| attributes.is_some())

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::{
     Batch, Sequence,
     error::Refusal,
-    protocol::{Answer, Piece},
+    protocol::{Answer, Piece, SavedBatches},
 };
 
 /// Size of the largest message that carries one batch, or a read of [`MAX_READ_BYTES`].
@@ -34,6 +34,20 @@ pub(crate) const DELETED_RECORDS: &str = "rivven/deleted-records/";
 
 /// Feature level from which on all nodes know attributes, journals, deleted records and streamed pieces.
 pub(crate) const LEVEL: u32 = 7;
+
+/// Feature level from which on all nodes know [`RESTORING_SETTING`].
+pub(crate) const RESTORE_LEVEL: u32 = 8;
+
+/// Setting of a topic that is being restored. While it has any value, the topic takes only
+/// [`PartitionLog::restore`](crate::PartitionLog::restore): appends and reads wait, and then fail with `topic-restoring`.
+pub const RESTORING_SETTING: &str = "x-rivven-restoring";
+
+/// Codes of the rejections of calls that do not fit that setting. A leader may not know its last change yet.
+pub(crate) const RESTORING: &str = "topic-restoring";
+pub(crate) const NOT_RESTORING: &str = "topic-not-restoring";
+
+/// Prefix of the keys that have the time of the last backup of each topic. The id of the topic follows.
+pub(crate) const SAVED_RECORDS: &str = "rivven/saved-records/";
 
 /// Code of the rejection of an append whose client has used up its rate.
 pub(crate) const APPEND_QUOTA: &str = "append-quota";
@@ -114,6 +128,16 @@ methods! {
             Cost::WRITE,
         );
     };
+    /// Stores batches of a backup at their offsets. Returns the end of the log once that is committed.
+    pub(crate) Restore = 0x0520, "log.restore", Client, ONE_BATCH => 4 << 10,
+        (Target, SavedBatches) => Result<u64, Refusal>, Roles::ANY, {
+        const HAS_FALLBACK: bool = true;
+        const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
+            |(target, _)| target.keys(),
+            |(target, _), _| Ok(Err(target.not_granted(true))),
+            Cost::APPEND,
+        );
+    };
 }
 
 /// Answer to [`Verify`].
@@ -192,6 +216,9 @@ pub(crate) struct ReadRequest {
     /// Whether the reader knows attributes. Release 0.1.2 neither writes nor reads this field.
     #[serde(deserialize_with = "appended")]
     pub(crate) takes_attributes: bool,
+    /// Whether the reader wants placeholders for records whose loss was accepted. Releases up to 0.1.3 ignore it.
+    #[serde(deserialize_with = "appended")]
+    pub(crate) takes_placeholders: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

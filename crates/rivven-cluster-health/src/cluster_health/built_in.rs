@@ -12,6 +12,7 @@ pub(super) fn topics(survey: &Survey) -> Vec<TopicStatus> {
         let sum = sums.entry(&part.name).or_default();
         sum.name.clone_from(&part.name);
         sum.records = sum.records.saturating_add(part.records);
+        sum.backup_taken_s = sum.backup_taken_s.max(part.backup_taken_s);
         sum.bytes = sum.bytes.saturating_add(part.bytes);
         sum.lag = sum.lag.saturating_add(part.lag);
     }

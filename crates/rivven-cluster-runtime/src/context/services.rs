@@ -32,7 +32,7 @@ use crate::{
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
-/// Maximum number of services on a node, with up to five of this project.
+/// Maximum number of services on a node, with up to six of this project.
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;

@@ -30,6 +30,8 @@ pub struct TopicStatus {
     pub bytes: u64,
     /// Records that the slowest running follower of each partition lacks, summed up.
     pub lag: u64,
+    /// Time of the last backup of its records, in seconds since 1970-01-01 UTC; `None` if it has none.
+    pub backup_taken_s: Option<u64>,
 }
 
 /// Progress of one consumer group, on one node or in the cluster.

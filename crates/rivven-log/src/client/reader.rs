@@ -217,6 +217,7 @@ async fn call(
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
         takes_attributes: true,
+        takes_placeholders: false,
     };
     let response = link.call::<Read, _>(&request, link.deadline() + wait).await;
     response.map_err(|failed| failed.error)

@@ -13,14 +13,20 @@ use tokio::time::Instant;
 use crate::{
     LogError,
     error::Refusal,
-    wire::{APPEND_QUOTA, Target},
+    wire::{APPEND_QUOTA, NOT_RESTORING, RESTORING, Target},
 };
 
 /// Longest timeout or wait.
 pub(super) const LONGEST_TIME: Duration = Duration::from_secs(86_400);
 
 /// Codes after which a call is repeated, besides those of every call.
-const TEMPORARY_CODES: &[&str] = &[Lapsed::TooFewInSync.code(), APPEND_QUOTA, UNKNOWN_METHOD];
+const TEMPORARY_CODES: &[&str] = &[
+    Lapsed::TooFewInSync.code(),
+    APPEND_QUOTA,
+    UNKNOWN_METHOD,
+    RESTORING,
+    NOT_RESTORING,
+];
 
 /// Time for which a node without the method may still be starting.
 const START_PATIENCE: Duration = Duration::from_secs(2);

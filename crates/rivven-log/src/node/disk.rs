@@ -44,6 +44,28 @@ impl Node {
         self.exclusively(replica, change).await?
     }
 
+    /// Runs `write`, which sets [`Storage::is_at_limit`], and counts its bytes towards the limit of the store. Blocks.
+    pub(super) fn metered<T>(
+        &self,
+        replica: &Replica,
+        storage: &mut Storage,
+        write: impl FnOnce(&mut Storage) -> T,
+    ) -> T {
+        let bytes_before = storage.summary().bytes;
+        if self.options.max_bytes.is_none() {
+            self.usage.follow_volume(|| self.replicas.store.space());
+        }
+        let written = write(storage);
+        storage.is_at_limit = false;
+        let bytes = storage.summary().bytes;
+        self.usage.add(bytes.saturating_sub(bytes_before), || {
+            if let Some(summary) = &mut lock(&replica.state).summary {
+                summary.bytes = bytes;
+            }
+        });
+        written
+    }
+
     /// Reads a replica, and leaves an error to the caller. `None` if it is closed or has failed.
     pub(super) async fn inspect<T: Send + 'static>(
         self: &Arc<Self>,

@@ -239,22 +239,12 @@ impl Stored {
         };
         let before = storage.last();
         storage.is_shared = is_shared;
-        let bytes_before = storage.summary().bytes;
-        if node.options.max_bytes.is_none() {
-            node.usage.follow_volume(|| node.replicas.store.space());
-        }
-        storage.is_at_limit = node.usage.refuses_pieces();
-        let written = copy(node, replica, storage, pieces).and_then(|answers| {
+        let written = node.metered(replica, storage, |storage| {
+            storage.is_at_limit = node.usage.refuses_pieces();
+            let answers = copy(node, replica, storage, pieces)?;
             storage.is_at_limit = node.usage.refuses_appends();
             let appended = time_ms.map(|time_ms| accept(node, replica, storage, time_ms));
-            Ok((answers, appended.transpose()?.flatten()))
-        });
-        storage.is_at_limit = false;
-        let bytes = storage.summary().bytes;
-        node.usage.add(bytes.saturating_sub(bytes_before), || {
-            if let Some(summary) = &mut lock(&replica.state).summary {
-                summary.bytes = bytes;
-            }
+            io::Result::Ok((answers, appended.transpose()?.flatten()))
         });
         let (answers, appended) = written.map_err(|error| node.fail(replica, &error)).ok()?;
         Some(Self {

@@ -4,6 +4,7 @@ mod appends;
 mod led;
 mod pieces;
 mod reads;
+mod restores;
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,7 +21,9 @@ use super::{
 };
 use crate::{
     error::Refusal,
-    wire::{Append, AppendMany, CatchUp, DeleteBefore, KnowsDirectory, Read, ReadMany, Replicate, Target},
+    wire::{
+        Append, AppendMany, CatchUp, DeleteBefore, KnowsDirectory, Read, ReadMany, Replicate, Restore, Target,
+    },
 };
 
 pub(super) fn register(router: &Router, node: &Arc<Node>) {
@@ -32,6 +35,9 @@ pub(super) fn register(router: &Router, node: &Arc<Node>) {
     });
     router.serve(DeleteBefore, node, async |node, (target, offset)| {
         respond(delete_before(&node, target, offset).await)
+    });
+    router.serve(Restore, node, async |node, (target, saved)| {
+        respond(restores::restore(&node, &target, saved).await)
     });
     router.serve(Append, node, async |node, request| {
         respond(appends::single_append(&node, request).await)

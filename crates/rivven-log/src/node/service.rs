@@ -1,7 +1,7 @@
 //! [`Records`]: the records of this node as a service of the cluster.
 //!
-//! It has rows and findings. Leaders are handed over, and files are closed, through the data plane; other replicas take
-//! the place of a backup.
+//! It has rows and findings. Leaders are handed over, and files are closed, through the data plane. Records are too
+//! large for a part of the cluster's backup, so `rivven-backup` saves them.
 
 pub(super) mod traffic;
 
@@ -13,7 +13,7 @@ use std::{
 use rivven_cluster::{
     ProblemKind, StoreStatus, TopicId, TopicStatus,
     advice::Action,
-    services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport},
+    services::{BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceReport, ServiceSurvey},
 };
 use tokio::time::Instant;
 
@@ -53,6 +53,9 @@ struct Reported {
     rows: BuiltInRows,
     traffic: Traffic,
     capacity_bytes: Option<u64>,
+    /// Time of the last backup, by the name of the topic.
+    backups_s: BTreeMap<String, u64>,
+    unfinished_restore: Option<ServiceFinding>,
     /// By code.
     findings: BTreeMap<&'static str, ServiceFinding>,
 }
@@ -68,6 +71,17 @@ impl Records {
         rows.topics = topics;
         rows.limit();
         self.with(|reported| reported.rows = rows);
+    }
+
+    pub(super) fn set_backups(
+        &self,
+        times_s: BTreeMap<String, u64>,
+        unfinished_restore: Option<ServiceFinding>,
+    ) {
+        self.with(|reported| {
+            reported.backups_s = times_s;
+            reported.unfinished_restore = unfinished_restore;
+        });
     }
 
     /// Sets the figures by which the cluster places replicas.
@@ -120,8 +134,15 @@ impl Service for Records {
         let mut report = ServiceReport::default();
         self.with(|reported| {
             report.built_in = reported.rows.clone();
+            for topic in &mut report.built_in.topics {
+                topic.backup_taken_s = reported.backups_s.get(&topic.name).copied();
+            }
             report.findings = reported.findings.values().cloned().collect();
         });
         report
+    }
+
+    fn judge(&self, _: &ServiceSurvey) -> Vec<ServiceFinding> {
+        self.with(|reported| Vec::from_iter(reported.unfinished_restore.clone()))
     }
 }

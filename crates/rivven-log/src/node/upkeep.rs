@@ -74,6 +74,7 @@ pub(super) async fn run(node: Arc<Node>) {
         space
             .run(&node, review_space(Arc::clone(&node), Arc::clone(&report)))
             .await;
+        node.review_backups().await;
         let _ = timeout(node.options.upkeep_interval, node.early_upkeep.notified()).await;
         review_faults(&node);
         files.run(&node, Arc::clone(&node).review_files()).await;

@@ -114,7 +114,7 @@ impl Leader {
         self.epochs.extend(self.epoch, end);
     }
 
-    /// Takes note of [`Storage::adopt`].
+    /// Takes note of [`Storage::adopt`] or [`Storage::restore`].
     pub(crate) fn handle_adopted(&mut self, storage: &Storage) {
         if storage.epochs().end() > self.epochs.end() {
             self.epochs = storage.epochs().clone();

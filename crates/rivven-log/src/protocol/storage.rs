@@ -1,5 +1,7 @@
 //! [`Storage`]: the stored log of one replica, and the rules by which a leader and a follower change it.
 
+pub(super) mod restore;
+
 use std::{io, ops::Range};
 
 use bytes::Bytes;

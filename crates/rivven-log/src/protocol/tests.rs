@@ -1,6 +1,7 @@
 //! The known traps of log replication, each as one case.
 
 mod expiry;
+mod restore;
 
 use std::{io, time::Duration};
 

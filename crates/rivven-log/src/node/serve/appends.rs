@@ -19,7 +19,7 @@ use crate::{
     node::{
         arrivals::Arrival,
         rounds,
-        state::{Node, Permits, Queued, Replica, lock},
+        state::{Leading, Node, Permits, Queued, Replica, lock},
     },
     protocol::{Accepted, Proposal},
     record::{count_records, has_attributes},
@@ -36,7 +36,7 @@ const RESIGNATION_TIME: Duration = Duration::from_secs(5);
 const APPEND_OVERHEAD: usize = 512;
 
 /// Size from which an append waits while the followers are busy with earlier ones.
-const LARGE_APPEND_BYTES: usize = 4 << 10;
+pub(super) const LARGE_APPEND_BYTES: usize = 4 << 10;
 
 /// Time for which a batch waits for the earlier ones of its producer to arrive.
 const REORDER_PATIENCE: Duration = Duration::from_millis(500);
@@ -135,7 +135,10 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
         let attempt = attempt(node, &mut led, proposal.clone(), arrival);
         let attempt = match proposal.body.len() {
             ..LARGE_APPEND_BYTES => attempt.await?,
-            bytes => paced(node, bytes, Box::pin(attempt)).await?,
+            bytes => {
+                let is_committed = |attempt: &Attempt| matches!(attempt, Attempt::Committed(_));
+                paced(node, bytes, Box::pin(attempt), is_committed).await?
+            }
         };
         match attempt {
             Attempt::Committed(offset) => return Ok(offset),
@@ -156,11 +159,12 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
 
 /// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
 /// leaves the in-sync set.
-async fn paced(
+pub(super) async fn paced<T>(
     node: &Node,
     bytes: usize,
-    mut attempt: impl Future<Output = Result<Attempt, Stop>> + Unpin,
-) -> Result<Attempt, Stop> {
+    mut attempt: impl Future<Output = Result<T, Stop>> + Unpin,
+    is_committed: fn(&T) -> bool,
+) -> Result<T, Stop> {
     let mut stuck = node.stuck.subscribe();
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
     let permit = tokio::select! {
@@ -177,7 +181,7 @@ async fn paced(
         drop(permit);
         return attempt.await;
     };
-    if matches!(result, Ok(Attempt::Committed(_))) {
+    if result.as_ref().is_ok_and(is_committed) {
         node.pace.complete(permit);
     }
     result
@@ -207,7 +211,7 @@ async fn attempt(
     Ok(Attempt::Committed(offset))
 }
 
-fn unknown(lapsed: Lapsed) -> Stop {
+pub(super) fn unknown(lapsed: Lapsed) -> Stop {
     Stop::Rejected(Rejection::maybe_executed(lapsed))
 }
 
@@ -217,42 +221,52 @@ async fn queue(
     led: &Led,
     proposal: Proposal,
 ) -> Result<(oneshot::Receiver<Accepted>, watch::Receiver<()>), Stop> {
-    let permits = permits(node, &led.replica, proposal.body.len())
-        .await
-        .ok_or(Lapsed::Stopped)?;
-    led.confirm().await?;
-    if node.would_lose_appends(led.replica.key) {
-        return Err(Lapsed::TooFewInSync.into());
-    }
+    let permits = admit(node, led, proposal.body.len()).await?;
     let (answer, accepted) = oneshot::channel();
     let queued = led.replica.leading(led.lead.epoch(), |leading| {
-        if leading.is_releasing {
-            return Err(Lapsed::Released.into());
-        }
-        leading.settle(node, &led.replica);
-        if leading.status.borrow().are_too_few {
-            let full = leading.core.full_follower();
-            if full.is_some() {
-                node.begin_upkeep_early();
-            }
-            return Err(full.map_or(Stop::from(Lapsed::TooFewInSync), |node| {
-                Refusal::DiskFull { node }.into()
-            }));
-        }
+        check_followers(node, &led.replica, leading)?;
         leading.queue.push(Queued {
             proposal,
             permits,
             answer,
         });
-        Ok(leading.written.subscribe())
+        Ok::<_, Stop>(leading.written.subscribe())
     });
     let written = queued.ok_or(Lapsed::Superseded)??;
     rounds::schedule(node, &led.replica);
     Ok((accepted, written))
 }
 
+/// Waits for room for a write of `bytes`, and checks that this node still leads and would keep it.
+pub(super) async fn admit(node: &Node, led: &Led, bytes: usize) -> Result<Permits, Stop> {
+    let permits = permits(node, &led.replica, bytes).await.ok_or(Lapsed::Stopped)?;
+    led.confirm().await?;
+    if node.would_lose_appends(led.replica.key) {
+        return Err(Lapsed::TooFewInSync.into());
+    }
+    Ok(permits)
+}
+
+/// Checks that enough followers are in sync for a write, and that none is about to lead.
+pub(super) fn check_followers(
+    node: &Arc<Node>,
+    replica: &Arc<Replica>,
+    leading: &mut Leading,
+) -> Result<(), Stop> {
+    if leading.is_releasing {
+        return Err(Lapsed::Released.into());
+    }
+    leading.settle(node, replica);
+    if !leading.status.borrow().are_too_few {
+        return Ok(());
+    }
+    let full = leading.core.full_follower().ok_or(Lapsed::TooFewInSync)?;
+    node.begin_upkeep_early();
+    Err(Refusal::DiskFull { node: full }.into())
+}
+
 /// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
-fn give_way(node: &Node, led: &Led) -> Stop {
+pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     node.begin_upkeep_early();
     let map = node.partitions.assignments();
     let lead = led.lead.clone();

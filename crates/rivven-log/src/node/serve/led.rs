@@ -7,9 +7,12 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     error::Refusal,
-    node::state::{Node, Replica, Status, lock},
+    node::{
+        backups::restoring_message,
+        state::{Node, Replica, Status, lock},
+    },
     protocol::Watermark,
-    wire::Target,
+    wire::{NOT_RESTORING, RESTORING, Target},
 };
 
 /// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
@@ -51,8 +54,30 @@ pub(super) struct Led {
 }
 
 impl Led {
-    /// Finds the partition of a call.
+    /// Finds the partition of a call. No client sees a part of a restored topic, or appends in between.
     pub(super) fn find(node: &Node, target: &Target) -> Result<Self, Stop> {
+        let led = Self::find_any(node, target)?;
+        if node.is_restoring(target.topic_id) {
+            let message = restoring_message(&target.topic);
+            return Err(Stop::Rejected(Rejection::new(RESTORING, message)));
+        }
+        Ok(led)
+    }
+
+    /// Finds a partition that is being restored.
+    pub(super) fn find_restoring(node: &Node, target: &Target) -> Result<Self, Stop> {
+        let led = Self::find_any(node, target)?;
+        if !node.is_restoring(target.topic_id) {
+            let message = format!(
+                "topic `{}` is in use, and takes no saved records; restore under another name",
+                target.topic
+            );
+            return Err(Stop::Rejected(Rejection::new(NOT_RESTORING, message)));
+        }
+        Ok(led)
+    }
+
+    fn find_any(node: &Node, target: &Target) -> Result<Self, Stop> {
         let topic = || target.topic.clone();
         let led = node
             .replicas

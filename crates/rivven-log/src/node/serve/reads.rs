@@ -14,6 +14,7 @@ use crate::{
     Batch,
     error::Refusal,
     node::state::{Node, lock},
+    protocol::Storage,
     wire::{
         MAX_PIECES, MAX_READ_BYTES, READS_AT_ONCE, ReadManyRequest, ReadManyResponse, ReadRequest,
         ReadResponse, Target,
@@ -62,6 +63,7 @@ pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> Rea
             max_bytes,
             wait_ms: 0,
             takes_attributes: true,
+            takes_placeholders: false,
         };
         read_part(Arc::clone(node), index, has_records.then_some(request))
     });
@@ -133,7 +135,7 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     let max_bytes = MAX_READ_BYTES.min(request.max_bytes as usize);
     let start = lock(&led.replica.state).start();
     let (start, mut batches) = match (start..watermark.offset).contains(&offset) {
-        true => stored(node, &led, offset, max_bytes)
+        true => stored(node, &led, offset, max_bytes, request.takes_placeholders)
             .await
             .map(|(stored, batches)| (start.max(stored), batches))?,
         false => (start, Vec::new()),
@@ -166,6 +168,7 @@ async fn stored(
     led: &Led,
     offset: u64,
     max_bytes: usize,
+    takes_placeholders: bool,
 ) -> Result<(u64, Vec<Batch>), Stop> {
     let epoch = led.lead.epoch();
     let read = node.read(&led.replica, offset, move |storage| {
@@ -178,9 +181,23 @@ async fn stored(
         node: led.lead.me().node,
         cause: format!("offsets {} to {}: {cause}", offsets.start, offsets.end - 1),
     };
-    let read = read.await.ok_or(Lapsed::Failed)?;
-    let read = read.map_err(|hole| unreadable(hole.offsets, &hole.cause))?;
+    let read = match read.await.ok_or(Lapsed::Failed)? {
+        Ok(read) => read,
+        Err(hole) if takes_placeholders && node.is_accepted(led.replica.key, &hole) => {
+            let placeholder = move |storage: &Storage| {
+                let batch = storage.placeholder(offset..hole.offsets.end)?;
+                storage
+                    .is_in(epoch)
+                    .then(|| (storage.summary().start, vec![batch]))
+            };
+            node.inspect(&led.replica, placeholder).await.flatten()
+        }
+        Err(hole) => return Err(unreadable(hole.offsets, &hole.cause).into()),
+    };
     let (start, mut batches) = read.ok_or(Lapsed::Superseded)?;
+    if takes_placeholders {
+        return Ok((start, batches));
+    }
     if let Some(lost) = batches.first().filter(|batch| batch.is_placeholder()) {
         let cause = "they are lost, and an operator has accepted that";
         return Err(unreadable(lost.offset()..lost.end(), cause).into());

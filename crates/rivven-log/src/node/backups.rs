@@ -1,0 +1,71 @@
+//! Backups of records in the status: the time of the last one of each topic, and restores that are not finished.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rivven_cluster::{Consistency, HealthState, KvOp, KvTxn, TopicId, services::ServiceFinding};
+
+use super::state::Node;
+use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};
+
+/// Time limit of a read or a removal of the keys.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of keys of deleted topics that one upkeep removes.
+const MAX_REMOVED: usize = 128;
+
+pub(super) fn restoring_message(topic: &str) -> String {
+    format!(
+        "topic `{topic}` serves no client until its restore is finished; if `rivven-node records restore` has ended, repeat \
+         that command, or delete the topic"
+    )
+}
+
+impl Node {
+    pub(super) fn is_restoring(&self, id: TopicId) -> bool {
+        let map = self.partitions.assignments();
+        map.topic_of(id)
+            .is_some_and(|topic| topic.settings.get(RESTORING_SETTING).is_some())
+    }
+
+    /// Note about the first topic whose restore is not finished.
+    fn unfinished_restore(&self) -> Option<ServiceFinding> {
+        let map = self.partitions.assignments();
+        let topic = map
+            .topics()
+            .find(|topic| topic.settings.get(RESTORING_SETTING).is_some())?;
+        let message = restoring_message(topic.name.as_str());
+        Some(ServiceFinding::new(RESTORING, HealthState::Healthy, message))
+    }
+
+    /// Reads the times of the last backups, and removes those of deleted topics.
+    pub(super) async fn review_backups(&self) {
+        let kv = self.kv.clone().with_timeout(TIMEOUT);
+        let most = self.partitions.assignments().topics().count() + MAX_REMOVED;
+        let Ok(entries) = kv.list(SAVED_RECORDS, most, Consistency::Stale).await else {
+            return;
+        };
+        // Read after the keys, so it has each of their topics that still exists.
+        let map = self.partitions.assignments();
+        let mut times_s = BTreeMap::new();
+        let mut obsolete = KvTxn::new();
+        for (key, entry) in entries {
+            let Some(id) = key.strip_prefix(SAVED_RECORDS).and_then(|id| id.parse().ok()) else {
+                continue;
+            };
+            let time_ms = str::from_utf8(&entry.value)
+                .ok()
+                .and_then(|text| text.parse::<u64>().ok());
+            match map.topic_of(TopicId(id)) {
+                Some(topic) => times_s.extend(time_ms.map(|ms| (topic.name.to_string(), ms / 1_000))),
+                None if obsolete.then.len() < MAX_REMOVED => obsolete.then.push(KvOp::delete(key)),
+                None => {}
+            }
+        }
+        drop(map);
+        self.service.set_backups(times_s, self.unfinished_restore());
+        if !obsolete.then.is_empty() {
+            // The next upkeep tries again.
+            let _ = kv.txn(obsolete).await;
+        }
+    }
+}

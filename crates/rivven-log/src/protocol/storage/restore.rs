@@ -1,0 +1,93 @@
+//! Rules by which a leader stores the batches of a backup.
+//!
+//! A saved batch names its own offset, so a repeat needs no producer id: the log either ends there, or has that batch
+//! already. A restore never removes or replaces a record.
+
+use std::io;
+
+use rivven_cluster::LeaderEpoch;
+use serde::{Deserialize, Serialize};
+
+use super::{Storage, continues, had_room};
+use crate::{
+    Batch,
+    protocol::piece::{Answer, Index},
+};
+
+/// Consecutive batches of a saved partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SavedBatches {
+    /// First offset of the saved partition, to which an empty log moves.
+    pub(crate) start: u64,
+    /// Whether the batches keep their epochs, which must be below that of the leader.
+    pub(crate) keeps_epochs: bool,
+    pub(crate) batches: Vec<Batch>,
+}
+
+/// Result of [`Storage::restore`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Restored {
+    /// The log has all batches. These are the new ones.
+    Stored(Vec<Batch>),
+    /// The batches do not continue the log, or it has other records at their offsets.
+    Conflict,
+    DiskFull,
+}
+
+impl Storage {
+    /// Appends and syncs the saved batches that are new, as the leader of the current epoch.
+    pub(crate) fn restore(&mut self, saved: &SavedBatches) -> io::Result<Restored> {
+        if self.last().offset < saved.start {
+            if self.index.epochs.start() < self.last().offset {
+                return Ok(Restored::Conflict);
+            }
+            // Followers then have nothing in common with this log, and move to its start like after a retention.
+            match self.restart(Index::empty_at(saved.start))? {
+                Answer::Matched(_) => {}
+                Answer::Full => return Ok(Restored::DiskFull),
+                Answer::Mismatch(_) | Answer::Refused => return Ok(Restored::Conflict),
+            }
+        }
+        let last = self.last();
+        let repeated = saved.batches.partition_point(|batch| batch.end() <= last.offset);
+        let (repeated, new) = saved.batches.split_at(repeated);
+        if let Some(batch) = repeated.last()
+            && self.has_other_than(batch)?
+        {
+            return Ok(Restored::Conflict);
+        }
+        let own_epoch = self.fence.0;
+        let stamp = |batch: &Batch| match saved.keeps_epochs {
+            // Only one leader writes in an epoch, so a kept one must be over.
+            true => (LeaderEpoch::FIRST..own_epoch)
+                .contains(&batch.epoch())
+                .then(|| batch.clone()),
+            false => Some(batch.with_epoch(own_epoch)),
+        };
+        let new: Option<Vec<Batch>> = new.iter().map(stamp).collect();
+        let Some(new) = new.filter(|new| continues(last, new)) else {
+            return Ok(Restored::Conflict);
+        };
+        if !new.is_empty() {
+            if !had_room(self.append(&new))? {
+                return Ok(Restored::DiskFull);
+            }
+            new.iter().for_each(|batch| self.index.push(batch));
+            self.sync()?;
+        }
+        Ok(Restored::Stored(new))
+    }
+
+    /// Whether the log has other records at the offsets of `saved`. Expired or lost records cannot be compared.
+    fn has_other_than(&self, saved: &Batch) -> io::Result<bool> {
+        if saved.offset() < self.index.epochs.start() || saved.is_placeholder() {
+            return Ok(false);
+        }
+        let stored = self.log.read(saved.offset(), 0)?;
+        let stored = stored
+            .into_iter()
+            .next()
+            .and_then(|batch| batch.starting_at(saved.offset()));
+        Ok(stored.is_none_or(|stored| stored != saved.with_epoch(stored.epoch())))
+    }
+}
