@@ -124,7 +124,8 @@ fn records<V: Visit>(visit: &mut V, records: &mut RecordsSection) -> Result<(), 
 fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), ConfigError> {
     visit.field("dir", &mut backup.dir)?;
     visit.field("interval_minutes", &mut backup.interval_minutes)?;
-    visit.field("keep", &mut backup.keep)
+    visit.field("keep", &mut backup.keep)?;
+    visit.field("records", &mut backup.records)
 }
 
 fn audit<V: Visit>(visit: &mut V, audit: &mut AuditSection) -> Result<(), ConfigError> {

@@ -553,6 +553,7 @@ impl Check<'_> {
                     backup.interval_minutes.is_some(),
                 ),
                 ("cluster.backup.keep", backup.keep.is_some()),
+                ("cluster.backup.records", backup.records == Some(true)),
             ];
             return match without_dir.into_iter().find(|(_, is_set)| *is_set) {
                 Some((path, _)) => {

@@ -34,6 +34,10 @@ pub struct BackupSection {
     ///
     /// An older one is deleted once a newer one is complete and verified, so there is room for one more needed.
     pub keep: Option<u32>,
+    /// Whether the records of all topics are saved too. Default `false`. Only with `dir`.
+    ///
+    /// A program that embeds the cluster must also call `rivven_backup::schedule`.
+    pub records: Option<bool>,
 }
 
 impl BackupSection {

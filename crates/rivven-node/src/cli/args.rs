@@ -3,6 +3,7 @@
 mod admin_address;
 pub(crate) mod confirm;
 pub(crate) mod server;
+pub(crate) mod setting;
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -115,6 +116,16 @@ impl AskArgs {
 }
 
 impl ChangeArgs {
+    /// Asks the cluster of `server`, or else the node on this machine.
+    pub(crate) const fn of(server: ServerArgs) -> Self {
+        let asked = AskArgs {
+            admin: None,
+            admin_token: None,
+            server,
+        };
+        Self { asked }
+    }
+
     /// Runs `ask` with a client that may change the chosen cluster.
     pub(crate) fn ask<T>(
         &self,

@@ -25,7 +25,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Records", &["produce", "consume", "group"]),
     (
         "Back up and repair",
-        &["snapshot", "recover", "reset", "check", "store", "state", "idle"],
+        &[
+            "snapshot", "records", "recover", "reset", "check", "store", "state", "idle",
+        ],
     ),
     ("Use this program", &["context", "completions", "help"]),
 ];
@@ -74,6 +76,23 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "topic trim orders --before 7d",
             "topic trim orders --partition 2 --before 1500",
+        ],
+    ),
+    (
+        "records save",
+        &[
+            "records save /mnt/backups/records --keep 7",
+            "records save - orders > orders.records",
+        ],
+    ),
+    ("records list", &["records list /mnt/backups/records"]),
+    ("records verify", &["records verify /mnt/backups/records"]),
+    (
+        "records restore",
+        &[
+            "records restore /mnt/backups/records",
+            "records restore /mnt/backups/records orders --as orders-old --until 2026-12-24T18:00",
+            "records restore /mnt/backups/records --fill",
         ],
     ),
     ("config check", &["config check node1.yaml"]),

@@ -67,6 +67,7 @@ use self::{
         consume::{self, ConsumeArgs},
         group::{self, GroupCommand},
         produce::{self, ProduceArgs},
+        records::{self, RecordsCommand},
     },
     token::TokenCommand,
 };
@@ -162,9 +163,12 @@ enum Command {
     /// Skip a failed command of a state of rivven-state, or delete the state. `status` lists the states.
     #[command(subcommand)]
     State(StateCommand),
-    /// Save, verify and restore backups.
+    /// Save, verify and restore backups of keys and states.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Save, verify and restore backups of topics, with their records and the offsets of their groups.
+    #[command(subcommand)]
+    Records(RecordsCommand),
     Recover(RecoverArgs),
     Reset(ResetArgs),
     /// Verify all data of a stopped node. Changes nothing.
@@ -268,6 +272,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::State(command) => state::run(command, out),
         Command::Feature(command) => feature::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
+        Command::Records(command) => records::run(command, out),
         Command::Recover(args) => recover::run(args, out),
         Command::Reset(args) => reset::run(&args, out),
         Command::Check { data_dir } => check::run(&data_dir, out),

@@ -114,6 +114,7 @@ async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<
     let Some(cluster) = start(config.clone(), &mut stop).await? else {
         return Ok(());
     };
+    rivven_backup::schedule(&cluster, &config)?;
     let options = AdminOptions {
         token: token(&token_file)?,
         host_names: config

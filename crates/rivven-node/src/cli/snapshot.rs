@@ -242,10 +242,11 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     ));
     out.line(format_args!(
         "start node {} with this configuration; others join it with empty data directories and certificates of the \
-         new authority. Keep their former directories: a backup has no records",
+         new authority. Keep their former directories: this backup has no records",
         restored.node
     ));
     out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
+    out.line("if the records are lost too, run `rivven-node records restore DIR --fill` instead");
     Ok(())
 }
 

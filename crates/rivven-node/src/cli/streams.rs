@@ -5,4 +5,5 @@ mod date;
 pub(crate) mod group;
 mod place;
 pub(crate) mod produce;
+pub(crate) mod records;
 pub(crate) mod trim;

@@ -35,6 +35,7 @@ mod output;
 mod placement;
 mod proxy;
 mod quotas;
+mod record_backups;
 mod records;
 mod remote;
 mod rotation;

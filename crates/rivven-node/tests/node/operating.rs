@@ -86,9 +86,16 @@ fn the_commands_of_the_page_on_credentials_work_in_order() {
 #[test]
 fn the_commands_of_the_pages_on_backups_work_in_order() {
     let shown = run("back-up.md", &["snapshot save", "rivven-node check"]);
-    for text in ["the node can be started", "origin    proven"] {
+    for text in [
+        "the node can be started",
+        "origin    proven",
+        "billing reads: soup",
+        "greeting: hello",
+    ] {
         assert!(shown.contains(text), "{text}: {shown}");
     }
+    let shown = run("back-up-records.md", &["records save", "records restore"]);
+    assert!(shown.contains("restored: pizza soup"), "{shown}");
     let shown = run("recover.md", &["snapshot restore"]);
     assert!(
         shown.contains("NEW cluster") && shown.contains("hello"),

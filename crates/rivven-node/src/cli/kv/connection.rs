@@ -43,6 +43,13 @@ pub(crate) struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    /// Chosen cluster, with the addresses of both flags.
+    pub(crate) fn server(&self) -> ServerArgs {
+        let mut server = self.server.clone();
+        server.server.extend(self.node.iter().cloned());
+        server
+    }
+
     /// Names the saved context, if the cluster is chosen by one. For commands that change something.
     pub(crate) fn announce(&self) {
         if let Some(context) = self.server.used_context().filter(|_| self.node.is_empty()) {
@@ -104,9 +111,7 @@ pub(crate) async fn connect_or_dev(connection: &ConnectArgs) -> Result<Client, F
 }
 
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
-    let mut server = connection.server.clone();
-    server.server.extend(connection.node.iter().cloned());
-    let mut config = server.config()?.ok_or_else(|| {
+    let mut config = connection.server().config()?.ok_or_else(|| {
         let message = "no certificate is named; name the directory that `rivven-node cert issue --client NAME` wrote \
                        with --tls-dir, or save it with `rivven-node context set`";
         Failure::usage("no-certificate", message)

@@ -10,7 +10,7 @@ use super::{
     streams,
     text::{ago, left, millis, wrapped},
 };
-use crate::cli::output::{Output, joined, table};
+use crate::cli::output::{Output, joined, printable, table};
 
 /// Width of the longest lines of running text.
 const WIDTH: usize = 100;
@@ -34,6 +34,9 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     for table in streams::tables(health, out.is_wide()).chain(services(health)) {
         text = format!("{text}\n\n{}", out.fitted(table));
     }
+    if let Some(line) = without_backup(health) {
+        text = format!("{text}\n\n{line}");
+    }
     let backups = health
         .nodes
         .iter()
@@ -45,6 +48,30 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
         );
     }
     text
+}
+
+/// Lines about the data that has no backup, if there is any.
+fn without_backup(health: &HealthBody) -> Option<String> {
+    let mut lines = Vec::new();
+    // The node that makes the backups may be one that does not answer.
+    if health.state == HealthState::Healthy && health.nodes.iter().all(|node| node.backup_taken_s.is_none()) {
+        lines.push("no scheduled backup of keys and states; set `backup.dir`".to_owned());
+    }
+    let mut topics = health
+        .topics
+        .iter()
+        .filter(|topic| topic.backup_taken_s.is_none());
+    if let Some(first) = topics.next() {
+        let more = match topics.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let name = printable(&first.name);
+        lines.push(format!(
+            "no backup of topic {name}{more}; set `backup.records`, or run `rivven-node records save DIR`"
+        ));
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 fn finding(finding: &HealthFinding) -> String {

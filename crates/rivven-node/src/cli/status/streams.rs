@@ -6,6 +6,7 @@ use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::GroupStatus;
 
+use super::text::ago;
 use crate::cli::output::{
     joined, printable,
     sizes::{copies, size},
@@ -31,6 +32,8 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
             of.records.to_string(),
             size(of.bytes),
             of.lag.to_string(),
+            of.backup_taken_s
+                .map_or_else(|| "none".to_owned(), |taken_s| ago(taken_s, health.at_s)),
         ]
     });
     let most = if is_wide { usize::MAX } else { MAX_ROWS };
@@ -42,7 +45,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
             usize::MAX,
         ),
         filled(
-            ["TOPIC", "RECORDS", "ALL REPLICAS", "LAG OF FOLLOWERS"],
+            ["TOPIC", "RECORDS", "ALL REPLICAS", "LAG OF FOLLOWERS", "BACKUP"],
             topics.collect(),
             most,
         ),

@@ -1,0 +1,195 @@
+//! [`Archive`]: the topics of one backup, for reading.
+
+use std::{collections::BTreeMap, fmt, io::Read, path::Path};
+
+use crate::{
+    directory::{
+        layout::Layout,
+        reader::{self, DirectoryReader},
+    },
+    error::ArchiveError,
+    manifest::{Chunk, Manifest, SavedTopic, count},
+    progress::Progress,
+    stream::StreamReader,
+};
+
+/// Part of a directory or a stream to read. The default is all of the newest backup.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// Names of topics. One that was deleted comes from the last backup that has it. Default: all.
+    pub topics: Vec<String>,
+    /// Number of a backup in a directory. Default: the newest, or the first one from `until_ms` on.
+    pub backup: Option<u64>,
+    /// Time in milliseconds since 1970. Each partition ends before its first record of that time or later.
+    pub until_ms: Option<u64>,
+}
+
+/// Saved topics in a directory or a stream. Its methods block.
+pub struct Archive {
+    pub(crate) manifest: Manifest,
+    pub(crate) until_ms: Option<u64>,
+    source: Source,
+}
+
+enum Source {
+    Directory(DirectoryReader),
+    Stream(StreamReader),
+}
+
+impl Archive {
+    /// Opens what [`Backups::save`](crate::Backups::save) has written.
+    ///
+    /// # Errors
+    /// The selected backup or topic is missing, or a manifest on the way to it is damaged.
+    pub fn open(dir: &Path, selection: &Selection) -> Result<Self, ArchiveError> {
+        let layout = Layout::of(dir);
+        let mut names = layout.expected_manifests()?;
+        if let Some(number) = selection.backup {
+            names.retain(|name| name.number == number);
+            if names.is_empty() {
+                return Err(ArchiveError::not_found(dir, format!("backup {number}")));
+            }
+        }
+        let manifests = names.into_iter().rev().map(|name| layout.manifest(name));
+        let manifest = selection.choose(dir, manifests)?;
+        let source = Source::Directory(DirectoryReader::new(layout, &manifest.topics));
+        Ok(Self {
+            manifest,
+            until_ms: selection.until_ms,
+            source,
+        })
+    }
+
+    /// Begins to read what [`Backups::save_to`](crate::Backups::save_to) has written. Errors call it `name`.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn read(
+        input: Box<dyn Read + Send>,
+        name: &Path,
+        selection: &Selection,
+    ) -> Result<Self, ArchiveError> {
+        if selection.backup.is_some() {
+            return Err(ArchiveError::not_found(
+                name,
+                "numbered backups, as a directory has",
+            ));
+        }
+        let (reader, manifest) = StreamReader::begin(input, name)?;
+        Ok(Self {
+            manifest: selection.choose(name, [Ok(manifest)])?,
+            until_ms: selection.until_ms,
+            source: Source::Stream(reader),
+        })
+    }
+
+    /// Id of the saved cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.manifest.cluster_id
+    }
+
+    /// Selected topics, by name.
+    #[must_use]
+    pub fn topics(&self) -> &[SavedTopic] {
+        &self.manifest.topics
+    }
+
+    /// Reads the selected records to their end.
+    ///
+    /// # Errors
+    /// The first damage.
+    pub fn verify(mut self, progress: &Progress) -> Result<(), ArchiveError> {
+        self.topics()
+            .iter()
+            .for_each(|topic| progress.expect(topic.records()));
+        while let Some(chunk) = self.next()? {
+            progress.add(&chunk.batches);
+        }
+        Ok(())
+    }
+
+    /// Reads the files of a directory, and returns an error for each damaged one. A restore then marks the records from
+    /// the damage to the end of that file as lost, instead of failing. Does nothing for a stream.
+    pub fn skip_damage(&mut self, progress: &Progress) -> Vec<ArchiveError> {
+        let Source::Directory(directory) = &mut self.source else {
+            return Vec::new();
+        };
+        let topics = &self.manifest.topics;
+        topics
+            .iter()
+            .flat_map(SavedTopic::files)
+            .for_each(|file| progress.expect(count(&file.offsets)));
+        let mut errors = Vec::new();
+        for topic in topics {
+            for file in topic.files() {
+                if let Err(damage) = reader::check(&directory.layout, &topic.info.name, file, progress) {
+                    directory.lost_from.insert(file.name(), damage.from);
+                    errors.push(damage.error);
+                }
+            }
+        }
+        errors
+    }
+
+    /// A stream also has the chunks of topics that are not selected.
+    pub(crate) fn next(&mut self) -> Result<Option<Chunk>, ArchiveError> {
+        match &mut self.source {
+            Source::Directory(reader) => reader.next(),
+            Source::Stream(reader) => reader.next(),
+        }
+    }
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archive")
+            .field("cluster_id", &self.cluster_id())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Selection {
+    /// Takes each topic from the newest of `manifests` that has it. They come newest first.
+    ///
+    /// With a time, an older backup is better if it was taken after that time: it has all records up to it, and also those
+    /// that have been deleted since.
+    fn choose(
+        &self,
+        path: &Path,
+        manifests: impl IntoIterator<Item = Result<Manifest, ArchiveError>>,
+    ) -> Result<Manifest, ArchiveError> {
+        let reaches_time =
+            |topic: &SavedTopic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms);
+        let mut cluster_id = None;
+        let mut chosen = BTreeMap::new();
+        for manifest in manifests {
+            let manifest = manifest?;
+            let is_newest = cluster_id.replace(manifest.cluster_id).is_none();
+            let may_improve = manifest.topics.iter().any(reaches_time);
+            for topic in manifest.topics {
+                let name = &topic.info.name;
+                let is_better = match self.topics.is_empty() {
+                    true => is_newest || reaches_time(&topic),
+                    false => {
+                        self.topics.contains(name) && (!chosen.contains_key(name) || reaches_time(&topic))
+                    }
+                };
+                if is_better {
+                    chosen.insert(name.clone(), topic);
+                }
+            }
+            if !may_improve && self.topics.iter().all(|name| chosen.contains_key(name)) {
+                break;
+            }
+        }
+        if let Some(name) = self.topics.iter().find(|name| !chosen.contains_key(*name)) {
+            return Err(ArchiveError::not_found(path, format!("topic {name}")));
+        }
+        Ok(Manifest {
+            cluster_id: cluster_id.unwrap_or_default(),
+            topics: chosen.into_values().collect(),
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! [`Backups`]: the connection through which records are saved and restored.
+
+use std::time::Duration;
+
+use rivven_cluster::{Client, Cluster, calls::Requester, transport::TaskGroup};
+use rivven_group::Groups;
+use rivven_log::LogClient;
+
+use crate::error::ArchiveError;
+
+/// Access to the records of a cluster: `Backups::from(&client)` or `Backups::from(&cluster)`.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    pub(crate) logs: LogClient,
+    pub(crate) groups: Groups,
+    pub(crate) tasks: TaskGroup,
+}
+
+impl From<&Client> for Backups {
+    fn from(client: &Client) -> Self {
+        Self {
+            logs: client.into(),
+            groups: client.into(),
+            tasks: Requester::from(client).tasks(),
+        }
+    }
+}
+
+/// The handle does not keep its node running.
+impl From<&Cluster> for Backups {
+    fn from(cluster: &Cluster) -> Self {
+        Self {
+            logs: cluster.into(),
+            groups: cluster.into(),
+            tasks: cluster.tasks(),
+        }
+    }
+}
+
+impl Backups {
+    /// Sets the time for which a partition may be without a leader. Default: 30 s.
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.logs = self.logs.with_timeout(timeout);
+        self
+    }
+
+    /// Runs `work` on a thread that may block.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ArchiveError> + Send + 'static,
+    ) -> Result<T, ArchiveError> {
+        self.tasks
+            .blocking(work)
+            .await
+            .map_err(|_| ArchiveError::Stopped)?
+    }
+}

@@ -1,0 +1,76 @@
+//! Backups in a directory: one manifest for each, and files of batches that they share.
+//!
+//! A byte that a manifest covers is never written again, and a manifest is written after its batches are synced. So an
+//! interrupted backup cannot harm an earlier one.
+
+pub(crate) mod layout;
+pub(crate) mod reader;
+pub(crate) mod writer;
+
+use std::{collections::BTreeMap, path::Path};
+
+use self::layout::Layout;
+use crate::{
+    error::ArchiveError,
+    manifest::{SavedTopic, count},
+    progress::Progress,
+};
+
+/// Backup in a directory, from [`list`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Listed {
+    /// Number of the backup. Later ones have higher numbers.
+    pub number: u64,
+    /// Whether it has records that the cluster has lost since. Such a backup is never deleted automatically.
+    pub is_other_history: bool,
+    /// Its topics, unless its manifest is damaged.
+    pub topics: Result<Vec<SavedTopic>, ArchiveError>,
+}
+
+/// Backups in `dir`, the oldest first. Blocks.
+///
+/// # Errors
+/// The directory cannot be read, or has no backup.
+pub fn list(dir: &Path) -> Result<impl DoubleEndedIterator<Item = Listed> + use<>, ArchiveError> {
+    let layout = Layout::of(dir);
+    Ok(layout.expected_manifests()?.into_iter().map(move |name| Listed {
+        number: name.number,
+        is_other_history: name.kind == layout::Kind::OtherHistory,
+        topics: layout.manifest(name).map(|manifest| manifest.topics),
+    }))
+}
+
+/// Reads all backups in `dir`, and returns an error for each damaged file. Blocks.
+///
+/// # Errors
+/// As [`list`].
+pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, ArchiveError> {
+    let layout = Layout::of(dir);
+    let mut damage = Vec::new();
+    let mut files = BTreeMap::new();
+    // The newest backup covers the most of a file.
+    for listed in list(dir)?.rev() {
+        for topic in listed
+            .topics
+            .map_err(|error| damage.push(error))
+            .unwrap_or_default()
+        {
+            for file in topic.files() {
+                files.entry(file.name()).or_insert_with(|| {
+                    progress.expect(count(&file.offsets));
+                    (topic.info.name.clone(), file.clone())
+                });
+            }
+        }
+    }
+    damage.extend(layout.heads().err());
+    for (topic, file) in files.values() {
+        damage.extend(
+            reader::check(&layout, topic, file, progress)
+                .err()
+                .map(|found| found.error),
+        );
+    }
+    Ok(damage)
+}

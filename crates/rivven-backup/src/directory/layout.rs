@@ -1,0 +1,173 @@
+//! [`Layout`]: the names in a directory of backups, and its small files.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::disk;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    error::ArchiveError,
+    manifest::{FORMAT, Manifest, SavedFile, SavedPartition},
+};
+
+/// Records are not encrypted, so only the owner may read the files.
+pub(super) const MODE: u32 = 0o600;
+
+const HEADS: &str = "heads";
+
+/// Largest manifest.
+const MAX_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Layout {
+    pub(crate) root: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ManifestName {
+    pub(crate) number: u64,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Complete,
+    /// Some topics have failed. The next backup replaces it, so that repeated attempts push no complete one out.
+    Incomplete,
+    /// It has records that the cluster has lost.
+    OtherHistory,
+}
+
+impl Kind {
+    const fn suffix(self) -> &'static str {
+        match self {
+            Self::Complete => ".manifest",
+            Self::Incomplete => ".incomplete.manifest",
+            Self::OtherHistory => ".other-history.manifest",
+        }
+    }
+}
+
+/// Place at which the next backup continues. After an interruption it is ahead of the last manifest.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Heads {
+    pub(super) cluster_id: String,
+    /// Number of the last manifest, which shows if that is missing; 0 without one.
+    pub(super) last_backup: u64,
+    /// Synced records, by topic id and partition.
+    pub(super) topics: BTreeMap<u64, BTreeMap<u32, SavedPartition>>,
+}
+
+impl Layout {
+    pub(crate) fn of(root: &Path) -> Self {
+        Self {
+            root: root.to_owned(),
+        }
+    }
+
+    pub(super) fn batches_dir(&self) -> PathBuf {
+        self.root.join("batches")
+    }
+
+    pub(crate) fn file_path(&self, file: &SavedFile) -> PathBuf {
+        self.batches_dir().join(file.name())
+    }
+
+    pub(super) fn manifest_path(&self, name: ManifestName) -> PathBuf {
+        self.root
+            .join(format!("{:06}{}", name.number, name.kind.suffix()))
+    }
+
+    /// Manifests that exist, the oldest first.
+    pub(crate) fn manifests(&self) -> Result<Vec<ManifestName>, ArchiveError> {
+        let mut found = Vec::new();
+        for file in disk::names(&self.root).map_err(ArchiveError::io(&self.root))? {
+            for kind in [Kind::Complete, Kind::Incomplete, Kind::OtherHistory] {
+                let number = file
+                    .strip_suffix(kind.suffix())
+                    .and_then(|number| number.parse().ok());
+                let name = number.map(|number| ManifestName { number, kind });
+                found.extend(name.filter(|name| self.manifest_path(*name).ends_with(&file)));
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+
+    /// At least one manifest. Includes the last that was written, so that no older backup passes for it.
+    pub(crate) fn expected_manifests(&self) -> Result<Vec<ManifestName>, ArchiveError> {
+        let number = self.heads().ok().flatten().map_or(0, |heads| heads.last_backup);
+        let mut names = match disk::is_dir(&self.root) {
+            true => self.manifests()?,
+            false => Vec::new(),
+        };
+        if names.last().map_or(0, |last| last.number) < number {
+            names.push(ManifestName {
+                number,
+                kind: Kind::Complete,
+            });
+        }
+        match names.is_empty() {
+            true => Err(ArchiveError::not_found(&self.root, "finished backup of records")),
+            false => Ok(names),
+        }
+    }
+
+    pub(crate) fn manifest(&self, name: ManifestName) -> Result<Manifest, ArchiveError> {
+        let path = self.manifest_path(name);
+        load(&path)?.ok_or_else(|| ArchiveError::damaged(&path, "the file is missing"))
+    }
+
+    pub(super) fn heads(&self) -> Result<Option<Heads>, ArchiveError> {
+        load(&self.root.join(HEADS))
+    }
+
+    pub(super) fn store_manifest(&self, name: ManifestName, manifest: &Manifest) -> Result<(), ArchiveError> {
+        store(&self.manifest_path(name), manifest)
+    }
+
+    pub(super) fn store_heads(&self, heads: &Heads) -> Result<(), ArchiveError> {
+        store(&self.root.join(HEADS), heads)
+    }
+}
+
+/// Lines in front of `json`.
+fn header(json: &[u8]) -> String {
+    format!("{FORMAT}{:08x}\n", crc32c::crc32c(json))
+}
+
+fn store(path: &Path, content: &impl Serialize) -> Result<(), ArchiveError> {
+    let write = || {
+        let json = serde_json::to_vec(content)?;
+        let bytes = [header(&json).as_bytes(), &json].concat();
+        if bytes.len() as u64 > MAX_BYTES {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        disk::replace(path, &bytes, MODE)
+    };
+    write().map_err(ArchiveError::io(path))
+}
+
+/// `None` if the file does not exist.
+fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ArchiveError> {
+    let bytes = match disk::read(path, MAX_BYTES) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.map_err(ArchiveError::io(path))?,
+    };
+    if !bytes.starts_with(FORMAT.as_bytes()) {
+        return Err(ArchiveError::damaged(
+            path,
+            "its first line is wrong, unless a later release has written it",
+        ));
+    }
+    match bytes.split_at_checked(header(&[]).len()) {
+        Some((found, json)) if found == header(json).as_bytes() => serde_json::from_slice(json)
+            .map(Some)
+            .map_err(|_| ArchiveError::damaged(path, "it is malformed")),
+        Some(_) | None => Err(ArchiveError::damaged(path, "it has a wrong checksum")),
+    }
+}

@@ -1,0 +1,408 @@
+//! [`DirectoryWriter`]: adds one backup to a directory, and deletes old ones. All methods block.
+
+use std::{
+    collections::BTreeSet,
+    fs::TryLockError,
+    io,
+    num::NonZeroUsize,
+    path::Path,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use rivven_cluster::{
+    TopicId,
+    disk::{self, File},
+    raft::DiskReserve,
+};
+use rivven_log::Batch;
+use tokio::time::Instant;
+
+use super::layout::{Heads, Kind, Layout, MODE, ManifestName};
+use crate::{
+    error::ArchiveError,
+    lock,
+    manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
+};
+
+/// Size from which a partition continues in a new file. Expired records leave the directory in whole files.
+const FILE_BYTES: u64 = 64 << 20;
+
+/// Age from which it does so too, so that a partition with few records does not keep expired ones for years.
+const FILE_AGE_MS: u64 = 7 * 86_400_000;
+
+/// Bytes of a partition between two syncs, and time between two writes of the heads. An interruption loses that much.
+const SYNC_BYTES: usize = 8 << 20;
+const HEADS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A backup leaves this share of its volume free, up to [`MAX_RESERVE_BYTES`], because a node may need it.
+const RESERVE_SHARE: u64 = 10;
+const MAX_RESERVE_BYTES: u64 = 2 << 30;
+
+pub(crate) struct DirectoryWriter {
+    layout: Layout,
+    _lock: File,
+    taken_ms: u64,
+    keep: Option<NonZeroUsize>,
+    /// Space that the Raft log of this process needs on the volume.
+    raft_bytes: u64,
+    state: Mutex<State>,
+}
+
+struct State {
+    heads: Heads,
+    heads_stored: Instant,
+    /// Newest manifest that can be read.
+    previous: Option<(ManifestName, Manifest)>,
+}
+
+impl DirectoryWriter {
+    /// Locks `root`, and creates it if its parent exists. A missing parent may be a disk that is not mounted.
+    pub(crate) fn open(
+        root: &Path,
+        cluster_id: &str,
+        taken_ms: u64,
+        keep: Option<NonZeroUsize>,
+        raft_reserve: Option<&DiskReserve>,
+    ) -> Result<Self, ArchiveError> {
+        let layout = Layout::of(root);
+        if let Some(parent) = root
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty() && !disk::is_dir(parent))
+        {
+            return Err(ArchiveError::io(parent)(io::ErrorKind::NotFound.into()));
+        }
+        disk::create_dir(&layout.batches_dir()).map_err(ArchiveError::io(root))?;
+        let lock_file = File::update(&root.join("lock"), MODE).map_err(ArchiveError::io(root))?;
+        lock_file.try_lock(false).map_err(|error| match error {
+            TryLockError::WouldBlock => ArchiveError::Locked {
+                path: root.to_owned(),
+            },
+            TryLockError::Error(error) => ArchiveError::io(root)(error),
+        })?;
+        let names = layout.manifests()?;
+        let previous = names
+            .iter()
+            .rev()
+            .find_map(|name| Some((*name, layout.manifest(*name).ok()?)));
+        let mut heads = match layout.heads() {
+            Ok(Some(heads)) => heads,
+            Ok(None) | Err(ArchiveError::Damaged { .. }) => match &previous {
+                Some((_, manifest)) => heads_of(manifest),
+                None => Heads {
+                    cluster_id: cluster_id.to_owned(),
+                    ..Heads::default()
+                },
+            },
+            Err(error) => return Err(error),
+        };
+        if heads.cluster_id != cluster_id {
+            return Err(ArchiveError::OtherCluster {
+                path: root.to_owned(),
+                cluster_id: heads.cluster_id,
+            });
+        }
+        heads.last_backup = heads.last_backup.max(names.last().map_or(0, |last| last.number));
+        let writer = Self {
+            layout,
+            _lock: lock_file,
+            taken_ms,
+            keep,
+            raft_bytes: raft_reserve.map_or(0, |reserve| reserve.bytes_at(root)),
+            state: Mutex::new(State {
+                heads,
+                heads_stored: Instant::now(),
+                previous,
+            }),
+        };
+        // Also before the backup, so that a lower `keep` helps on a full disk.
+        writer.prune()?;
+        Ok(writer)
+    }
+
+    /// Records of a partition that earlier runs have saved.
+    pub(crate) fn head(&self, topic: TopicId, partition: u32) -> Option<SavedPartition> {
+        lock(&self.state)
+            .heads
+            .topics
+            .get(&topic.0)?
+            .get(&partition)
+            .cloned()
+    }
+
+    /// Protects the last backup from deletion, because the cluster has lost some of its records.
+    pub(crate) fn keep_previous(&self) -> Result<(), ArchiveError> {
+        let mut state = lock(&self.state);
+        let Some((name, _)) = state
+            .previous
+            .as_mut()
+            .filter(|(name, _)| name.kind != Kind::OtherHistory)
+        else {
+            return Ok(());
+        };
+        let kept = ManifestName {
+            kind: Kind::OtherHistory,
+            ..*name
+        };
+        let path = self.layout.manifest_path(kept);
+        disk::rename(&self.layout.manifest_path(*name), &path).map_err(ArchiveError::io(&path))?;
+        *name = kept;
+        tracing::warn!(file = %path.display(), "an earlier backup has records that the cluster lacks; it is kept until you delete it");
+        Ok(())
+    }
+
+    /// Writer for the records of a partition from `start` on. It continues `head` if that has the first of them.
+    pub(crate) fn partition(
+        self: Arc<Self>,
+        topic: TopicId,
+        number: u32,
+        head: Option<SavedPartition>,
+        start: u64,
+    ) -> PartitionWriter {
+        let head = head.filter(|head| head.offsets.contains(&start)).map(|mut head| {
+            head.offsets.start = start;
+            head.files.retain(|file| file.offsets.end > start);
+            head
+        });
+        let is_whole = |file: &SavedFile| {
+            let size = File::open(&self.layout.file_path(file)).and_then(|file| file.size());
+            size.is_ok_and(|size| size >= file.bytes)
+        };
+        let head = head.filter(|head| head.files.iter().all(is_whole));
+        PartitionWriter {
+            saved: head.unwrap_or(SavedPartition::empty_at(start)),
+            directory: self,
+            topic,
+            number,
+            output: None,
+            unsynced_bytes: 0,
+        }
+    }
+
+    /// Writes the manifest of `topics`, and returns its number. Other topics of the last backup stay in it if their name
+    /// `is_carried`.
+    pub(crate) fn finish(
+        &self,
+        mut topics: Vec<SavedTopic>,
+        is_carried: impl Fn(&str) -> bool,
+        kind: Kind,
+    ) -> Result<u64, ArchiveError> {
+        let mut state = lock(&self.state);
+        let names: BTreeSet<String> = topics.iter().map(|topic| topic.info.name.clone()).collect();
+        let earlier = state.previous.iter().flat_map(|(_, manifest)| &manifest.topics);
+        topics.extend(
+            earlier
+                .filter(|topic| !names.contains(&topic.info.name) && is_carried(&topic.info.name))
+                .cloned(),
+        );
+        topics.sort_by(|one, other| one.info.name.cmp(&other.info.name));
+        let manifest = Manifest {
+            cluster_id: state.heads.cluster_id.clone(),
+            topics,
+        };
+        let number = state.heads.last_backup.saturating_add(1);
+        self.sync_names()?;
+        self.layout
+            .store_manifest(ManifestName { number, kind }, &manifest)?;
+        if kind == Kind::Complete {
+            state.heads = heads_of(&manifest);
+        }
+        state.heads.last_backup = number;
+        self.layout.store_heads(&state.heads)?;
+        drop(state);
+        self.prune()?;
+        Ok(number)
+    }
+
+    /// Lets the next run continue after the records that are synced.
+    pub(crate) fn store_heads(&self) -> Result<(), ArchiveError> {
+        let mut state = lock(&self.state);
+        self.sync_names()?;
+        self.layout.store_heads(&state.heads)?;
+        state.heads_stored = Instant::now();
+        Ok(())
+    }
+
+    fn sync_names(&self) -> Result<(), ArchiveError> {
+        let dir = self.layout.batches_dir();
+        disk::sync_dir(&dir).map_err(ArchiveError::io(&dir))
+    }
+
+    /// Deletes the backups beyond `keep`, and the files that nothing refers to.
+    fn prune(&self) -> Result<(), ArchiveError> {
+        let mut needed = BTreeSet::new();
+        let mut complete = 0;
+        let mut is_any_damaged = false;
+        let mut has_newer = false;
+        for name in self.layout.manifests()?.into_iter().rev() {
+            let is_surplus = match name.kind {
+                Kind::Complete => self.keep.is_some_and(|keep| complete >= keep.get()),
+                Kind::Incomplete => has_newer,
+                Kind::OtherHistory => false,
+            };
+            if is_surplus {
+                let path = self.layout.manifest_path(name);
+                disk::remove(&path).map_err(ArchiveError::io(&path))?;
+            } else if let Ok(manifest) = self.layout.manifest(name) {
+                needed.extend(
+                    manifest
+                        .topics
+                        .iter()
+                        .flat_map(SavedTopic::files)
+                        .map(SavedFile::name),
+                );
+                complete += usize::from(name.kind == Kind::Complete);
+                has_newer = true;
+            } else {
+                is_any_damaged = true;
+            }
+        }
+        // Another copy of a damaged manifest may need any file.
+        if is_any_damaged {
+            return Ok(());
+        }
+        for partitions in lock(&self.state).heads.topics.values() {
+            needed.extend(
+                partitions
+                    .values()
+                    .flat_map(|head| &head.files)
+                    .map(SavedFile::name),
+            );
+        }
+        let dir = self.layout.batches_dir();
+        let remove_others = || {
+            // No deleted manifest may return without its files.
+            disk::sync_dir(&self.layout.root)?;
+            let names = disk::names(&dir)?;
+            let mut others = names
+                .iter()
+                .filter(|name| name.ends_with(".batches") && !needed.contains(*name));
+            others.try_for_each(|name| disk::remove(&dir.join(name)))
+        };
+        remove_others().map_err(ArchiveError::io(&dir))
+    }
+
+    fn check_room(&self, bytes: usize) -> io::Result<()> {
+        let Ok(space) = disk::space(&self.layout.root) else {
+            return Ok(());
+        };
+        let reserve = (space.size / RESERVE_SHARE).min(MAX_RESERVE_BYTES) + self.raft_bytes;
+        if space.free >= reserve + bytes as u64 {
+            return Ok(());
+        }
+        let cause = format!(
+            "the disk is full, but for the {} MiB that a backup leaves free",
+            reserve >> 20
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, cause))
+    }
+}
+
+fn heads_of(manifest: &Manifest) -> Heads {
+    let partitions = |topic: &SavedTopic| (topic.id.0, (0..).zip(topic.partitions.iter().cloned()).collect());
+    Heads {
+        cluster_id: manifest.cluster_id.clone(),
+        last_backup: 0,
+        topics: manifest.topics.iter().map(partitions).collect(),
+    }
+}
+
+/// Appends the batches of one partition to its files. An error consumes it, because a failed sync may have lost writes.
+pub(crate) struct PartitionWriter {
+    directory: Arc<DirectoryWriter>,
+    topic: TopicId,
+    number: u32,
+    pub(crate) saved: SavedPartition,
+    /// Last file, while it has writes that are not synced.
+    output: Option<File>,
+    unsynced_bytes: usize,
+}
+
+impl PartitionWriter {
+    pub(crate) fn append(mut self, batches: &[Batch]) -> Result<Self, ArchiveError> {
+        let bytes = batches
+            .iter()
+            .map(|batch| batch.bytes().as_ref())
+            .collect::<Vec<&[u8]>>()
+            .concat();
+        if let Err(error) = self.directory.check_room(bytes.len()) {
+            // The next run continues here.
+            return Err(ArchiveError::io(&self.sync()?.directory.layout.root)(error));
+        }
+        if let Some(last) = batches.last() {
+            self.write(&bytes, last)
+                .map_err(ArchiveError::io(&self.directory.layout.root))?;
+        }
+        match self.unsynced_bytes >= SYNC_BYTES {
+            true => self.sync(),
+            false => Ok(self),
+        }
+    }
+
+    pub(crate) fn sync(mut self) -> Result<Self, ArchiveError> {
+        if let Some(output) = self.output.take() {
+            output
+                .sync()
+                .map_err(ArchiveError::io(&self.directory.layout.root))?;
+        }
+        self.unsynced_bytes = 0;
+        let mut state = lock(&self.directory.state);
+        state
+            .heads
+            .topics
+            .entry(self.topic.0)
+            .or_default()
+            .insert(self.number, self.saved.clone());
+        let is_due = state.heads_stored.elapsed() >= HEADS_INTERVAL;
+        drop(state);
+        if is_due {
+            self.directory.store_heads()?;
+        }
+        Ok(self)
+    }
+
+    fn write(&mut self, bytes: &[u8], last: &Batch) -> io::Result<()> {
+        let output = match self.output.take().or_else(|| self.reopen()) {
+            Some(output) => output,
+            None => self.create()?,
+        };
+        if let Some(file) = self.saved.files.last_mut() {
+            output.write_all_at(bytes, file.bytes)?;
+            file.bytes += bytes.len() as u64;
+            file.crc32c = crc32c::crc32c_append(file.crc32c, bytes);
+            file.offsets.end = last.end();
+        }
+        self.saved.offsets.end = last.end();
+        self.saved.epoch = last.epoch();
+        self.unsynced_bytes += bytes.len();
+        self.output = Some(output);
+        Ok(())
+    }
+
+    /// Last file, if it can take more. One with unknown bytes at its end is left alone: a manifest may cover them.
+    fn reopen(&self) -> Option<File> {
+        let file = self.saved.files.last()?;
+        let is_recent = file.created_ms.abs_diff(self.directory.taken_ms) < FILE_AGE_MS;
+        let output = File::change(&self.directory.layout.file_path(file)).ok()?;
+        (is_recent && file.bytes < FILE_BYTES && output.size().ok()? == file.bytes).then_some(output)
+    }
+
+    fn create(&mut self) -> io::Result<File> {
+        let end = self.saved.offsets.end;
+        let mut file = SavedFile {
+            topic: self.topic,
+            partition: self.number,
+            offsets: end..end,
+            created_ms: self.directory.taken_ms,
+            bytes: 0,
+            crc32c: 0,
+        };
+        let output = File::create_new(&self.directory.layout.file_path(&file), MODE)?;
+        let header = file.header();
+        output.write_all_at(&header, 0)?;
+        file.bytes = header.len() as u64;
+        file.crc32c = crc32c::crc32c(&header);
+        self.saved.files.push(file);
+        Ok(output)
+    }
+}

@@ -1,0 +1,153 @@
+//! [`ArchiveError`].
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::disk;
+use rivven_group::GroupError;
+use rivven_log::LogError;
+
+/// Failure of a backup, a verification or a restore. Earlier backups are unchanged, and the call can be repeated.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ArchiveError {
+    /// A file or a stream cannot be read or written.
+    #[error("{}: {cause}; {}", path.display(), remedy(cause))]
+    Io {
+        /// File, directory, or name of the stream.
+        path: PathBuf,
+        /// Error of the system.
+        #[source]
+        cause: io::Error,
+    },
+    /// A file or a stream is changed, cut short or missing.
+    #[error("{} is damaged: {cause}; use another copy of it", path.display())]
+    Damaged {
+        /// File, or name of the stream.
+        path: PathBuf,
+        /// Place and kind of the damage.
+        cause: String,
+    },
+    /// The directory or stream lacks what was asked for, or is of a later release.
+    #[error("{} has no {wanted}; name what `rivven-node records save` has written, which `records list` shows", path.display())]
+    NotFound {
+        /// Directory, or name of the stream.
+        path: PathBuf,
+        /// Missing backup or topic.
+        wanted: String,
+    },
+    /// Another process saves into the directory.
+    #[error("another backup is being written to {}; wait for it, or name another directory", path.display())]
+    Locked {
+        /// Directory.
+        path: PathBuf,
+    },
+    /// The directory has the backups of another cluster.
+    #[error("{} has the backups of cluster {cluster_id}; name another directory for this one", path.display())]
+    OtherCluster {
+        /// Directory.
+        path: PathBuf,
+        /// Id of that cluster.
+        cluster_id: String,
+    },
+    /// Retention, a deletion or an unclean election has removed records while they were being saved.
+    #[error(
+        "{topic}/{partition} has lost records while it was saved; repeat the backup, with a longer retention if this recurs"
+    )]
+    Changed {
+        /// Topic name.
+        topic: String,
+        /// Number of the partition.
+        partition: u32,
+    },
+    /// A topic cannot be read or written.
+    #[error("topic {topic}: {cause}")]
+    Log {
+        /// Topic name.
+        topic: String,
+        /// Error of the log.
+        #[source]
+        cause: Box<LogError>,
+    },
+    /// A member of a group reads the topic whose offsets are to be restored.
+    #[error("group {group} has members that read topic {topic}; stop them, and repeat the restore")]
+    GroupReads {
+        /// Group name.
+        group: String,
+        /// Topic name.
+        topic: String,
+    },
+    /// The offsets of groups cannot be read or written.
+    #[error("offsets of groups: {0}")]
+    Groups(#[source] Box<GroupError>),
+    /// The client or the node has stopped.
+    #[error("the client or node has stopped; repeat the command")]
+    Stopped,
+}
+
+impl ArchiveError {
+    /// Stable code in kebab case, listed in `docs/errors.md`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Io { cause, .. } if disk::is_full(cause) => "disk-full",
+            Self::Io { .. } | Self::Locked { .. } | Self::OtherCluster { .. } => "archive-unusable",
+            Self::Damaged { .. } => "backup-damaged",
+            Self::NotFound { .. } => "backup-not-found",
+            Self::Changed { .. } => "records-changed",
+            Self::Log { cause, .. } => cause.code(),
+            Self::GroupReads { .. } => "group-not-empty",
+            Self::Groups(cause) => cause.code(),
+            Self::Stopped => "stopped",
+        }
+    }
+
+    pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |cause| Self::Io {
+            path: path.to_owned(),
+            cause,
+        }
+    }
+
+    pub(crate) fn log(topic: &str) -> impl Fn(LogError) -> Self {
+        move |cause| Self::Log {
+            topic: topic.to_owned(),
+            cause: Box::new(cause),
+        }
+    }
+
+    pub(crate) fn damaged(path: &Path, cause: impl Into<String>) -> Self {
+        Self::Damaged {
+            path: path.to_owned(),
+            cause: cause.into(),
+        }
+    }
+
+    pub(crate) fn not_found(path: &Path, wanted: impl Into<String>) -> Self {
+        Self::NotFound {
+            path: path.to_owned(),
+            wanted: wanted.into(),
+        }
+    }
+}
+
+impl From<GroupError> for ArchiveError {
+    fn from(error: GroupError) -> Self {
+        Self::Groups(Box::new(error))
+    }
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound => "create the directory, or mount its disk",
+        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "name a directory",
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            "give the user of this process access there"
+        }
+        io::ErrorKind::BrokenPipe => "discard the part that was written, and save again",
+        _ if disk::is_full(error) => "make room there, or keep fewer backups",
+        _ => "check the disk",
+    }
+}

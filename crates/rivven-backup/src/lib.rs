@@ -1,0 +1,44 @@
+//! Backups of records.
+//!
+//! | Task | Start with |
+//! |---|---|
+//! | Save on the schedule of a node | [`schedule`] |
+//! | Save to a directory or a stream | [`Backups::save`], [`Backups::save_to`] |
+//! | List and verify without a cluster | [`list`], [`verify`], [`Archive`] |
+//! | Restore | [`Backups::restore`] |
+//!
+#![doc = include_str!("../README.md")]
+
+mod archive;
+mod backups;
+mod directory;
+mod error;
+mod manifest;
+mod progress;
+mod restore;
+mod save;
+mod scheduled;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use archive::{Archive, Selection};
+pub use backups::Backups;
+pub use directory::{Listed, list, verify};
+pub use error::ArchiveError;
+pub use manifest::{SavedPartition, SavedTopic, TopicInfo};
+pub use progress::Progress;
+pub use restore::{RestoreTarget, RestoredTopic};
+pub use save::{SaveOptions, Saved};
+pub use scheduled::schedule;
+
+/// Number of partitions that are copied at a time. Each holds a few chunks in memory.
+const AT_ONCE: usize = 8;
+
+/// Size of the batches that are copied at a time, unless a single one is larger. It fits into one call.
+const CHUNK_BYTES: usize = 900 << 10;
+
+/// Locks a mutex whose holders do not panic halfway through a change.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,0 +1,127 @@
+//! [`Manifest`]: the content of one backup. `docs/formats/backup.md` describes its bytes.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use rivven_cluster::{LeaderEpoch, Position, TopicId};
+use rivven_group::Offset;
+use rivven_log::Batch;
+use serde::{Deserialize, Serialize};
+
+/// Beginning of a stream and of each manifest: the name of the format, and its version.
+pub(crate) const FORMAT: &str = "rivven-records 1\n";
+
+/// Committed offsets in one topic, by group and partition.
+pub(crate) type GroupOffsets = BTreeMap<String, BTreeMap<u32, Offset>>;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) cluster_id: String,
+    pub(crate) topics: Vec<SavedTopic>,
+}
+
+/// Definition of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicInfo {
+    /// Name of the topic.
+    pub name: String,
+    /// Replicas of each partition.
+    pub replication_factor: u16,
+    /// Settings of the topic itself, without those of the cluster.
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
+}
+
+/// Topic in a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SavedTopic {
+    /// Definition of the topic.
+    pub info: TopicInfo,
+    /// Id in the saved cluster.
+    pub id: TopicId,
+    /// Time in milliseconds since 1970. The backup has all records that were acknowledged before it.
+    pub taken_ms: u64,
+    /// Partitions in their order.
+    pub partitions: Vec<SavedPartition>,
+    /// Committed offsets, by group and partition. They were read before the ends of the partitions.
+    pub groups: GroupOffsets,
+}
+
+impl SavedTopic {
+    /// Number of records.
+    #[must_use]
+    pub fn records(&self) -> u64 {
+        let counts = self.partitions.iter().map(|partition| count(&partition.offsets));
+        counts.fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &SavedFile> {
+        self.partitions.iter().flat_map(|partition| &partition.files)
+    }
+}
+
+/// Partition in a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SavedPartition {
+    /// Offsets of its records.
+    pub offsets: Range<u64>,
+    /// Leader epoch of the last record; 0 if there is none.
+    pub epoch: LeaderEpoch,
+    /// Consecutive files with these records. The first may begin with earlier ones. A stream has none.
+    pub(crate) files: Vec<SavedFile>,
+}
+
+impl SavedPartition {
+    pub(crate) const fn empty_at(offset: u64) -> Self {
+        Self {
+            offsets: offset..offset,
+            epoch: Position::EMPTY.epoch,
+            files: Vec::new(),
+        }
+    }
+
+    pub(crate) const fn end(&self) -> Position {
+        Position::new(self.epoch, self.offsets.end)
+    }
+}
+
+/// Beginning of a file of batches. Later backups may have appended to it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SavedFile {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: u32,
+    pub(crate) offsets: Range<u64>,
+    /// Time of the backup that created it, which tells it from other files with these offsets.
+    pub(crate) created_ms: u64,
+    pub(crate) bytes: u64,
+    pub(crate) crc32c: u32,
+}
+
+impl SavedFile {
+    /// It is made of numbers, so that no manifest can name a file outside its directory.
+    pub(crate) fn name(&self) -> String {
+        format!(
+            "{}-{}-{}-{}.batches",
+            self.topic.0, self.partition, self.offsets.start, self.created_ms
+        )
+    }
+
+    /// First line of the file, so that no other file can take its place.
+    pub(crate) fn header(&self) -> Vec<u8> {
+        format!("{}\n", self.name()).into_bytes()
+    }
+}
+
+/// Next batches of one partition.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub(crate) topic: TopicId,
+    pub(crate) partition: u32,
+    pub(crate) batches: Vec<Batch>,
+}
+
+pub(crate) const fn count(offsets: &Range<u64>) -> u64 {
+    offsets.end.saturating_sub(offsets.start)
+}

@@ -1,0 +1,57 @@
+//! [`Progress`]: counters that another task can show.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use rivven_log::Batch;
+
+/// Amount of a backup, a verification or a restore that is done. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<Counters>);
+
+#[derive(Debug, Default)]
+struct Counters {
+    records: AtomicU64,
+    bytes: AtomicU64,
+    expected_records: AtomicU64,
+}
+
+impl Progress {
+    /// Number of records so far.
+    #[must_use]
+    pub fn records(&self) -> u64 {
+        self.0.records.load(Ordering::Relaxed)
+    }
+
+    /// Size of their batches.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.0.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Estimated number of records at the end.
+    #[must_use]
+    pub fn expected_records(&self) -> u64 {
+        self.0
+            .expected_records
+            .load(Ordering::Relaxed)
+            .max(self.records())
+    }
+
+    pub(crate) fn expect(&self, records: u64) {
+        self.0.expected_records.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add(&self, batches: &[Batch]) {
+        for batch in batches {
+            self.0
+                .records
+                .fetch_add(batch.end() - batch.offset(), Ordering::Relaxed);
+            self.0
+                .bytes
+                .fetch_add(batch.bytes().len() as u64, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,331 @@
+//! Restore of records, and of the offsets of their groups.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::TopicId;
+use rivven_group::{GroupError, Offset};
+use rivven_log::{Batch, PartitionLog, RestoredEpochs};
+use tokio::task::JoinHandle;
+
+use crate::{
+    AT_ONCE,
+    archive::Archive,
+    backups::Backups,
+    error::ArchiveError,
+    manifest::{GroupOffsets, SavedTopic, count},
+    progress::Progress,
+};
+
+/// Topic that a saved one is restored into.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RestoreTarget {
+    /// Name of the topic. It must have the saved number of partitions, and [`rivven_log::RESTORING_SETTING`].
+    pub name: String,
+    /// Number of partitions, from 0 on, that get [`RestoredEpochs::Saved`]. Default 0.
+    pub partitions_with_saved_epochs: u32,
+    /// Whether groups get their saved offsets. Default `true`.
+    pub has_groups: bool,
+}
+
+impl RestoreTarget {
+    /// Topic `name`, with the defaults.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            partitions_with_saved_epochs: 0,
+            has_groups: true,
+        }
+    }
+}
+
+/// Content of a restored topic.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RestoredTopic {
+    /// Number of records.
+    pub records: u64,
+    /// Number of groups with an offset.
+    pub groups: usize,
+    /// Time of the oldest record, in milliseconds since 1970. Retention counts from it.
+    pub oldest_ms: Option<u64>,
+}
+
+/// Saved id of a topic, and a partition.
+type Key = (TopicId, u32);
+
+impl Backups {
+    /// Restores each topic of `archive` into the target at its index. Call it again with the same arguments to continue
+    /// after an error. The targets serve clients once you remove their [`rivven_log::RESTORING_SETTING`].
+    ///
+    /// # Errors
+    /// [`ArchiveError`]. No record is replaced.
+    pub async fn restore(
+        &self,
+        archive: Archive,
+        targets: &[RestoreTarget],
+        progress: &Progress,
+    ) -> Result<Vec<RestoredTopic>, ArchiveError> {
+        let topics = archive.topics().to_vec();
+        let mut partitions = BTreeMap::new();
+        for (topic, target) in topics.iter().zip(targets) {
+            progress.expect(topic.records());
+            let mut opening = Vec::new();
+            for (number, saved) in (0..).zip(&topic.partitions) {
+                opening.push((number, saved.offsets.end));
+            }
+            let mut opening = stream::iter(opening)
+                .map(|(number, end)| self.open(target, number, end))
+                .buffered(AT_ONCE);
+            while let Some(partition) = opening.try_next().await? {
+                partitions.insert((topic.id, partition.log.partition()), partition);
+            }
+        }
+        self.copy(archive, &mut partitions, progress).await?;
+        let ids = partitions
+            .values()
+            .map(|partition| partition.log.topic_id())
+            .collect();
+        let mut present = self.group_offsets(&ids).await?;
+        let mut restored = Vec::new();
+        for (topic, target) in topics.iter().zip(targets) {
+            let own: Vec<&Partition> = partitions
+                .range((topic.id, 0)..=(topic.id, u32::MAX))
+                .map(|(_, partition)| partition)
+                .collect();
+            let mut groups = 0;
+            if let Some(id) = own.first().map(|partition| partition.log.topic_id()) {
+                let offsets: Vec<_> = own.iter().map(|partition| partition.offsets.clone()).collect();
+                let changes =
+                    changed_offsets(topic, target, &offsets, present.remove(&id).unwrap_or_default());
+                groups = changes.len();
+                self.set_offsets(&target.name, id, changes).await?;
+            }
+            restored.push(RestoredTopic {
+                records: own.iter().map(|partition| count(&partition.offsets)).sum(),
+                groups,
+                oldest_ms: own.iter().filter_map(|partition| partition.oldest_ms).min(),
+            });
+        }
+        Ok(restored)
+    }
+
+    async fn open(
+        &self,
+        target: &RestoreTarget,
+        number: u32,
+        saved_end: u64,
+    ) -> Result<Partition, ArchiveError> {
+        let epochs = match number < target.partitions_with_saved_epochs {
+            true => RestoredEpochs::Saved,
+            false => RestoredEpochs::Current,
+        };
+        let failed = ArchiveError::log(&target.name);
+        let log = self.logs.partition(&target.name, number).await.map_err(&failed)?;
+        Ok(Partition {
+            stored_end: log.restore(0, &[], epochs).await.map_err(&failed)?,
+            topic: target.name.clone(),
+            log,
+            epochs,
+            offsets: saved_end..saved_end,
+            stage: Stage::Unread,
+            oldest_ms: None,
+        })
+    }
+
+    /// Sends all chunks, those of one partition in their order.
+    async fn copy(
+        &self,
+        mut archive: Archive,
+        partitions: &mut BTreeMap<Key, Partition>,
+        progress: &Progress,
+    ) -> Result<(), ArchiveError> {
+        let until_ms = archive.until_ms.unwrap_or(u64::MAX);
+        let mut calls = Calls::default();
+        loop {
+            let (chunk, rest) = self.blocking(move || Ok((archive.next()?, archive))).await?;
+            archive = rest;
+            let Some(chunk) = chunk else {
+                break;
+            };
+            let key = (chunk.topic, chunk.partition);
+            if let Some(partition) = partitions.get_mut(&key) {
+                progress.add(&chunk.batches);
+                let batches = partition.take(chunk.batches, until_ms);
+                if !batches.is_empty() {
+                    calls.send(self, key, partition, batches).await?;
+                }
+            }
+        }
+        // A partition without records keeps its offset too.
+        for (key, partition) in partitions {
+            if partition.offsets.is_empty() {
+                calls.send(self, *key, partition, Vec::new()).await?;
+            }
+        }
+        while !calls.0.is_empty() {
+            calls.finish(0).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_offsets(&self, topic: &str, id: TopicId, changes: GroupOffsets) -> Result<(), ArchiveError> {
+        for (group, offsets) in changes {
+            match self.groups.group(&group)?.reset_topic(topic, id, &offsets).await {
+                Err(GroupError::NotEmpty) => {
+                    return Err(ArchiveError::GroupReads {
+                        group,
+                        topic: topic.to_owned(),
+                    });
+                }
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Partition that is being restored.
+struct Partition {
+    topic: String,
+    log: PartitionLog,
+    epochs: RestoredEpochs,
+    /// End of the records of earlier attempts.
+    stored_end: u64,
+    /// Offsets of the records so far.
+    offsets: Range<u64>,
+    stage: Stage,
+    oldest_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Unread,
+    Reading,
+    /// A record has reached the time up to which is restored.
+    Ended,
+}
+
+impl Partition {
+    /// Returns those of the next batches that have to be sent.
+    fn take(&mut self, mut batches: Vec<Batch>, until_ms: u64) -> Vec<Batch> {
+        batches.retain(|batch| {
+            if self.stage == Stage::Unread {
+                self.stage = Stage::Reading;
+                self.offsets = batch.offset()..batch.offset();
+            }
+            if self.stage == Stage::Ended || batch.time_ms() >= until_ms {
+                self.stage = Stage::Ended;
+                return false;
+            }
+            self.offsets.end = batch.end();
+            if !batch.is_placeholder() {
+                self.oldest_ms.get_or_insert(batch.time_ms());
+            }
+            // The last stored batch is sent again, so that the leader compares it.
+            batch.end() >= self.stored_end
+        });
+        batches
+    }
+}
+
+/// Calls in flight, the oldest first. A partition has at most one.
+#[derive(Default)]
+struct Calls(VecDeque<Call>);
+
+struct Call {
+    key: Key,
+    task: JoinHandle<Option<Result<u64, ArchiveError>>>,
+}
+
+impl Calls {
+    async fn send(
+        &mut self,
+        backups: &Backups,
+        key: Key,
+        partition: &Partition,
+        batches: Vec<Batch>,
+    ) -> Result<(), ArchiveError> {
+        match self.0.iter().position(|call| call.key == key) {
+            Some(index) => self.finish(index).await?,
+            None if self.0.len() >= AT_ONCE => self.finish(0).await?,
+            None => {}
+        }
+        let topic = partition.topic.clone();
+        let log = partition.log.clone();
+        let start = partition.offsets.start;
+        let epochs = partition.epochs;
+        let task = backups.tasks.spawn(async move {
+            log.restore(start, &batches, epochs)
+                .await
+                .map_err(ArchiveError::log(&topic))
+        });
+        self.0.push_back(Call { key, task });
+        Ok(())
+    }
+
+    async fn finish(&mut self, index: usize) -> Result<(), ArchiveError> {
+        if let Some(mut call) = self.0.remove(index) {
+            (&mut call.task)
+                .await
+                .ok()
+                .flatten()
+                .ok_or(ArchiveError::Stopped)??;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Offsets to write for each group of a topic whose partitions have the `restored` offsets.
+///
+/// An offset that is `present` in the cluster stays if it can be read. It came with the backup of the keys and states, so
+/// it matches what a consumer has written to those. No offset stays beyond the end, where it would skip new records.
+pub(crate) fn changed_offsets(
+    topic: &SavedTopic,
+    target: &RestoreTarget,
+    restored: &[Range<u64>],
+    mut present: GroupOffsets,
+) -> GroupOffsets {
+    let mut changes = if target.has_groups {
+        topic.groups.clone()
+    } else {
+        GroupOffsets::new()
+    };
+    for group in present.keys() {
+        changes.entry(group.clone()).or_default();
+    }
+    for (group, offsets) in &mut changes {
+        let mut saved = std::mem::take(offsets);
+        let present = present.remove(group).unwrap_or_default();
+        for (number, range) in (0..).zip(restored) {
+            let wanted = match present
+                .get(&number)
+                .filter(|offset| offset.position >= range.start)
+            {
+                Some(offset) => {
+                    let has_valid_epoch =
+                        offset.epoch.is_none() || number < target.partitions_with_saved_epochs;
+                    (offset.position > range.end || !has_valid_epoch).then(|| offset.clone())
+                }
+                None => saved.remove(&number),
+            };
+            offsets.extend(wanted.map(|offset| {
+                (
+                    number,
+                    Offset::new(offset.position.min(range.end), offset.metadata),
+                )
+            }));
+        }
+    }
+    changes
+}

@@ -1,0 +1,188 @@
+//! The cluster's side of a backup: what to save, and its batches.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rivven_cluster::{LeaderEpoch, Position, TopicId};
+use rivven_log::{Batch, LogError, PartitionLog};
+
+use crate::{
+    AT_ONCE, CHUNK_BYTES,
+    backups::Backups,
+    error::ArchiveError,
+    manifest::{GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
+};
+
+/// Topic with the ends up to which it is saved.
+pub(super) struct PlannedTopic {
+    pub(super) saved: SavedTopic,
+    logs: Vec<PartitionLog>,
+}
+
+impl PlannedTopic {
+    pub(super) fn sources(&self) -> Vec<Source> {
+        let source = |(log, planned): (&PartitionLog, &SavedPartition)| Source {
+            topic: self.saved.info.name.clone(),
+            log: log.clone(),
+            planned: planned.clone(),
+        };
+        self.logs.iter().zip(&self.saved.partitions).map(source).collect()
+    }
+}
+
+impl Backups {
+    /// Fixes the ends of all partitions. The offsets of groups are read before, so that none is beyond its end.
+    pub(super) async fn plan(
+        &self,
+        topics: &[TopicInfo],
+        taken_ms: u64,
+    ) -> Result<Vec<Result<PlannedTopic, ArchiveError>>, ArchiveError> {
+        let mut opened = Vec::new();
+        let mut ids = BTreeSet::new();
+        for info in topics {
+            let logs = self.logs.partitions(&info.name).await;
+            ids.extend(logs.iter().flatten().map(PartitionLog::topic_id));
+            opened.push((info.clone(), logs));
+        }
+        let groups = self.group_offsets(&ids).await?;
+        let groups = &groups;
+        let plan = |(info, logs): (TopicInfo, Result<Vec<PartitionLog>, LogError>)| async move {
+            let logs = logs.map_err(ArchiveError::log(&info.name))?;
+            let partitions = stream::iter(logs.clone())
+                .map(extent)
+                .buffered(AT_ONCE)
+                .try_collect()
+                .await;
+            let partitions = partitions.map_err(ArchiveError::log(&info.name))?;
+            let id = logs.first().ok_or(ArchiveError::Stopped)?.topic_id();
+            let groups = groups.get(&id).cloned().unwrap_or_default();
+            let saved = SavedTopic {
+                info,
+                id,
+                taken_ms,
+                partitions,
+                groups,
+            };
+            Ok(PlannedTopic { saved, logs })
+        };
+        Ok(stream::iter(opened).map(plan).buffered(AT_ONCE).collect().await)
+    }
+
+    /// Offsets of all groups in these topics.
+    pub(crate) async fn group_offsets(
+        &self,
+        topics: &BTreeSet<TopicId>,
+    ) -> Result<BTreeMap<TopicId, GroupOffsets>, ArchiveError> {
+        let mut all = BTreeMap::<TopicId, GroupOffsets>::new();
+        let mut scan = self.groups.scan("");
+        while let Some(group) = scan.next().await? {
+            if !group
+                .offsets
+                .keys()
+                .any(|partition| partition.topic.is_some_and(|id| topics.contains(&id)))
+            {
+                continue;
+            }
+            // The scan lacks their metadata.
+            for (partition, offset) in self.groups.group(&group.name)?.offsets().await? {
+                if let Some(id) = partition.topic.filter(|id| topics.contains(id)) {
+                    let offsets = all.entry(id).or_default().entry(group.name.clone()).or_default();
+                    offsets.insert(partition.number, offset);
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+async fn extent(log: PartitionLog) -> Result<SavedPartition, LogError> {
+    let offsets = log.offsets().await?;
+    Ok(match epoch_before(&log, offsets.end).await? {
+        Some(epoch) => SavedPartition {
+            offsets,
+            epoch,
+            files: Vec::new(),
+        },
+        None => SavedPartition::empty_at(offsets.end),
+    })
+}
+
+/// Epoch of the record before `offset`; `None` if that has expired.
+async fn epoch_before(log: &PartitionLog, offset: u64) -> Result<Option<LeaderEpoch>, LogError> {
+    let Some(last) = offset.checked_sub(1) else {
+        return Ok(None);
+    };
+    match log.read_batches(last, 0).await {
+        // At the end of a log that has just been truncated, the epoch 0 matches no record.
+        Ok(batches) => Ok(Some(batches.first().map_or(Position::EMPTY.epoch, Batch::epoch))),
+        Err(LogError::OffsetOutOfRange { available, .. }) if last < available.start => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Partition that is being saved.
+pub(super) struct Source {
+    topic: String,
+    pub(super) log: PartitionLog,
+    pub(super) planned: SavedPartition,
+}
+
+/// Result of [`Source::read_after`].
+pub(super) enum Next {
+    Batches {
+        batches: Vec<Batch>,
+        end: Position,
+    },
+    /// Retention has removed the next records. The partition begins at this offset now.
+    Expired {
+        start: u64,
+    },
+    End,
+}
+
+impl Source {
+    /// Whether the planned records continue those up to `position`. They do not if the log has lost some of these.
+    pub(super) async fn continues(&self, position: Position) -> Result<bool, ArchiveError> {
+        if position.offset > self.planned.offsets.end {
+            return Ok(false);
+        }
+        let epoch = epoch_before(&self.log, position.offset).await;
+        Ok(epoch
+            .map_err(ArchiveError::log(&self.topic))?
+            .is_none_or(|epoch| epoch == position.epoch))
+    }
+
+    pub(super) async fn read_after(&self, position: Position) -> Result<Next, ArchiveError> {
+        let planned_end = self.planned.offsets.end;
+        if position.offset >= planned_end {
+            return Ok(Next::End);
+        }
+        let mut batches = match self.log.read_batches(position.offset, CHUNK_BYTES).await {
+            Err(LogError::OffsetOutOfRange { available, .. }) if position.offset < available.start => {
+                return Ok(Next::Expired {
+                    start: available.start.min(planned_end),
+                });
+            }
+            batches => batches.map_err(ArchiveError::log(&self.topic))?,
+        };
+        batches.retain(|batch| batch.end() <= planned_end);
+        let (first, last) = batches
+            .first()
+            .zip(batches.last())
+            .ok_or_else(|| self.changed())?;
+        // A leader never changes what it has written, so only a change of the epoch needs a check.
+        let is_new_epoch = position.epoch != Position::EMPTY.epoch && first.epoch() != position.epoch;
+        if first.offset() != position.offset || is_new_epoch && !self.continues(position).await? {
+            return Err(self.changed());
+        }
+        let end = Position::new(last.epoch(), last.end());
+        Ok(Next::Batches { batches, end })
+    }
+
+    pub(super) fn changed(&self) -> ArchiveError {
+        ArchiveError::Changed {
+            topic: self.topic.clone(),
+            partition: self.log.partition(),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! A backup as one stream: the manifest, the chunks, and an empty frame.
+//!
+//! The checksum of a frame covers all earlier ones too, so that a missing or repeated frame is noticed.
+
+use std::{
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    error::ArchiveError,
+    manifest::{Chunk, FORMAT, Manifest},
+};
+
+/// Largest frames. Memory is taken only as their bytes arrive.
+const MAX_MANIFEST_BYTES: u32 = 1 << 30;
+const MAX_CHUNK_BYTES: u32 = 2 << 20;
+
+pub(crate) struct StreamWriter {
+    output: Box<dyn Write + Send>,
+    checksum: u32,
+}
+
+impl StreamWriter {
+    pub(crate) fn begin(mut output: Box<dyn Write + Send>, manifest: &Manifest) -> io::Result<Self> {
+        output.write_all(FORMAT.as_bytes())?;
+        let mut writer = Self { output, checksum: 0 };
+        writer.frame(&serde_json::to_vec(manifest)?, MAX_MANIFEST_BYTES)?;
+        Ok(writer)
+    }
+
+    pub(crate) fn write(&mut self, chunk: &Chunk) -> io::Result<()> {
+        self.frame(
+            &postcard::to_allocvec(chunk).map_err(io::Error::other)?,
+            MAX_CHUNK_BYTES,
+        )
+    }
+
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
+        self.frame(&[], 0)?;
+        self.output.flush()
+    }
+
+    fn frame(&mut self, content: &[u8], max_bytes: u32) -> io::Result<()> {
+        let length = u32::try_from(content.len())
+            .ok()
+            .filter(|length| *length <= max_bytes);
+        let length = length.ok_or(io::ErrorKind::FileTooLarge)?;
+        self.checksum = crc32c::crc32c_append(self.checksum, content);
+        // The inverted length shows damage before that many bytes are read.
+        for field in [length, !length, self.checksum] {
+            self.output.write_all(&field.to_le_bytes())?;
+        }
+        self.output.write_all(content)
+    }
+}
+
+pub(crate) struct StreamReader {
+    input: Box<dyn Read + Send>,
+    name: PathBuf,
+    checksum: u32,
+    /// Number of bytes that were read.
+    position: u64,
+}
+
+impl StreamReader {
+    pub(crate) fn begin(input: Box<dyn Read + Send>, name: &Path) -> Result<(Self, Manifest), ArchiveError> {
+        let mut reader = Self {
+            input,
+            name: name.to_owned(),
+            checksum: 0,
+            position: 0,
+        };
+        if reader.up_to(FORMAT.len())? != FORMAT.as_bytes() {
+            return Err(ArchiveError::not_found(
+                name,
+                "backup of records in a format of this release",
+            ));
+        }
+        let manifest = serde_json::from_slice(&reader.frame(MAX_MANIFEST_BYTES)?);
+        let manifest = manifest.map_err(|_| reader.damaged("the manifest is malformed"))?;
+        Ok((reader, manifest))
+    }
+
+    /// `None` at the intact end.
+    pub(crate) fn next(&mut self) -> Result<Option<Chunk>, ArchiveError> {
+        let content = self.frame(MAX_CHUNK_BYTES)?;
+        if !content.is_empty() {
+            return postcard::from_bytes(&content)
+                .map(Some)
+                .map_err(|_| self.damaged("a frame is malformed"));
+        }
+        match self.up_to(1)?.is_empty() {
+            true => Ok(None),
+            false => Err(self.damaged("other data follows the backup")),
+        }
+    }
+
+    fn frame(&mut self, max_bytes: u32) -> Result<Vec<u8>, ArchiveError> {
+        let length = self.number()?;
+        if self.number()? != !length || length > max_bytes {
+            return Err(self.damaged("a frame has a wrong length"));
+        }
+        let checksum = self.number()?;
+        let content = self.exactly(length as usize)?;
+        self.checksum = crc32c::crc32c_append(self.checksum, &content);
+        match checksum == self.checksum {
+            true => Ok(content),
+            false => Err(self.damaged("a frame has a wrong checksum")),
+        }
+    }
+
+    fn number(&mut self) -> Result<u32, ArchiveError> {
+        Ok(u32::from_le_bytes(
+            self.exactly(4)?.try_into().unwrap_or_default(),
+        ))
+    }
+
+    fn exactly(&mut self, length: usize) -> Result<Vec<u8>, ArchiveError> {
+        let bytes = self.up_to(length)?;
+        match bytes.len() == length {
+            true => Ok(bytes),
+            false => Err(self.damaged("it is cut short")),
+        }
+    }
+
+    fn up_to(&mut self, length: usize) -> Result<Vec<u8>, ArchiveError> {
+        let mut bytes = Vec::with_capacity(length.min(MAX_CHUNK_BYTES as usize));
+        let read = self.input.by_ref().take(length as u64).read_to_end(&mut bytes);
+        self.position += read.map_err(ArchiveError::io(&self.name))? as u64;
+        Ok(bytes)
+    }
+
+    fn damaged(&self, cause: &str) -> ArchiveError {
+        ArchiveError::damaged(&self.name, format!("{cause}, after {} bytes", self.position))
+    }
+}

@@ -1,0 +1,38 @@
+//! `rivven-node records`: saves, lists, verifies and restores backups of topics.
+
+mod common;
+mod inspect;
+mod restore;
+mod save;
+mod target;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::cli::{failure::Failure, output::Output};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RecordsCommand {
+    Save(save::SaveArgs),
+    /// List the backups in a directory, with their topics. Needs no node.
+    List {
+        /// Directory or file that `records save` has written, or - for standard input.
+        path: PathBuf,
+    },
+    /// Read all backups in a directory or a stream, and verify their checksums. Needs no node.
+    Verify {
+        /// Directory or file that `records save` has written, or - for standard input.
+        path: PathBuf,
+    },
+    Restore(restore::RestoreArgs),
+}
+
+pub(crate) fn run(command: RecordsCommand, out: &mut Output) -> Result<(), Failure> {
+    match command {
+        RecordsCommand::Save(args) => save::run(&args, out),
+        RecordsCommand::List { path } => inspect::list(&path, out),
+        RecordsCommand::Verify { path } => inspect::verify(&path, out),
+        RecordsCommand::Restore(args) => restore::run(&args, out),
+    }
+}

@@ -1,0 +1,193 @@
+//! Parts that the commands for backups of records share: input, connection, progress and the table of topics.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, IsTerminal as _, Write as _},
+    path::Path,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+use rivven_admin::internal::endpoints;
+use rivven_backup::{Archive, ArchiveError, Backups, Progress, SavedTopic, Selection, TopicInfo};
+use rivven_cluster::{Client, identity::date_text};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cli::{
+        args::ChangeArgs,
+        failure::Failure,
+        kv::connection::{ConnectArgs, connect_or_dev},
+        output::{Output, printable, sizes::size, table},
+        runtime::block_on,
+    },
+    client::AdminClient,
+};
+
+/// Time between two updates of the progress on a terminal, and between two lines of it in a log.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Whether `path` stands for standard input or output.
+pub(super) fn is_standard(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Whether `path` has one backup, rather than being a directory of them.
+pub(super) fn is_stream(path: &Path) -> bool {
+    is_standard(path) || path.exists() && !path.is_dir()
+}
+
+pub(super) fn open(path: &Path, selection: &Selection) -> Result<Archive, ArchiveError> {
+    if is_standard(path) {
+        return Archive::read(Box::new(io::stdin()), Path::new("standard input"), selection);
+    }
+    if !is_stream(path) {
+        return Archive::open(path, selection);
+    }
+    let file = File::open(path).map_err(|cause| ArchiveError::Io {
+        path: path.to_owned(),
+        cause,
+    })?;
+    Archive::read(Box::new(file), path, selection)
+}
+
+/// Connections to the cluster: one for its topics, and one for their records.
+pub(super) struct Session {
+    pub(super) admin: AdminClient,
+    pub(super) client: Client,
+    pub(super) backups: Backups,
+}
+
+impl Session {
+    /// Connects, runs `work`, and disconnects.
+    pub(super) fn run<T>(
+        connection: &ConnectArgs,
+        work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        block_on(Box::pin(async {
+            let client = connect_or_dev(connection).await?;
+            let mut session = Self {
+                admin: ChangeArgs::of(connection.server()).client().await?,
+                backups: Backups::from(&client).with_timeout(connection.timeout),
+                client,
+            };
+            let result = Box::pin(work(&mut session)).await;
+            session.admin.close().await;
+            session.client.shutdown().await;
+            result
+        }))
+    }
+
+    /// All topics of the cluster, by name.
+    pub(super) async fn topics(&mut self) -> Result<BTreeMap<String, TopicInfo>, Failure> {
+        #[derive(Deserialize)]
+        struct Listing {
+            topics: Vec<TopicInfo>,
+        }
+        let listing: Listing = self.admin.call(endpoints::TOPICS.answering()).await?;
+        Ok(listing
+            .topics
+            .into_iter()
+            .map(|topic| (topic.name.clone(), topic))
+            .collect())
+    }
+}
+
+/// Runs `work`, and shows its progress on standard error. `verb` says what was done to the records.
+pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) -> (T, Progress) {
+    let progress = Progress::default();
+    let shown = progress.clone();
+    let (running, ended) = mpsc::channel::<()>();
+    let show = move || {
+        let is_terminal = io::stderr().is_terminal();
+        let interval = if is_terminal {
+            TERMINAL_INTERVAL
+        } else {
+            LOG_INTERVAL
+        };
+        let line_end = if is_terminal { '\r' } else { '\n' };
+        let mut width = 0;
+        // Progress is only a courtesy, so errors are ignored.
+        while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+            let done = shown.records();
+            let all = shown.expected_records();
+            let percent = done.saturating_mul(100) / all.max(1);
+            let text = format!(
+                "{verb}: {percent} % ({done} of {all} records, {})",
+                size(shown.bytes())
+            );
+            width = width.max(text.len());
+            let _ = write!(io::stderr(), "{text:width$}{line_end}");
+        }
+        if is_terminal {
+            let _ = write!(io::stderr(), "{:width$}\r", "");
+        }
+    };
+    let result = thread::scope(|scope| {
+        let _running = running;
+        let _ = thread::Builder::new()
+            .name("rivven-progress".into())
+            .spawn_scoped(scope, show);
+        work(&progress)
+    });
+    (result, progress)
+}
+
+/// Prints a line that is no part of the result.
+pub(super) fn remark(text: &str) {
+    let _ = writeln!(io::stderr(), "{}", printable(text));
+}
+
+/// Prints all of `errors` but the last, and fails with that.
+pub(super) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Result<(), Failure> {
+    let Some(last) = errors.pop() else {
+        return Ok(());
+    };
+    errors.iter().for_each(|error| remark(&error.to_string()));
+    Err(Failure::runtime(last.code(), format!("{last}. {advice}")))
+}
+
+/// Topic in a result.
+#[derive(Serialize)]
+pub(super) struct TopicRow {
+    pub(super) name: String,
+    pub(super) partitions: usize,
+    pub(super) records: u64,
+    pub(super) groups: usize,
+    pub(super) taken_ms: u64,
+}
+
+impl From<&SavedTopic> for TopicRow {
+    fn from(topic: &SavedTopic) -> Self {
+        Self {
+            name: topic.info.name.clone(),
+            partitions: topic.partitions.len(),
+            records: topic.records(),
+            groups: topic.groups.len(),
+            taken_ms: topic.taken_ms,
+        }
+    }
+}
+
+pub(super) fn show_topics(topics: &[TopicRow], out: &mut Output) {
+    let mut rows = table(["TOPIC", "PARTITIONS", "RECORDS", "GROUPS", "SAVED AT"]);
+    for topic in topics {
+        rows.add_row([
+            printable(&topic.name),
+            topic.partitions.to_string(),
+            topic.records.to_string(),
+            topic.groups.to_string(),
+            date_text(topic.taken_ms / 1_000),
+        ]);
+    }
+    out.table(rows);
+}
+
+impl From<ArchiveError> for Failure {
+    fn from(error: ArchiveError) -> Self {
+        Self::runtime(error.code(), &error)
+    }
+}

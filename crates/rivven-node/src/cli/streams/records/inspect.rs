@@ -1,0 +1,87 @@
+//! `rivven-node records list` and `verify`, which need no node.
+
+use std::path::Path;
+
+use rivven_backup::Selection;
+use serde::Serialize;
+use serde_json::json;
+
+use super::common::{TopicRow, fail_with_any, is_stream, open, show_topics, with_progress};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, sizes::size},
+};
+
+#[derive(Serialize)]
+struct ListedBackup {
+    /// `None` for a stream.
+    number: Option<u64>,
+    is_other_history: bool,
+    topics: Vec<TopicRow>,
+}
+
+pub(super) fn list(path: &Path, out: &mut Output) -> Result<(), Failure> {
+    let mut backups = Vec::new();
+    let mut damage = Vec::new();
+    if is_stream(path) {
+        let topics = open(path, &Selection::default())?
+            .topics()
+            .iter()
+            .map(TopicRow::from)
+            .collect();
+        backups.push(ListedBackup {
+            number: None,
+            is_other_history: false,
+            topics,
+        });
+    } else {
+        for listed in rivven_backup::list(path)? {
+            match listed.topics {
+                Ok(topics) => backups.push(ListedBackup {
+                    number: Some(listed.number),
+                    is_other_history: listed.is_other_history,
+                    topics: topics.iter().map(TopicRow::from).collect(),
+                }),
+                Err(error) => damage.push(error),
+            }
+        }
+    }
+    if !out.json(&json!({ "backups": backups })) {
+        for (index, backup) in backups.iter().enumerate() {
+            if let Some(number) = backup.number {
+                let gap = if index == 0 { "" } else { "\n" };
+                let note = if backup.is_other_history {
+                    ", with records that the cluster has lost since"
+                } else {
+                    ""
+                };
+                out.line(format_args!("{gap}backup {number}{note}"));
+            }
+            show_topics(&backup.topics, out);
+        }
+    }
+    fail_with_any(damage, "`records restore --backup N` takes one of the others")
+}
+
+pub(super) fn verify(path: &Path, out: &mut Output) -> Result<(), Failure> {
+    let (damage, read) = with_progress("verified", |progress| match is_stream(path) {
+        true => open(path, &Selection::default())?
+            .verify(progress)
+            .map(|()| Vec::new()),
+        false => rivven_backup::verify(path, progress),
+    });
+    fail_with_any(
+        damage?,
+        "If the cluster still has the records, move the damaged file away, and save again",
+    )?;
+    let result = json!({ "records": read.records(), "bytes": read.bytes() });
+    out.done(
+        &result,
+        format_args!(
+            "all checked, nothing is damaged (records: {}, {})",
+            read.records(),
+            size(read.bytes())
+        ),
+    );
+    Ok(())
+}

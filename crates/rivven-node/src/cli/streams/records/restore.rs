@@ -1,0 +1,179 @@
+//! `rivven-node records restore`.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use clap::Args;
+use rivven_backup::{Archive, Progress, RestoreTarget, Selection};
+use rivven_cluster::{Settings, partition::Scope, unix_ms};
+use rivven_consumer::StartAt;
+use serde_json::json;
+
+use super::{
+    common::{Session, TopicRow, fail_with_any, is_standard, open, remark, show_topics, with_progress},
+    target::{Planner, Target, TargetArgs},
+};
+use crate::cli::{failure::Failure, kv::connection::ConnectArgs, output::Output, streams::place::Place};
+
+const RETENTION_TIME: &str = "retention-time";
+
+/// Create topics from a backup. Records keep their partitions, offsets and times, and groups continue where they were.
+///
+/// No topic is overwritten. A restored topic serves clients only once it is whole; repeat the command to continue after an
+/// interruption. Needs an operator certificate, and feature level 8.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Directory or file that `records save` has written, or - for standard input.
+    path: PathBuf,
+    /// Names of the saved topics. Default: all.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Restore only the records before this time: a date such as 2026-12-24T18:00 (UTC), an age such as 2h, or @MS.
+    #[arg(long, value_name = "TIME", value_parser = time_ms)]
+    until: Option<u64>,
+    /// Number of the backup, from `records list`. Default: the newest, or the first after --until.
+    #[arg(long, value_name = "N")]
+    backup: Option<u64>,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Restore from a directory with damaged files. Reads of the missing offsets will fail.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Verify the backup and show its topics. Changes nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+fn time_ms(text: &str) -> Result<u64, String> {
+    match Place::parse(text) {
+        Ok(Place::At(StartAt::TimeMs(time_ms))) => Ok(time_ms),
+        Err(cause) if text.starts_with('@') => Err(cause),
+        Ok(_) | Err(_) => Err(format!(
+            "`{text}` is no time; write a date such as 2026-12-24T18:00+01:00, an age such as 15m, or @MS for milliseconds \
+             since 1970"
+        )),
+    }
+}
+
+pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    let mut selection = Selection::default();
+    selection.topics.clone_from(&args.topics);
+    selection.backup = args.backup;
+    selection.until_ms = args.until;
+    let mut archive = open(&args.path, &selection)?;
+    // A refusal should not wait for the verification of a large backup.
+    let targets = Session::run(&args.connection, async |session| {
+        plan(session, &archive, args).await
+    })?;
+    let mut rows: Vec<_> = archive.topics().iter().map(TopicRow::from).collect();
+    for (row, target) in rows.iter_mut().zip(targets) {
+        row.name = target.restore.name;
+    }
+    with_progress("verified", |progress| {
+        verify(&mut archive, args, &selection, progress)
+    })
+    .0?;
+    if !args.plan {
+        let restore = |progress: &Progress| {
+            Session::run(&args.connection, async |session| {
+                restore(session, archive, args, &mut rows, progress).await
+            })
+        };
+        with_progress("restored", restore).0?;
+    }
+    if !out.json(&json!({ "topics": rows, "is_plan": args.plan })) {
+        show_topics(&rows, out);
+        out.line(match (args.plan, args.until) {
+            (true, Some(_)) => "nothing was changed; the numbers include the records from --until on",
+            (true, None) => "nothing was changed",
+            (false, _) => "restored",
+        });
+    }
+    Ok(())
+}
+
+/// Finds damage before anything is created. A pipe can be read only once, so it is verified while it is restored.
+fn verify(
+    archive: &mut Archive,
+    args: &RestoreArgs,
+    selection: &Selection,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    if !is_standard(&args.path) && args.path.is_file() {
+        return Ok(open(&args.path, selection)?.verify(progress)?);
+    }
+    let damage = archive.skip_damage(progress);
+    if !args.accept_loss {
+        return fail_with_any(
+            damage,
+            "Nothing was changed. --accept-loss restores all other records",
+        );
+    }
+    damage
+        .iter()
+        .for_each(|error| remark(&format!("warning: {error}")));
+    Ok(())
+}
+
+async fn plan(session: &mut Session, archive: &Archive, args: &RestoreArgs) -> Result<Vec<Target>, Failure> {
+    let planner = Planner::new(session, archive, &args.target, args.until).await?;
+    let mut targets = Vec::new();
+    for saved in archive.topics() {
+        targets.push(planner.target(session, saved).await?);
+    }
+    Ok(targets)
+}
+
+async fn restore(
+    session: &mut Session,
+    archive: Archive,
+    args: &RestoreArgs,
+    rows: &mut [TopicRow],
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let targets = plan(session, &archive, args).await?;
+    for target in &targets {
+        target.close_to_clients(session).await?;
+    }
+    let topics: Vec<RestoreTarget> = targets.iter().map(|target| target.restore.clone()).collect();
+    let restored = session
+        .backups
+        .restore(archive, &topics, progress)
+        .await
+        .map_err(|error| {
+            let advice =
+                "The unfinished topics serve no client; repeat the command to continue, or delete them";
+            Failure::runtime(error.code(), format!("{error}. {advice}"))
+        })?;
+    let default_retention = session.admin.settings().await?.settings.remove(RETENTION_TIME);
+    for ((target, restored), row) in targets.iter().zip(restored).zip(rows) {
+        target.open_to_clients(session).await?;
+        row.records = restored.records;
+        row.groups = restored.groups;
+        let retention = target
+            .settings
+            .get(RETENTION_TIME)
+            .or(default_retention.as_ref().map(|setting| &setting.value));
+        if let Some((retention, oldest_ms)) = retention.zip(restored.oldest_ms)
+            && has_expired(oldest_ms, retention)
+        {
+            remark(&format!(
+                "warning: the records of {} that are older than {retention} expire now; to keep them, delete the topic, and \
+                 restore it with --set {RETENTION_TIME}=unlimited",
+                row.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn has_expired(time_ms: u64, retention: &str) -> bool {
+    let change = BTreeMap::from([(RETENTION_TIME.to_owned(), Some(retention.to_owned()))]);
+    let settings = Settings::default()
+        .with(Scope::Topic, &change)
+        .unwrap_or_default();
+    settings
+        .quantity(RETENTION_TIME)
+        .is_some_and(|limit_ms| unix_ms().saturating_sub(time_ms) > limit_ms)
+}

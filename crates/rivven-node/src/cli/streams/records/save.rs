@@ -1,0 +1,110 @@
+//! `rivven-node records save`.
+
+use std::{
+    io::{self, IsTerminal as _},
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use rivven_backup::{Progress, SaveOptions, Saved};
+use serde_json::json;
+
+use super::common::{Session, TopicRow, fail_with_any, is_standard, remark, show_topics, with_progress};
+use crate::cli::{
+    failure::Failure,
+    kv::connection::ConnectArgs,
+    output::{Output, sizes::size},
+};
+
+/// Save topics with their settings, their records and the offsets of their groups, while writes go on.
+///
+/// A repeated run into the same directory copies only the new records, also after an interruption. The files are not
+/// encrypted. Needs an operator certificate.
+#[derive(Debug, Args)]
+pub(crate) struct SaveArgs {
+    /// Directory of the backups, or - to write one whole backup to standard output.
+    dir: PathBuf,
+    /// Names of the topics. Default: all.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Number of backups to keep in the directory. Default: all.
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
+    if is_standard(&args.dir) {
+        out.leave_to_command();
+        if io::stdout().is_terminal() {
+            let message = "a backup is not written to a terminal; name a directory, or redirect the output";
+            return Err(Failure::usage("file-not-written", message));
+        }
+        if args.keep.is_some() {
+            return Err(Failure::usage(
+                "bad-parameter",
+                "a stream has one backup; leave out --keep, or name a directory",
+            ));
+        }
+    }
+    let (saved, copied) = with_progress("saved", |progress| {
+        Session::run(&args.connection, async |session| {
+            save(session, args, progress).await
+        })
+    });
+    let saved = saved?;
+    if let Some(error) = &saved.not_noted {
+        remark(&format!("warning: `status` will not show this backup: {error}"));
+    }
+    let amount = format!("{}, {}", copied.records(), size(copied.bytes()));
+    let Some(number) = saved.number else {
+        remark(&format!(
+            "saved (topics: {}, records: {amount})",
+            saved.topics.len()
+        ));
+        return Ok(());
+    };
+    let topics: Vec<_> = saved.topics.iter().map(TopicRow::from).collect();
+    let result = json!({ "backup": number, "topics": topics, "new_records": copied.records(), "new_bytes": copied.bytes() });
+    if !out.json(&result) {
+        show_topics(&topics, out);
+        out.line(format_args!(
+            "saved as backup {number} in {} (new records: {amount})",
+            args.dir.display()
+        ));
+    }
+    fail_with_any(saved.failures, "The other topics are saved")
+}
+
+async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Saved, Failure> {
+    let mut topics = session.topics().await?;
+    if let Some(name) = args.topics.iter().find(|name| !topics.contains_key(*name)) {
+        let message = format!(
+            "there is no topic {name}; name the directory first, and then topics of `rivven-node topic list`"
+        );
+        return Err(Failure::runtime("unknown-topic", message));
+    }
+    topics.retain(|name, _| args.topics.is_empty() || args.topics.contains(name));
+    let mut options = SaveOptions::new(
+        session.admin.status().await?.cluster_id,
+        topics.into_values().collect(),
+    );
+    options.is_whole_cluster = args.topics.is_empty();
+    options.keep = args.keep;
+    let backups = &session.backups;
+    Ok(match is_standard(&args.dir) {
+        true => {
+            backups
+                .save_to(
+                    Box::new(io::stdout()),
+                    Path::new("standard output"),
+                    &options,
+                    progress,
+                )
+                .await?
+        }
+        false => backups.save(&args.dir, &options, progress).await?,
+    })
+}

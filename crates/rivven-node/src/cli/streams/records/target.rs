@@ -1,0 +1,298 @@
+//! [`Target`]: the topic that a saved one is restored into.
+//!
+//! A topic is closed to clients while it has [`RESTORING_SETTING`]. The value names the backup, so that only the same
+//! restore continues it: `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use rivven_admin::{ChangeTopicBody, CreateTopicBody, NewTopicBody, PartitionBody, internal::endpoints};
+use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
+use rivven_cluster::{NodeId, identity::date_text};
+use rivven_log::RESTORING_SETTING;
+
+use super::common::Session;
+use crate::{
+    cli::{args::setting::setting, failure::Failure},
+    client::percent_encoded,
+};
+
+/// Level of the feature `rivven` that a restore needs.
+const LEVEL: u32 = 8;
+
+/// Setting that refers to damaged files of the saved cluster. The backup has placeholders for their records.
+const ACCEPTED_LOSS: &str = "x-accepted-loss";
+
+#[derive(Debug, Args)]
+pub(super) struct TargetArgs {
+    /// Name of the new topic, if only one is restored. Default: the saved name.
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<String>,
+    /// Also restore into topics that exist without any record, as after `snapshot restore`, and elect their leaders.
+    #[arg(long)]
+    fill: bool,
+    /// Replicas of each partition: 1 to 15. Default: as saved.
+    #[arg(long, value_name = "N")]
+    replication_factor: Option<u16>,
+    /// Setting that replaces the saved one, as KEY=VALUE; KEY= removes it. May be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
+    settings: Vec<(String, Option<String>)>,
+    /// Leave out the saved offsets of groups.
+    #[arg(long)]
+    no_groups: bool,
+}
+
+pub(super) struct Target {
+    pub(super) restore: RestoreTarget,
+    /// Settings that the topic will have.
+    pub(super) settings: BTreeMap<String, String>,
+    step: Step,
+}
+
+/// Change that closes the topic to clients.
+enum Step {
+    Create(NewTopicBody),
+    Change {
+        body: ChangeTopicBody,
+        /// Leader to elect, by partition.
+        elections: BTreeMap<u32, NodeId>,
+    },
+}
+
+/// Decides on the targets of one restore. It changes nothing.
+pub(super) struct Planner<'a> {
+    args: &'a TargetArgs,
+    until_ms: Option<u64>,
+    existing: BTreeMap<String, TopicInfo>,
+    /// Whether this is the saved cluster, or was restored from it. Equal ids then mean the same topic.
+    is_same_history: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) async fn new(
+        session: &mut Session,
+        archive: &Archive,
+        args: &'a TargetArgs,
+        until_ms: Option<u64>,
+    ) -> Result<Self, Failure> {
+        if args.name.is_some() && archive.topics().len() != 1 {
+            return Err(Failure::usage(
+                "bad-parameter",
+                "--as renames one topic; name that after the backup",
+            ));
+        }
+        let features = session.admin.features().await?.features;
+        if !features
+            .iter()
+            .any(|feature| feature.feature == "rivven" && feature.finalized >= LEVEL)
+        {
+            let message = format!(
+                "a restore of records needs feature level {LEVEL}; upgrade all nodes, then see `rivven-node feature list`"
+            );
+            return Err(Failure::runtime("feature-not-finalized", message));
+        }
+        let earlier = session.admin.refoundings().await?.refoundings;
+        let mut ids = earlier
+            .into_iter()
+            .map(|refounding| refounding.cluster_id)
+            .chain([session.admin.status().await?.cluster_id]);
+        Ok(Self {
+            args,
+            until_ms,
+            is_same_history: ids.any(|id| id == archive.cluster_id()),
+            existing: session.topics().await?,
+        })
+    }
+
+    pub(super) async fn target(&self, session: &mut Session, saved: &SavedTopic) -> Result<Target, Failure> {
+        let name = self.args.name.as_ref().unwrap_or(&saved.info.name);
+        let count = u32::try_from(saved.partitions.len()).unwrap_or(u32::MAX);
+        let backup = format!(
+            "{}/{}/{}",
+            saved.id.0,
+            saved.taken_ms,
+            self.until_ms.unwrap_or(u64::MAX)
+        );
+        let mut restore = RestoreTarget::new(name);
+        restore.has_groups = !self.args.no_groups;
+        let Some(existing) = self.existing.get(name) else {
+            let settings = applied(&saved.info.settings, &self.changes(&backup, &restore));
+            let mut body = NewTopicBody::from(CreateTopicBody {
+                name: name.clone(),
+                partitions: count,
+                replication_factor: self
+                    .args
+                    .replication_factor
+                    .or(Some(saved.info.replication_factor)),
+            });
+            body.settings.clone_from(&settings);
+            return Ok(Target {
+                restore,
+                settings,
+                step: Step::Create(body),
+            });
+        };
+        let partitions = session.admin.topic(name).await?.partitions;
+        let unfinished = existing.settings.get(RESTORING_SETTING);
+        restore.partitions_with_saved_epochs = match unfinished {
+            Some(value) => continued(name, value, &backup)?,
+            None if !self.args.fill => {
+                return Err(exists(
+                    name,
+                    "exists, and is never overwritten",
+                    ", or add --fill if it has lost all its records",
+                ));
+            }
+            None if partitions.len() > saved.partitions.len() => {
+                return Err(exists(
+                    name,
+                    "has more partitions than the saved one",
+                    ", or delete it",
+                ));
+            }
+            None if self.is_same_history && session.client.topic_id(name).await.ok() == Some(saved.id) => {
+                with_later_epochs(&partitions, saved)
+            }
+            None => 0,
+        };
+        let mut elections = BTreeMap::new();
+        for partition in &partitions {
+            // An interrupted run may have closed the topic, but not elected all leaders.
+            if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
+                let node = empty_replica(session, partition).await?;
+                elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
+            }
+        }
+        let body = ChangeTopicBody {
+            partitions: (partitions.len() < saved.partitions.len()).then_some(count),
+            replication_factor: self.args.replication_factor,
+            settings: self.changes(&backup, &restore),
+        };
+        let settings = applied(&existing.settings, &body.settings);
+        Ok(Target {
+            restore,
+            settings,
+            step: Step::Change { body, elections },
+        })
+    }
+
+    fn changes(&self, backup: &str, target: &RestoreTarget) -> BTreeMap<String, Option<String>> {
+        let mut changes = BTreeMap::from([(ACCEPTED_LOSS.to_owned(), None)]);
+        changes.extend(self.args.settings.iter().cloned());
+        let value = format!("{backup}:{}", target.partitions_with_saved_epochs);
+        changes.insert(RESTORING_SETTING.to_owned(), Some(value));
+        changes
+    }
+}
+
+impl Target {
+    pub(super) async fn close_to_clients(&self, session: &mut Session) -> Result<(), Failure> {
+        let name = &self.restore.name;
+        match &self.step {
+            Step::Create(body) => drop(session.admin.call_with(endpoints::CREATE_TOPIC, body).await?),
+            Step::Change { body, elections } => {
+                session.admin.change_topic(name, body).await?;
+                let topic = percent_encoded(name);
+                for (partition, node) in elections {
+                    let query =
+                        format!("topic={topic}&partition={partition}&node={node}&reason=records-restore");
+                    session.admin.call(endpoints::ELECT_UNCLEAN.query(query)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn open_to_clients(&self, session: &mut Session) -> Result<(), Failure> {
+        let body = ChangeTopicBody {
+            partitions: None,
+            replication_factor: None,
+            settings: [(RESTORING_SETTING.to_owned(), None)].into(),
+        };
+        session.admin.change_topic(&self.restore.name, &body).await?;
+        Ok(())
+    }
+}
+
+fn applied(
+    settings: &BTreeMap<String, String>,
+    changes: &BTreeMap<String, Option<String>>,
+) -> BTreeMap<String, String> {
+    let mut settings = settings.clone();
+    for (key, value) in changes {
+        match value {
+            Some(value) => settings.insert(key.clone(), value.clone()),
+            None => settings.remove(key),
+        };
+    }
+    settings
+}
+
+fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
+    let message =
+        format!("topic {topic} {cause}; name the other topics, restore it with --as NAME{alternative}");
+    Failure::runtime("topic-exists", message)
+}
+
+/// Number of partitions with saved epochs in the unfinished restore `value`, if that is of the same `backup`.
+fn continued(topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
+    let (earlier, count) = value.split_once(':').unwrap_or_default();
+    if let (true, Ok(count)) = (earlier == backup, count.parse()) {
+        return Ok(count);
+    }
+    let mut times_ms = earlier
+        .split('/')
+        .skip(1)
+        .filter_map(|text| text.parse::<u64>().ok());
+    let taken = date_text(times_ms.next().unwrap_or_default() / 1_000);
+    let until = times_ms
+        .find(|ms| *ms < u64::MAX)
+        .map_or_else(|| "no --until".to_owned(), |ms| format!("--until @{ms}"));
+    let message = format!(
+        "topic {topic} has a part of another restore, from a backup of {taken}; continue that one with --backup N and \
+         {until}, or delete the topic"
+    );
+    Err(Failure::runtime("topic-exists", message))
+}
+
+/// Number of partitions, from 0 on, whose leaders will have a later epoch than all their saved records.
+fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
+    let later = partitions
+        .iter()
+        .zip(&saved.partitions)
+        .take_while(|(partition, saved)| {
+            partition.leader_epoch + u64::from(partition.leader.is_none()) > saved.epoch.0
+        });
+    later.last().map_or(0, |(partition, _)| partition.partition + 1)
+}
+
+/// Running replica of a partition, provided that none has a record. The first one is the preferred leader.
+async fn empty_replica(session: &mut Session, partition: &PartitionBody) -> Result<NodeId, Failure> {
+    let topic = &partition.topic;
+    let number = partition.partition;
+    let query = format!("topic={}&partition={number}", percent_encoded(topic));
+    let positions = session
+        .admin
+        .call(endpoints::POSITIONS.query(query))
+        .await?
+        .replicas;
+    if let Some(position) = positions.iter().find(|position| position.offset > 0) {
+        let cause = format!(
+            "has records in partition {number} on node {}, and is never overwritten",
+            position.node
+        );
+        return Err(exists(topic, &cause, ", or delete it"));
+    }
+    let has_answered = |node: &NodeId| positions.iter().any(|position| position.node == *node);
+    let node = match partition.leader {
+        Some(leader) => Some(leader).filter(has_answered),
+        None => partition.replicas.iter().copied().find(has_answered),
+    };
+    node.ok_or_else(|| {
+        let message = format!(
+            "no replica of {topic}/{number} answers; start the nodes that `rivven-node topic list {topic}` shows, with records \
+             enabled, or delete the topic"
+        );
+        Failure::runtime("no-replica-to-elect", message)
+    })
+}

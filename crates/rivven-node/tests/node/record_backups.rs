@@ -1,0 +1,260 @@
+//! `rivven-node records`, and scheduled backups of records.
+
+use std::{
+    fs::{self, File},
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::ensure;
+use rivven_cluster::{ClusterConfig, unix_ms};
+use rivven_log::LogClient;
+use rivven_node::harness::Harness;
+use serde_json::Value;
+
+use crate::{
+    streams::Shell,
+    support::{LIMIT, connect, fails, prints, said, until},
+};
+
+/// Cluster with the operator `ann`.
+struct Site(Shell);
+
+impl Site {
+    async fn start(harness: Harness) -> Self {
+        let site = Self(Shell::start_prepared(harness).await);
+        prints(&mut site.0.command("cert issue --ca tls --operator ann"));
+        site
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = self.0.command(words);
+        command
+            .env("RIVVEN_SERVER", self.0.server())
+            .env("RIVVEN_TLS_DIR", "tls/operator-ann");
+        command
+    }
+
+    #[track_caller]
+    fn run(&self, words: &str) -> String {
+        prints(&mut self.command(words))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.0.dir().join(name)
+    }
+
+    /// Appends records with keys and a header.
+    fn produce(&self, topic: &str, numbers: std::ops::Range<u32>) {
+        let lines: Vec<_> = numbers.map(|number| format!("key{number}:{number}\n")).collect();
+        self.0.app(
+            &format!("produce {topic} -K : --header shop=north"),
+            lines.concat().as_bytes(),
+        );
+    }
+
+    /// All that `consume` shows of the records, in the order of partitions and offsets.
+    #[track_caller]
+    fn read(&self, words: &str) -> Vec<Value> {
+        let lines = self.run(&format!("consume {words} --exit -o json"));
+        let mut records: Vec<Value> = lines
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
+        for record in &mut records {
+            record
+                .as_object_mut()
+                .unwrap()
+                .retain(|field, _| field != "topic" && field != "epoch");
+        }
+        records.sort_by_key(|record| {
+            (
+                record["partition"].as_u64().unwrap(),
+                record["offset"].as_u64().unwrap(),
+            )
+        });
+        records
+    }
+
+    async fn await_status(&self, is_expected: impl Fn(&str) -> bool) {
+        until("the status is as expected", async || {
+            let (text, _) = said(self.command("status").output()?);
+            ensure!(is_expected(&text), text);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..40);
+    site.read("orders --group billing");
+    site.run("topic trim orders --partition 0 --before 5");
+    site.run("topic trim orders --partition 1 --before latest");
+    let early = site.read("orders");
+    site.run("records save saved");
+    let between_ms = unix_ms();
+    site.produce("orders", 40..50);
+    assert!(
+        site.run("records save saved orders")
+            .contains("backup 2 in saved (new records: 10,")
+    );
+    site.run("records verify saved");
+
+    for words in ["records restore saved", "records restore saved --fill"] {
+        fails(&mut site.command(words), 1, "topic-exists");
+    }
+    site.run("records restore saved --as copy");
+    assert_eq!(site.read("copy"), site.read("orders"));
+    assert_eq!(site.read("copy --group billing").len(), 10);
+    let settings = site.run("topic list copy");
+    assert!(
+        settings.contains("7d") && !settings.contains("restoring"),
+        "{settings}"
+    );
+
+    site.run(&format!("records restore saved --as early --until @{between_ms}"));
+    assert_eq!(site.read("early"), early);
+    // Also the partition without records continues at its offset.
+    site.produce("early", 40..50);
+    let offsets = |topic| Vec::from_iter(site.read(topic).iter().map(|record| record["offset"].clone()));
+    assert_eq!(offsets("early"), offsets("orders"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_is_named_and_accepted_losses_stay_visible() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.0.app("produce orders -p 0", b"kept\n");
+    site.0.app("produce orders -p 0", b"lost\n");
+    site.run("records save saved");
+    let file = fs::read_dir(site.path("saved/batches"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    let bytes = fs::read(&file).unwrap();
+    fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+    for words in ["records verify saved", "records restore saved --as copy"] {
+        let error = fails(&mut site.command(words), 1, "backup-damaged");
+        assert!(error.contains("offsets 1 to 1 of orders/0"), "{error}");
+    }
+    assert!(!site.run("topic list").contains("copy"));
+
+    site.run("records restore saved --as copy --accept-loss");
+    site.0.app("produce copy -p 0", b"later\n");
+    site.run("records save second copy");
+    site.run("records restore second --as again");
+    assert_eq!(site.run("consume again -p 0 --count 1"), "kept\n");
+    fails(
+        &mut site.command("consume again -p 0 --from 1 --exit"),
+        1,
+        "replica-unreadable",
+    );
+    assert_eq!(site.run("consume again -p 0 --from 2 --exit"), "later\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_stream_serves_no_client_and_is_continued_under_new_leaders() {
+    let mut site = Site::start(Shell::prepare(3)).await;
+    site.run("topic create large --partitions 3 --set min-in-sync-replicas=2");
+    let lines: Vec<_> = (0..600)
+        .map(|number| format!("{number}:{number:10000}\n"))
+        .collect();
+    site.0.app("produce large -K :", lines.concat().as_bytes());
+    site.run("topic trim large --before -150");
+    let expected = site.read("large");
+    let whole = site.command("records save - large").output().unwrap().stdout;
+    let restore = |site: &Site, bytes: &[u8]| {
+        fs::write(site.path("stream"), bytes).unwrap();
+        let mut command = site.command("records restore - --as copy --timeout 30s");
+        command.stdin(File::open(site.path("stream")).unwrap());
+        command
+    };
+    fails(
+        &mut restore(&site, &whole[..whole.len() - 100]),
+        1,
+        "backup-damaged",
+    );
+    for words in ["consume copy --exit --timeout 2s", "produce copy --timeout 2s"] {
+        let (text, exit) = said(site.0.client("app", words, b"early\n").output().unwrap());
+        assert!(
+            exit == Some(1) && text.contains("until its restore is finished"),
+            "{text}"
+        );
+    }
+    site.await_status(|text| text.contains("topic-restoring")).await;
+    site.0.0.node_mut(3).unwrap().kill().unwrap();
+    prints(&mut restore(&site, &whole));
+    assert!(site.read("copy") == expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks_are_lost() {
+    let harness = Shell::prepare(3);
+    let backups = harness.dir().join("backups");
+    fs::create_dir(&backups).unwrap();
+    let mut site = Site::start(harness).await;
+    site.run("topic create paid --partitions 3 --set min-in-sync-replicas=2");
+    site.produce("orders", 0..10);
+    site.produce("paid", 0..30);
+    site.read("paid --group billing");
+    site.run("topic trim paid --before -5");
+    site.produce("paid", 30..37);
+    site.run("kv put greeting hello");
+    let expected = [site.read("orders"), site.read("paid")];
+    let client = connect(&site.0.0, "reader").await;
+    let log = LogClient::from(&client).partition("paid", 0).await.unwrap();
+    let position = log
+        .follow(log.offsets().await.unwrap().start)
+        .next()
+        .await
+        .unwrap()
+        .position_after();
+    client.shutdown().await;
+    site.await_status(|text| text.contains("no backup of topic"))
+        .await;
+
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(backups.clone());
+        config.backup.records = Some(true);
+        Ok(())
+    };
+    site.0.0.configure(2, schedule).unwrap();
+    let node = site.0.0.node_mut(2).unwrap();
+    node.terminate(LIMIT).await.unwrap();
+    node.start().unwrap();
+    site.await_status(|text| text.contains("last backup") && !text.contains("no backup"))
+        .await;
+
+    site.0.0.kill_all().unwrap();
+    (1..=3).for_each(|node| site.0.0.wipe(node).unwrap());
+    let saved = |suffix: &str| {
+        let mut paths = fs::read_dir(&backups)
+            .unwrap()
+            .map(|entry| entry.unwrap().path().display().to_string());
+        paths.find(|path| path.ends_with(suffix)).unwrap()
+    };
+    let keys = saved(".backup");
+    let records = saved("-records");
+    fs::rename(site.path("tls"), site.path("old-tls")).unwrap();
+    site.run("cert init --nodes 1,2,3 --out tls");
+    site.run("cert issue --ca tls --operator ann");
+    let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
+    site.run(&format!("snapshot restore {keys} --ca old-tls --config {config}"));
+    site.0.0.start_all().unwrap();
+    site.0.0.wait_ready(&[1, 2, 3], LIMIT).await.unwrap();
+    site.run(&format!("records restore {records} --fill --timeout 30s"));
+
+    assert_eq!([site.read("orders"), site.read("paid")], expected);
+    assert_eq!(site.read("paid --group billing").len(), 7);
+    assert_eq!(site.run("kv get greeting"), "hello");
+    let client = connect(&site.0.0, "reader").await;
+    let log = LogClient::from(&client).partition("paid", 0).await.unwrap();
+    let next = log.read_after(position, 0, Duration::ZERO).await.unwrap();
+    assert_eq!(next.records[0].offset, position.offset);
+    client.shutdown().await;
+}
