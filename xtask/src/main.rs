@@ -113,6 +113,8 @@ enum Bench {
     Raft(bench::RaftArgs),
     /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.
     Log(bench::LogArgs),
+    /// Backup and restore of records, against `consume` and `produce`.
+    Backup(bench::backup::Args),
     /// Lookups, builds and balance of the hash ring, against two ring crates.
     Ring(bench::CommonArgs),
     /// Rebalance plans, failover and lookups with a million partitions.
@@ -165,6 +167,7 @@ fn main() -> ExitCode {
         Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
         Command::BenchLogNode(args) => bench::log_node(&args),
         Command::Bench(Bench::Log(args)) => bench::log(root, &args),
+        Command::Bench(Bench::Backup(args)) => bench::backup(root, &args),
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),

@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: benchmarks that measure a reference in the same run. See `docs/design/bench.md`.
 
+pub(crate) mod backup;
 mod burst;
 mod cost;
 mod group;
@@ -106,6 +107,11 @@ pub(crate) fn state(root: &Path, args: &StateArgs) -> Result<bool> {
 /// Runs `cargo xtask bench log`.
 pub(crate) fn log(root: &Path, args: &LogArgs) -> Result<bool> {
     optimized(root, || log::main(root, args))
+}
+
+/// Runs `cargo xtask bench backup`. It only starts other programs, so it needs no optimised build of this one.
+pub(crate) fn backup(root: &Path, args: &backup::Args) -> Result<bool> {
+    runtime()?.block_on(backup::main(root, args)).map(|()| true)
 }
 
 /// Runs a node of the benchmark of `rivven-log`.

@@ -225,6 +225,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-group", "group"),
     ("bench-store", "store"),
     ("bench-log", "log"),
+    ("bench-backup", "backup"),
     ("bench-state", "state"),
     ("bench-swim", "swim"),
     ("bench-scale", "scale --openraft"),
