@@ -19,7 +19,7 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::TopicId;
 use rivven_raft_client::ConnectError;
 use rivven_transport::{
-    BindError, CallCtx, CallError, EntropyError, LocalIdentity, Method, Provider, ProviderError,
+    BindError, CallCtx, CallError, Carrier, EntropyError, LocalIdentity, Method, Provider, ProviderError,
     QuicTransport, TlsClient, Transport,
     identity::{IdentityError, NodeIdentity, SanTemplate},
     random_bytes,
@@ -47,7 +47,7 @@ pub struct ClientConfig {
     /// Directory with `ca.pem`, `node.pem` and `node.key`; the certificate has the role `client` or `operator` and
     /// comes from `rivven-node cert issue --client NAME`. Replaced files are reloaded within ten seconds.
     pub tls_dir: PathBuf,
-    /// QUIC addresses of some nodes. The client learns the others from them, and returns to these if no node that it
+    /// Addresses of some nodes. The client learns the others from them, and returns to these if no node that it
     /// knows is of use.
     pub nodes: Vec<PeerAddr>,
     /// Template of the URI in certificates: `cluster.tls.name_template` of the nodes. Default
@@ -57,6 +57,8 @@ pub struct ClientConfig {
     pub tls_provider: String,
     /// Timeout for the first answer of a node. Default ten seconds.
     pub connect_timeout: Duration,
+    /// QUIC, the default, or TCP for nodes with `tcp_clients`. With TCP, `nodes` may be a load balancer or a tunnel.
+    pub carrier: Carrier,
     /// Replaces the certificate in `tls_dir`.
     identity: Option<NodeIdentity>,
 }
@@ -74,6 +76,7 @@ impl ClientConfig {
             name_template: SanTemplate::default(),
             tls_provider: Provider::default().name().to_owned(),
             connect_timeout: DEFAULT_TIMEOUT,
+            carrier: Carrier::default(),
             identity: None,
         }
     }
@@ -123,7 +126,7 @@ impl ClientConfig {
         Ok(client?)
     }
 
-    /// Opens the QUIC endpoint of a client, without connecting to a node. For calls to chosen nodes, where [`Client`]
+    /// Opens the endpoint of a client, without connecting to a node. For calls to chosen nodes, where [`Client`]
     /// would choose one. The caller shuts it down.
     ///
     /// # Errors
@@ -148,6 +151,7 @@ impl ClientConfig {
         };
         Ok(QuicTransport::builder(identity, local)
             .provider(provider)
+            .carrier(self.carrier)
             .start()?)
     }
 }
@@ -210,7 +214,7 @@ impl ClientError {
 
 /// Client of a cluster, for programs that are not members.
 ///
-/// Speaks QUIC with mutual TLS to the nodes, follows the leader when it changes, and retries calls that certainly had
+/// Speaks QUIC or [TCP](ClientConfig::carrier) with mutual TLS to the nodes, follows the leader when it changes, and retries calls that certainly had
 /// no effect. Passes over nodes that are empty, removed, hung or cut off, and goes through a follower while it cannot
 /// reach the leader. Outcomes are the same as those of a `Cluster`.
 ///
@@ -239,9 +243,10 @@ pub struct Client {
     topics: Arc<Topics>,
     endpoint: Arc<Endpoint>,
     guards: Guards,
+    carrier: Carrier,
 }
 
-/// QUIC endpoint that is shut down when dropped.
+/// Endpoint that is shut down when dropped.
 struct Endpoint(Transport);
 
 impl Drop for Endpoint {
@@ -258,6 +263,7 @@ impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
             .field("leader", &self.leader())
+            .field("carrier", &self.carrier)
             .finish_non_exhaustive()
     }
 }
@@ -273,7 +279,11 @@ impl Client {
     /// # Panics
     /// Called outside a tokio runtime.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
-        Self::over(config.open_transport()?, &config.nodes, config.connect_timeout).await
+        let client = Self::over(config.open_transport()?, &config.nodes, config.connect_timeout).await?;
+        Ok(Self {
+            carrier: config.carrier,
+            ..client
+        })
     }
 
     /// Client over `transport`, which it owns.
@@ -292,6 +302,7 @@ impl Client {
             topics,
             endpoint,
             guards: Guards::default(),
+            carrier: Carrier::default(),
         })
     }
 
@@ -376,6 +387,12 @@ impl Client {
         ctx: CallCtx,
     ) -> Result<M::Response, CallError> {
         call_any::<M>(&self.raft, request, ctx).await
+    }
+
+    /// Protocol that carries the calls of this client.
+    #[must_use]
+    pub const fn carrier(&self) -> Carrier {
+        self.carrier
     }
 
     /// Last known Raft leader.

@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU16, Ordering},
@@ -77,6 +77,7 @@ impl ClusterConfig {
             config.node_id = *id;
             config.tls_dir = Some(dir.join(format!("certs/node-{id}")));
             config.bind_address = *addr;
+            config.tcp_clients = Some(true);
             config.raft.peers = peers(&quic);
             config.gossip.bind_port = port.port();
             config.gossip.known_peers = peers(&gossip);
@@ -109,6 +110,9 @@ fn free_ports(count: usize) -> Vec<u16> {
         let at = u16::try_from((offset + step) % u32::from(number));
         first + at.unwrap_or_default()
     });
-    let is_free = |port: &u16| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+    let is_free = |port: &u16| {
+        let addr = (Ipv4Addr::LOCALHOST, *port);
+        UdpSocket::bind(addr).is_ok() && TcpListener::bind(addr).is_ok()
+    };
     candidates.filter(is_free).take(count).collect()
 }

@@ -58,6 +58,7 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.field("profile", &mut config.profile)?;
     visit.field("log", &mut config.log)?;
     visit.field("max_client_connections", &mut config.max_client_connections)?;
+    visit.field("tcp_clients", &mut config.tcp_clients)?;
     let raft = &mut config.raft;
     let founding = &mut config.founding;
     visit.section("raft", |visit| {

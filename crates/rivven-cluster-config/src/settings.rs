@@ -99,6 +99,9 @@ pub struct ClusterConfig {
     /// Maximum number of connections of clients and operators. One certificate may have three quarters of them.
     /// Default: 8,000.
     pub max_client_connections: Option<u64>,
+    /// Whether clients and operators can also connect over TLS and TCP, at the port of `bind_address`. Default `false`.
+    /// Set it on all nodes.
+    pub tcp_clients: Option<bool>,
     /// Raft consensus.
     pub raft: RaftSection,
     /// Founding of the cluster.
@@ -142,6 +145,7 @@ impl ClusterConfig {
             profile: Profile::default(),
             log: None,
             max_client_connections: None,
+            tcp_clients: None,
             raft: RaftSection::default(),
             founding: FoundingSection::default(),
             gossip: GossipSection::default(),

@@ -115,6 +115,8 @@ pub struct CheckedConfig {
     pub renewable_for: Duration,
     /// See [`ClusterConfig::max_client_connections`].
     pub max_client_connections: usize,
+    /// See [`ClusterConfig::tcp_clients`].
+    pub tcp_clients: bool,
     /// Settings of a node that issues certificates.
     pub issuer: Option<IssuerConfig>,
     /// Settings of scheduled backups.
@@ -209,6 +211,7 @@ impl CheckedConfig {
             issuer,
             backup,
             audit,
+            tcp_clients: full.tcp_clients == Some(true),
             max_client_connections: usize::try_from(full.max_client_connections.unwrap_or_default())
                 .unwrap_or(usize::MAX),
             zone: full.zone,

@@ -431,6 +431,7 @@ async fn connect(
         .provider(config.provider.clone())
         .renewable_for(config.renewable_for)
         .max_client_connections(config.max_client_connections)
+        .tcp_clients(config.tcp_clients)
         .tolerate_silence(Duration::from_millis(config.election_timeout_ms.start))
         .start()?;
     check.enforce(&transport, router);

@@ -17,7 +17,7 @@ pub mod internal {
 }
 
 pub use quic::{
-    BindError, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, TlsClient, UdpBuffers,
+    BindError, Carrier, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, TlsClient, UdpBuffers,
 };
 
 pub use rivven_transport_pki::{identity, issuer};

@@ -13,6 +13,7 @@
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
+//! | `carrier`, `tcp`, `tcp_dial`, `tcp_listener` | the same streams over TLS and TCP, for clients |
 //! | `tls_server`, `tls_client` | TLS over TCP, for the HTTP API |
 //! | `join_client`, `join_server`, `join_attempts` | the single call of a node without a certificate |
 //! | `callers_runtime`, `driver`, `standby`, `socket`, `runtime` | threads that run the tasks of quinn |
@@ -22,7 +23,9 @@ mod addresses;
 mod buffers;
 mod call_stream;
 mod callers_runtime;
+mod carrier;
 mod class;
+mod close;
 mod config;
 mod congestion;
 mod connect;
@@ -62,6 +65,9 @@ mod served_limits;
 mod shared;
 mod socket;
 mod standby;
+mod tcp;
+mod tcp_dial;
+mod tcp_listener;
 #[cfg(test)]
 mod tests;
 mod tls_client;
@@ -101,10 +107,11 @@ use callers_runtime::CallersRuntime;
 use config::Configs;
 use network::QuicNetwork;
 use runtime::IoRuntime;
-use shared::Shared;
+use shared::{Shared, TcpClient};
 use standby::Standby;
 
 pub use buffers::UdpBuffers;
+pub use carrier::Carrier;
 #[cfg(feature = "fuzzing")]
 pub(crate) use control_message::count_messages;
 #[cfg(feature = "fuzzing")]
@@ -137,6 +144,8 @@ pub struct QuicTransportBuilder {
     max_client_connections: usize,
     runtime: Option<Handle>,
     lookups: Lookups,
+    carrier: Carrier,
+    has_tcp_clients: bool,
 }
 
 /// Reason why the transport did not start. All resources were released.
@@ -185,6 +194,16 @@ pub enum BindError {
     /// The operating system gave no randomness.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
+    /// The port for clients over TCP cannot be opened.
+    #[error(
+        "cannot listen on {addr} (TCP): {source}; stop what uses that port, configure another, or turn `tcp_clients` off"
+    )]
+    Tcp {
+        /// Requested address.
+        addr: SocketAddr,
+        /// Operating system error.
+        source: io::Error,
+    },
 }
 
 impl BindError {
@@ -193,7 +212,7 @@ impl BindError {
     pub const fn code(&self) -> &'static str {
         match self {
             Self::PortInUse { .. } => "port-in-use",
-            Self::Socket { .. } => "bind-failed",
+            Self::Socket { .. } | Self::Tcp { .. } => "bind-failed",
             Self::IdentityMismatch { .. } => "identity-mismatch",
             Self::Tls { .. } => "tls-setup-failed",
             Self::NoRuntime => "no-runtime",
@@ -232,6 +251,8 @@ impl QuicTransport {
             max_client_connections: limits::MAX_CLIENT_CONNECTIONS,
             runtime: None,
             lookups: Lookups::default(),
+            carrier: Carrier::Quic,
+            has_tcp_clients: false,
         }
     }
 }
@@ -293,6 +314,22 @@ impl QuicTransportBuilder {
     #[must_use]
     pub const fn max_client_connections(mut self, connections: usize) -> Self {
         self.max_client_connections = connections;
+        self
+    }
+
+    /// Also accepts clients and operators over TCP, at the same address and port. Default: `false`.
+    ///
+    /// A connection that asks for another member is passed on to it, so all members should have this.
+    #[must_use]
+    pub const fn tcp_clients(mut self, is_enabled: bool) -> Self {
+        self.has_tcp_clients = is_enabled;
+        self
+    }
+
+    /// Sets the carrier of a client or operator. Default: QUIC. With TCP, the transport opens no port and starts no thread.
+    #[must_use]
+    pub const fn carrier(mut self, carrier: Carrier) -> Self {
+        self.carrier = carrier;
         self
     }
 
@@ -360,20 +397,33 @@ impl QuicTransportBuilder {
             trust,
         } = configs.map_err(|cause| BindError::Tls { cause })?;
         let addr = self.bind.unwrap_or_else(|| default_bind(is_member));
-        let failed = |source: io::Error| match source.kind() {
-            io::ErrorKind::AddrInUse => BindError::PortInUse { addr },
-            _ => BindError::Socket { addr, source },
-        };
-        let socket = bind_udp(addr).map_err(failed)?;
-        enlarge_buffers(&socket);
-        let (runtime, io, drivers) = select_runtimes(self.runtime, &callers, (ticks, pace.standby))?;
+        let tcp_client = (self.carrier == Carrier::Tcp)
+            .then(|| tcp_client(&trust))
+            .transpose()?;
+        let given = self
+            .runtime
+            .or_else(|| tcp_client.is_some().then(|| callers.clone()));
+        let (runtime, io, drivers) = select_runtimes(given, &callers, (ticks, pace.standby))?;
         let standby = drivers.standby();
         // An operator or client accepts connections only if it was given an address.
         let server = (is_member || self.bind.is_some()).then_some(server);
-        let endpoint = Endpoint::new(endpoint, server, socket, Arc::new(drivers));
-        let endpoint = endpoint.map_err(failed)?;
-        let local_addr = endpoint.local_addr().map_err(failed)?;
-        info!(node_id = self.local.node, %local_addr, "transport listening");
+        let sockets = match tcp_client {
+            Some(_) => None,
+            None => Some(Sockets::bind(addr, self.has_tcp_clients)?),
+        };
+        let local_addr = sockets.as_ref().map_or(addr, |sockets| sockets.local_addr);
+        let (udp, tcp) = sockets.map(|sockets| (sockets.udp, sockets.tcp)).unzip();
+        let tcp = tcp
+            .flatten()
+            .map(|socket| tcp_server(&trust).map(|tls| (socket, tls)))
+            .transpose()?;
+        let endpoint = udp.map(|socket| Endpoint::new(endpoint, server, socket, Arc::new(drivers)));
+        let endpoint = endpoint
+            .transpose()
+            .map_err(|source| BindError::Socket { addr, source })?;
+        if endpoint.is_some() {
+            info!(node_id = self.local.node, %local_addr, tcp_clients = tcp.is_some(), "transport listening");
+        }
         let shared = Arc::new(Shared {
             local: self.local,
             local_addr,
@@ -384,12 +434,17 @@ impl QuicTransportBuilder {
             callers: TaskGroup::new(callers),
             in_flight: TaskTracker::new(),
             client,
-            endpoint: Mutex::new(Some(endpoint.clone())),
+            endpoint: Mutex::new(endpoint.clone()),
+            tcp: tcp::connection::TcpConnections::default(),
+            tcp_client,
             closing: CancellationToken::new(),
             inbound: TaskTracker::new(),
             crowd: crowd::Crowd::default(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
-            silence: self.silence,
+            silence: match self.carrier {
+                Carrier::Quic => self.silence,
+                Carrier::Tcp => self.silence.max(limits::TCP_SILENCE),
+            },
             pace,
             ticks,
             standby,
@@ -406,20 +461,83 @@ impl QuicTransportBuilder {
             presented: Mutex::default(),
         });
         spawn_tasks(&shared, endpoint);
+        if let Some((socket, tls)) = tcp {
+            shared
+                .tasks
+                .spawn(tcp_listener::listen(Arc::clone(&shared), socket, tls));
+        }
         Ok(QuicNetwork { shared, runtime })
     }
 }
 
+/// Sockets of an endpoint, which have the same port.
+struct Sockets {
+    local_addr: SocketAddr,
+    udp: std::net::UdpSocket,
+    tcp: Option<std::net::TcpListener>,
+}
+
+impl Sockets {
+    fn bind(addr: SocketAddr, has_tcp: bool) -> Result<Self, BindError> {
+        let failed = |source: io::Error| match source.kind() {
+            io::ErrorKind::AddrInUse => BindError::PortInUse { addr },
+            _ => BindError::Socket { addr, source },
+        };
+        // A port that the system picks for UDP may be in use for TCP.
+        let mut further_attempts = if addr.port() == 0 { 16 } else { 0 };
+        loop {
+            let udp = bind_udp(addr).map_err(failed)?;
+            enlarge_buffers(&udp);
+            let local_addr = udp.local_addr().map_err(failed)?;
+            match has_tcp.then(|| tcp_listener::bind(local_addr)).transpose() {
+                Ok(tcp) => return Ok(Self { local_addr, udp, tcp }),
+                Err(source) if further_attempts == 0 => return Err(BindError::Tcp { addr, source }),
+                Err(_) => further_attempts -= 1,
+            }
+        }
+    }
+}
+
+fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
+    let tls = config::client_tls(
+        Arc::clone(trust) as _,
+        Some(Arc::clone(trust) as _),
+        trust.provider(),
+        config::ALPN,
+    );
+    let mut tls = tls.map_err(|error| BindError::Tls {
+        cause: error.to_string(),
+    })?;
+    // The server name says which node is wanted.
+    tls.enable_sni = true;
+    Ok(TcpClient {
+        tls: Arc::new(tls).into(),
+        entries: Mutex::default(),
+    })
+}
+
+fn tcp_server(trust: &Arc<trust::Trust>) -> Result<rustls::ServerConfig, BindError> {
+    let tls = config::server_tls(trust, trust.provider());
+    let mut tls = tls.map_err(|error| BindError::Tls {
+        cause: error.to_string(),
+    })?;
+    // Nodes join only over QUIC.
+    tls.alpn_protocols = vec![config::ALPN.to_vec()];
+    Ok(tls)
+}
+
 /// Starts the tasks that last as long as the endpoint.
-fn spawn_tasks(shared: &Arc<Shared>, endpoint: Endpoint) {
+fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>) {
     let identity = shared.trust.watch().clone();
     shared.upkeep.spawn(remind(identity.clone()));
     if identity.has_files() {
         shared.upkeep.spawn(follow_files(shared.upkeep.clone(), identity));
     }
-    shared
-        .tasks
-        .spawn(accept::accept_loop(Arc::clone(shared), endpoint));
+    if let Some(endpoint) = endpoint {
+        shared
+            .tasks
+            .spawn(accept::accept_loop(Arc::clone(shared), endpoint));
+    }
     shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
 }
 

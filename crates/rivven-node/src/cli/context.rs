@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::{Args, Subcommand};
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{
+    Carrier,
     identity::{Access, KeyGrant, NodeIdentity, SanTemplate},
     internal::IdentityDetails as _,
 };
@@ -47,7 +48,7 @@ pub(crate) enum ContextCommand {
 pub(crate) struct SetArgs {
     /// Name of the context, of your choice.
     name: String,
-    /// QUIC addresses of one or more nodes, separated by commas. Default: unchanged.
+    /// Addresses of one or more nodes, separated by commas. Default: unchanged.
     #[arg(long, value_name = "ADDR,…", value_delimiter = ',', value_parser = trimmed::<PeerAddr>)]
     server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. Default: unchanged.
@@ -56,6 +57,9 @@ pub(crate) struct SetArgs {
     /// URI template that names the holder of a certificate, as given to `cert init`. Default: unchanged.
     #[arg(long, value_name = "URI")]
     name_template: Option<SanTemplate>,
+    /// quic, or tcp, as through a load balancer or a tunnel. Default: unchanged.
+    #[arg(long, value_name = "NAME")]
+    carrier: Option<Carrier>,
 }
 
 /// Saved cluster, for `-o json`.
@@ -65,6 +69,7 @@ struct ContextBody<'a> {
     servers: Vec<String>,
     tls_dir: String,
     name_template: Option<String>,
+    carrier: String,
     is_current: bool,
 }
 
@@ -90,6 +95,7 @@ impl<'a> ContextBody<'a> {
             servers: context.servers.iter().map(ToString::to_string).collect(),
             tls_dir: context.tls_dir.display().to_string(),
             name_template: context.name_template.as_ref().map(ToString::to_string),
+            carrier: context.carrier.unwrap_or_default().to_string(),
             is_current: contexts.current.as_deref() == Some(name),
         }
     }
@@ -144,6 +150,7 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
         server,
         tls_dir,
         name_template,
+        carrier,
     } = args;
     let earlier = contexts.contexts.get(&name);
     let servers = match earlier {
@@ -163,6 +170,7 @@ fn set(mut contexts: Contexts, args: SetArgs, out: &mut Output) -> Result<(), Fa
         servers,
         tls_dir,
         name_template,
+        carrier: carrier.or_else(|| earlier?.carrier),
     };
     check(&context)?;
     contexts.contexts.insert(name.clone(), context);
@@ -221,6 +229,7 @@ fn show(contexts: &Contexts, name: Option<String>, out: &mut Output) -> Result<(
     let mut table = table([]);
     table.add_row(["name", &name]);
     table.add_row(["servers", &joined(&context.servers, ",")]);
+    table.add_row(["carrier", &shown.context.carrier]);
     table.add_row(["certificate", &shown.context.tls_dir]);
     let rest = [
         ("template", shown.context.name_template),

@@ -1,13 +1,15 @@
 //! Accepting connections: authenticates and checks the dialling node.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use quinn::{Connection, Endpoint, Incoming, VarInt};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use quinn::{ConnectionError, Endpoint, VarInt};
 use rivven_transport_rpc::{FairPermit, Source, internal::Dialler, plain_addr};
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::{
+    carrier::{Carrier, Connection},
     config::bound_bulk,
     connection_limits::Kind,
     control,
@@ -37,17 +39,36 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
             incoming.refuse();
             continue;
         };
-        let tasks = shared.tasks.clone();
-        let shared = Arc::clone(&shared);
-        tasks.spawn(async move {
-            let accepted = accept(&shared, incoming, &permit).await;
-            drop(permit);
-            match accepted {
-                Some(Accepted::Certified(inbound)) => inbound::run(shared, *inbound).await,
-                Some(Accepted::Joining(connection)) => join_server::serve(shared, connection).await,
-                None => {}
-            }
-        });
+        let remote = plain_addr(incoming.remote_address());
+        let handshake = async { Ok(Connection::Quic(incoming.accept()?.await?)) };
+        let arrival = Arrival {
+            remote,
+            permit,
+            time_limit: HELLO_TIMEOUT,
+            handshake: handshake.boxed(),
+        };
+        shared.tasks.spawn(serve(Arc::clone(&shared), arrival));
+    }
+}
+
+/// Connection of either carrier, before its handshake.
+pub(super) struct Arrival {
+    pub(super) remote: SocketAddr,
+    pub(super) permit: FairPermit,
+    /// Time for the handshake and the hello.
+    pub(super) time_limit: Duration,
+    pub(super) handshake: Handshake,
+}
+
+type Handshake = BoxFuture<'static, Result<Connection, ConnectionError>>;
+
+/// Checks the peer, and serves it until the connection ends.
+pub(super) async fn serve(shared: Arc<Shared>, arrival: Arrival) {
+    // Boxed, so that a connection does not keep the memory of its handshake.
+    match Box::pin(accept(&shared, arrival)).await {
+        Some(Accepted::Certified(inbound)) => inbound::run(shared, *inbound).await,
+        Some(Accepted::Joining(connection)) => join_server::serve(shared, connection).await,
+        None => {}
     }
 }
 
@@ -55,14 +76,19 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
 enum Accepted {
     Certified(Box<Inbound>),
     /// The dialling node has no certificate yet, and sends no hello.
-    Joining(Connection),
+    Joining(quinn::Connection),
 }
 
-async fn accept(shared: &Arc<Shared>, incoming: Incoming, permit: &FairPermit) -> Option<Accepted> {
-    let remote = plain_addr(incoming.remote_address());
+async fn accept(shared: &Arc<Shared>, arrival: Arrival) -> Option<Accepted> {
+    let Arrival {
+        remote,
+        permit,
+        time_limit,
+        handshake,
+    } = arrival;
     // Dropping the streams before the connection is closed would look like an answer to the peer.
     let mut begun = Begun::default();
-    let greeting = timeout(HELLO_TIMEOUT, greet(shared, incoming, permit, &mut begun));
+    let greeting = timeout(time_limit, greet(shared, handshake, &permit, &mut begun));
     let greeted = tokio::select! {
         biased;
         greeted = greeting => greeted.map_err(|_| ("timeout", "no hello in time")),
@@ -78,7 +104,7 @@ async fn accept(shared: &Arc<Shared>, incoming: Incoming, permit: &FairPermit) -
             debug!(%remote, text, "closed a connection");
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
             if let Some(connection) = &begun.connection {
-                connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), text.as_bytes());
+                connection.close(VarInt::from_u32(super::close::PROTOCOL), text.as_bytes());
             }
         }
     }
@@ -95,15 +121,15 @@ struct Begun {
 /// Authenticates the dialling node, checks its hello, and answers with this node's.
 async fn greet(
     shared: &Arc<Shared>,
-    incoming: Incoming,
+    handshake: Handshake,
     permit: &FairPermit,
     begun: &mut Begun,
 ) -> Result<Accepted, HelloError> {
     let own = shared.trust.watch().current();
-    let connection = incoming.accept()?.await?;
+    let connection = handshake.await?;
     begun.connection = Some(connection.clone());
-    if join_server::is_join(&connection) {
-        return Ok(Accepted::Joining(connection));
+    if let Some(quic) = connection.as_quic().filter(|quic| join_server::is_join(quic)) {
+        return Ok(Accepted::Joining(quic.clone()));
     }
     let certified = shared.certify(&connection, Side::Dialled)?;
     // Without a permit there, the connection can still be replaced, like that of a stranger.
@@ -149,6 +175,16 @@ fn admit(
     hello: &Hello,
     (subject, expired): (&Subject, bool),
 ) -> Result<Admitted, Refusal> {
+    if connection.carrier() == Carrier::Tcp {
+        if subject.is_member() {
+            return Err(Refusal::MemberOverTcp(subject.clone()));
+        }
+        let of_clients = shared.connection_permit(Kind::Client, subject)?;
+        return Ok(Box::new([
+            of_clients,
+            shared.connection_permit(Kind::Tcp, subject)?,
+        ]));
+    }
     // A member with an expired certificate may only renew it. It must not affect its other connections.
     if expired || !subject.is_member() {
         let kind = if expired { Kind::Expired } else { Kind::Client };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quinn::{Connection, RecvStream, SendStream, VarInt};
+use quinn::VarInt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
     internal::{CallLimits, Ticks, failures, lock, max_frame},
@@ -22,7 +22,7 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{
-    driver::woken_after_poll,
+    carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
     limits::{MAX_QUEUED, MAX_REJECTION, READ_CHUNKS},
     pending::{Answer, Entered, Pending},
@@ -79,10 +79,7 @@ impl CallStream {
                 debug!(%error, "stopped writing calls");
                 // A second close would replace the reason of the first one.
                 if writing.close_reason().is_none() {
-                    writing.close(
-                        VarInt::from_u32(super::hello::close::PROTOCOL),
-                        b"a call stream ended",
-                    );
+                    writing.close(VarInt::from_u32(super::close::PROTOCOL), b"a call stream ended");
                 }
             }
         });
@@ -92,10 +89,7 @@ impl CallStream {
             let ended = reader.read_loop(recv).await;
             if reading.close_reason().is_none() {
                 warn!(peer = node, ?ended, "closing connection: its call stream ended");
-                reading.close(
-                    VarInt::from_u32(super::hello::close::PROTOCOL),
-                    b"a call stream ended",
-                );
+                reading.close(VarInt::from_u32(super::close::PROTOCOL), b"a call stream ended");
             }
         });
         let monitored = Arc::clone(&stream);
@@ -272,7 +266,7 @@ impl CallStream {
         let mut decoder = Decoder::new(max_frame(self.class));
         let mut chunks = [const { Bytes::new() }; READ_CHUNKS];
         let mut wakers = Vec::new();
-        while let Some(read) = woken_after_poll(stream.read_chunks(&mut chunks)).await? {
+        while let Some(read) = stream.read_chunks(&mut chunks).await? {
             let result = self.answers(&mut decoder, chunks.iter_mut().take(read), &mut wakers);
             if result.is_err() {
                 // Must happen before callers are notified, because they may call again immediately.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quinn::{Connection, IdleTimeout, TransportConfig, VarInt};
+use quinn::{IdleTimeout, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use rivven_crypto::Provider;
 use rivven_transport_pki::internal::WallClock;
@@ -13,6 +13,7 @@ use rustls::{
 };
 
 use super::{
+    carrier::Connection,
     congestion::ShortQueue,
     keys::QuicKeys,
     limits::{
@@ -72,6 +73,9 @@ pub(super) fn build(
 /// Limits the unacknowledged data on a bulk connection to what its path holds at [`BULK_RATE`], so that the packets of
 /// other connections do not queue behind it. `connection` has carried nothing but hellos.
 pub(super) fn bound_bulk(connection: &Connection) {
+    let Some(connection) = connection.as_quic() else {
+        return;
+    };
     let window = connection.rtt().as_secs_f64() * BULK_RATE;
     #[expect(
         clippy::cast_possible_truncation,
@@ -100,7 +104,10 @@ fn transport(streams: u32, idle_timeout: Duration) -> TransportConfig {
     config
 }
 
-fn server_tls(trust: &Arc<Trust>, provider: &Provider) -> Result<rustls::ServerConfig, rustls::Error> {
+pub(super) fn server_tls(
+    trust: &Arc<Trust>,
+    provider: &Provider,
+) -> Result<rustls::ServerConfig, rustls::Error> {
     let mut config =
         rustls::ServerConfig::builder_with_details(Arc::clone(provider.tls()), Arc::new(WallClock))
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -120,9 +127,22 @@ pub(super) fn client_config(
     provider: &Provider,
     (protocol, pace): (&[u8], Pace),
 ) -> Result<quinn::ClientConfig, String> {
+    let config = client_tls(verifier, certificate, provider, protocol).map_err(|error| error.to_string())?;
+    let mut client = provider.quic_client(config).map_err(|error| error.to_string())?;
+    let mut transport = transport(0, pace.idle_timeout);
+    transport.keep_alive_interval(Some(pace.keep_alive));
+    client.transport_config(Arc::new(transport));
+    Ok(client)
+}
+
+pub(super) fn client_tls(
+    verifier: Arc<dyn ServerCertVerifier>,
+    certificate: Option<Arc<dyn ResolvesClientCert>>,
+    provider: &Provider,
+    protocol: &[u8],
+) -> Result<rustls::ClientConfig, rustls::Error> {
     let builder = rustls::ClientConfig::builder_with_details(Arc::clone(provider.tls()), Arc::new(WallClock))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| error.to_string())?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = match certificate {
@@ -133,9 +153,5 @@ pub(super) fn client_config(
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     config.enable_sni = false;
-    let mut client = provider.quic_client(config).map_err(|error| error.to_string())?;
-    let mut transport = transport(0, pace.idle_timeout);
-    transport.keep_alive_interval(Some(pace.keep_alive));
-    client.transport_config(Arc::new(transport));
-    Ok(client)
+    Ok(config)
 }

@@ -8,12 +8,15 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use quinn::Connection;
-use rivven_transport_rpc::internal::{Dialler, lock};
+use rivven_transport_rpc::{
+    internal::{Dialler, lock},
+    plain_addr,
+};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
+    carrier::Connection,
     config::SERVER_NAME,
     guard::Certified,
     hello::Refusal,
@@ -95,7 +98,16 @@ async fn reach_node(
     node: NodeId,
     (probes, until): (Option<Duration>, Instant),
 ) -> Result<Connection, DialError> {
-    let connection = reach_until(until, shared, remote, probes).await?;
+    expect_node(shared, reach_until(until, shared, remote, probes).await?, node)
+}
+
+/// Refuses a connection on which another node than `node` has answered.
+pub(super) fn expect_node(
+    shared: &Shared,
+    connection: Connection,
+    node: NodeId,
+) -> Result<Connection, DialError> {
+    let remote = plain_addr(connection.remote_address());
     let refusal = match Certified::of(&connection, Side::Answered, &shared.trust) {
         Ok(certified) if certified.name.subject.node() == node => return Ok(connection),
         Ok(certified) => Refusal::Unexpected {
@@ -156,7 +168,9 @@ async fn reach(
             }
         }
     };
-    answered.map_err(|error| failed(shared, remote, None, &error.into()))
+    answered
+        .map(Connection::Quic)
+        .map_err(|error| failed(shared, remote, None, &error.into()))
 }
 
 /// Resolves when a process starts to listen at `remote`. Never resolves for peers beyond

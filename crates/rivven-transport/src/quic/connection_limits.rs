@@ -52,6 +52,32 @@ pub(super) enum Kind {
     Expired,
     /// Connection of a member for discovery only.
     Discovery,
+    /// Connection of an operator or client over TCP, which also counts as [`Self::Client`].
+    Tcp,
+}
+
+/// Shares of the open files for TCP, so that no number of clients takes those that the stores need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct TcpBudget {
+    pub(super) handshakes: usize,
+    pub(super) clients: usize,
+    /// Connections that are passed on to another node. Each takes two files.
+    pub(super) relays: usize,
+}
+
+impl TcpBudget {
+    /// The first 1,024 files belong to the node. Its HTTP API takes most of the next 8,192, and none beyond.
+    pub(super) fn of(open_files: usize) -> Self {
+        let spare = open_files.saturating_sub(1_024);
+        let files = (spare / 8)
+            .max(spare.saturating_sub(8_192) / 4 * 3)
+            .clamp(64, 1 << 22);
+        Self {
+            handshakes: (files / 4).min(HANDSHAKES.permits),
+            clients: files / 2,
+            relays: files / 4,
+        }
+    }
 }
 
 /// Permits of a connection: one of its kind, and one of its subject.
@@ -61,6 +87,7 @@ pub(super) type ConnectionPermit = [OwnedSemaphorePermit; 2];
 #[derive(Debug)]
 pub(super) struct ConnectionLimits {
     max_clients: usize,
+    pub(super) tcp: TcpBudget,
     total: KeyedLimits<Kind>,
     by_subject: KeyedLimits<(Kind, Subject)>,
     /// Latest refusal of a client.
@@ -71,6 +98,7 @@ impl ConnectionLimits {
     pub(super) fn new(max_clients: usize) -> Self {
         Self {
             max_clients: max_clients.clamp(1, tokio::sync::Semaphore::MAX_PERMITS),
+            tcp: TcpBudget::of(rivven_disk::max_open_files()),
             total: KeyedLimits::default(),
             by_subject: KeyedLimits::default(),
             client_refusal: Mutex::default(),
@@ -82,6 +110,7 @@ impl ConnectionLimits {
     const fn limits(&self, kind: Kind) -> (usize, usize) {
         match kind {
             Kind::Client => (self.max_clients, self.max_clients - self.max_clients / 4),
+            Kind::Tcp => (self.tcp.clients, self.tcp.clients - self.tcp.clients / 4),
             Kind::Expired => (MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE),
             Kind::Discovery => (MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE),
         }
@@ -99,13 +128,19 @@ impl ConnectionLimits {
             (None, _) => format!("the limit is {all} in all"),
             (_, None) => format!("the limit is {one} for one certificate"),
         };
-        if kind != Kind::Client {
-            return Err(limit);
-        }
-        let limit = format!("{limit}; share one client in each program, or raise `max_client_connections`");
-        let refusal = format!("a connection of {subject} was refused: {limit}");
-        *lock(&self.client_refusal) = Some((Instant::now(), refusal));
+        let limit = match kind {
+            Kind::Client => {
+                format!("{limit}; share one client in each program, or raise `max_client_connections`")
+            }
+            Kind::Tcp => format!("{limit} over TCP; raise the node's limit of open files"),
+            Kind::Expired | Kind::Discovery => return Err(limit),
+        };
+        self.note_refusal(format!("a connection of {subject} was refused: {limit}"));
         Err(limit)
+    }
+
+    pub(super) fn note_refusal(&self, refusal: String) {
+        *lock(&self.client_refusal) = Some((Instant::now(), refusal));
     }
 
     /// Latest refusal of a client, if it is recent.

@@ -5,17 +5,19 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
+use quinn::{VarInt, WriteError};
 use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::{
+    io::AsyncReadExt as _,
     sync::mpsc,
     time::{Instant, sleep},
 };
 use tracing::{debug, warn};
 
 use super::{
+    carrier::{Connection, RecvStream, SendStream},
     control_message::{GoAway, LEN, Message},
     crowd::queue_of,
     frame::FrameError,
@@ -67,8 +69,7 @@ pub(super) async fn control_outbound(
             Leave::Shutdown => pending().await,
         }
     };
-    // Fails only if the stream was closed, which the first write detects.
-    let _ = send.set_priority(i32::MAX);
+    send.set_priority(i32::MAX);
     tokio::select! {
         biased;
         _ = connection.closed() => {}
@@ -78,7 +79,7 @@ pub(super) async fn control_outbound(
         },
         () = replaced_too_long => {
             debug!(peer, "closing connection: calls on the replaced connection take too long");
-            connection.close(VarInt::from_u32(super::hello::close::DONE), b"replaced for too long");
+            connection.close(VarInt::from_u32(super::close::DONE), b"replaced for too long");
         }
     }
 }
@@ -110,7 +111,7 @@ async fn send_pings(
             biased;
             why = outbound.drained(), if !done => {
                 if why == Leave::Replaced {
-                    connection.close(VarInt::from_u32(super::hello::close::DONE), b"replaced");
+                    connection.close(VarInt::from_u32(super::close::DONE), b"replaced");
                     return Ok(());
                 }
                 done = true;
@@ -119,11 +120,10 @@ async fn send_pings(
             }
             () = tick => {}
         }
-        let stats = connection.stats();
-        let tolerated = tolerated_pings(shared.silence, stats.path.rtt.min(MAX_ROUND_TRIP));
+        let tolerated = tolerated_pings(shared.silence, connection.rtt().min(MAX_ROUND_TRIP));
         check.expect_queue(*lock(&route.queue));
         let counts = Counts {
-            received: stats.udp_rx.datagrams,
+            received: connection.arrivals(),
             started: outbound.started_calls(),
             // The end of a peer that is shutting down is of interest too.
             waiting: outbound.waiting() + usize::from(done),
@@ -149,10 +149,7 @@ async fn send_pings(
                     "closing connection: the peer does not answer pings"
                 );
                 outbound.fail("the peer fell silent: it answered no ping");
-                connection.close(
-                    VarInt::from_u32(super::hello::close::SILENT),
-                    b"pings were not answered",
-                );
+                connection.close(VarInt::from_u32(super::close::SILENT), b"pings were not answered");
                 return Ok(());
             }
         }
@@ -244,7 +241,7 @@ fn violated(connection: &Connection, peer: NodeId, error: &str) {
     if connection.close_reason().is_none() {
         warn!(peer, error, "closing connection: its control stream ended");
         connection.close(
-            VarInt::from_u32(super::hello::close::PROTOCOL),
+            VarInt::from_u32(super::close::PROTOCOL),
             b"the control stream ended",
         );
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quinn::{Connection, ConnectionError, VarInt};
+use quinn::{ConnectionError, VarInt};
 use rivven_crypto::random_bytes;
 use rivven_transport_rpc::internal::Dialler;
 use rivven_types::NodeId;
@@ -11,6 +11,7 @@ use tracing::{debug, info};
 
 use super::{
     call_stream::{CallStream, CallStreams},
+    carrier::Connection,
     class::{class_byte, classes, priority},
     config::bound_bulk,
     connect::{Tried, reach_peer, returns},
@@ -18,11 +19,12 @@ use super::{
     explain::explain,
     hello::Purpose,
     hello_exchange::{Dialled, greet_until},
-    limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER},
+    limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER, TCP_BACKOFF_STEPS},
     outbound::Outbound,
     peer::Peer,
     route::{DialError, Link},
     shared::Shared,
+    tcp_dial,
 };
 use crate::identity::NodeIdentity;
 
@@ -71,6 +73,9 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
             let failed = connected.elapsed() < STABLE_AFTER && route.has_failed();
             failures = if failed { failures.saturating_add(1) } else { 0 };
         }
+        if shared.tcp_client.is_some() {
+            failures = failures.min(TCP_BACKOFF_STEPS);
+        }
         if failures > 0 {
             tokio::select! {
                 biased;
@@ -112,7 +117,10 @@ async fn connect(
     (attempt, tried): (u32, &Tried),
 ) -> Result<(), DialError> {
     let own = shared.trust.watch().current();
-    let connection = reach_peer(shared, peer, (attempt, tried)).await?;
+    let connection = match &shared.tcp_client {
+        Some(client) => tcp_dial::reach_peer(shared, client, peer).await?,
+        None => reach_peer(shared, peer, (attempt, tried)).await?,
+    };
     let until = Instant::now() + ANSWER_TIMEOUT;
     let dialled = greet_until(until, shared, &connection, purpose).await?;
     adopt(shared, peer, purpose, (connection, dialled, own)).await
@@ -150,8 +158,7 @@ async fn open_streams(
         let mut streams = Vec::new();
         for class in classes(purpose) {
             let (mut send, recv) = connection.open_bi().await?;
-            // Fails only if the stream was closed, which the write detects.
-            let _ = send.set_priority(priority(*class));
+            send.set_priority(priority(*class));
             if send.write_all(&[class_byte(*class)]).await.is_err() {
                 // Peers do not stop call streams, so the connection has ended.
                 let ended = connection.close_reason();
@@ -166,7 +173,7 @@ async fn open_streams(
     let opened = timeout(HELLO_TIMEOUT, opening).await;
     opened.unwrap_or_else(|_| {
         connection.close(
-            VarInt::from_u32(super::hello::close::PROTOCOL),
+            VarInt::from_u32(super::close::PROTOCOL),
             b"too few streams allowed for calls",
         );
         Err(ConnectionError::LocallyClosed)
@@ -187,7 +194,7 @@ async fn run(
         control,
         registration: _registration,
     } = dialled;
-    info!(peer = %subject, ?purpose, dialled = true, "connected");
+    info!(peer = %subject, ?purpose, carrier = %outbound.connection.carrier(), dialled = true, "connected");
     let _counted = Dialler::Us.connected(purpose.label());
     let _failing = FailOnDrop(&outbound);
     let route = peer.route(purpose);
@@ -211,15 +218,15 @@ impl Drop for FailOnDrop<'_> {
 /// State of the route after a connection that ended with `error`: failed, unless the peer may still be reachable.
 fn state_after(error: &ConnectionError, cause: String) -> Link {
     let is_revoked = matches!(error, ConnectionError::ApplicationClosed(frame)
-        if frame.error_code == VarInt::from_u32(super::hello::close::REVOKED));
+        if frame.error_code == VarInt::from_u32(super::close::REVOKED));
     if is_revoked {
         return Link::Failed(DialError::Revoked(cause));
     }
     let orderly = match error {
         ConnectionError::ApplicationClosed(frame) => [
-            super::hello::close::DONE,
-            super::hello::close::SHUTDOWN,
-            super::hello::close::SUPERSEDED,
+            super::close::DONE,
+            super::close::SHUTDOWN,
+            super::close::SUPERSEDED,
         ]
         .map(VarInt::from_u32)
         .contains(&frame.error_code),

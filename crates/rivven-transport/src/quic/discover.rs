@@ -18,6 +18,7 @@ use super::{
     port_probe::is_port_closed,
     route::DialError,
     shared::Shared,
+    tcp_dial,
 };
 
 /// Returns the identity of the node at `addr`. If a host name has several addresses, the first node that
@@ -73,7 +74,10 @@ async fn ask(
         return Ok(shared.local.as_peer());
     }
     let own = shared.trust.watch().current();
-    let connection = reach_until(until, shared, remote, None).await?;
+    let connection = match &shared.tcp_client {
+        Some(client) => tcp_dial::reach_any(shared, client, remote, until).await?,
+        None => reach_until(until, shared, remote, None).await?,
+    };
     // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
     let until = deadline.min(Instant::now() + ANSWER_TIMEOUT);
     let dialled = greet_until(until, shared, &connection, purpose).await?;
@@ -81,7 +85,7 @@ async fn ask(
     let is_needed = |peer: &Arc<Peer>| purpose == Purpose::Main && peer.route(purpose).current().is_none();
     match shared.peer(identity.node).filter(is_needed) {
         Some(peer) => adopt(shared, &peer, purpose, (connection, dialled, own)).await?,
-        None => connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered"),
+        None => connection.close(VarInt::from_u32(super::close::DONE), b"discovered"),
     }
     Ok(identity)
 }

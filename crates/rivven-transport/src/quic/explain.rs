@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt, time::Duration};
 
 use der::DateTime;
-use quinn::ConnectionError;
+use quinn::{ConnectionError, TransportErrorCode};
 use rivven_transport_pki::internal::WallClock;
 
 /// Longest text from a peer that is quoted in a message, in characters.
@@ -53,6 +53,10 @@ pub(super) fn explain(error: &ConnectionError) -> Explained {
 fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
     let refused_by_peer = |why: &str| (true, format!("the peer refused this node: {why}").into());
     let text = match error {
+        // The end of a TCP connection.
+        ConnectionError::TransportError(error) if error.code == TransportErrorCode::NO_ERROR => {
+            quote(&error.reason).into()
+        }
         ConnectionError::TransportError(error) => match alert(u64::from(error.code)) {
             Some(alert) => return (true, refused(alert, &error.reason).into()),
             None => format!("this node gave up: {}", quote(&error.reason)).into(),
@@ -62,10 +66,10 @@ fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
             None => format!("the peer gave up: {}", quote_bytes(&frame.reason)).into(),
         },
         ConnectionError::ApplicationClosed(frame) => match u32::try_from(frame.error_code.into_inner()) {
-            Ok(super::hello::close::DONE) => "the peer closed the connection".into(),
-            Ok(super::hello::close::SHUTDOWN) => "the peer is shutting down".into(),
-            Ok(super::hello::close::SILENT) => "the peer missed this node's answers to its pings".into(),
-            Ok(super::hello::close::SUPERSEDED) => "superseded by a newer connection".into(),
+            Ok(super::close::DONE) => "the peer closed the connection".into(),
+            Ok(super::close::SHUTDOWN) => "the peer is shutting down".into(),
+            Ok(super::close::SILENT) => "the peer missed this node's answers to its pings".into(),
+            Ok(super::close::SUPERSEDED) => "superseded by a newer connection".into(),
             Ok(_) | Err(_) => return refused_by_peer(&quote_bytes(&frame.reason)),
         },
         ConnectionError::Reset => "the peer has restarted".into(),
@@ -81,6 +85,7 @@ fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
 /// arbitrary.
 fn label(error: &ConnectionError) -> &'static str {
     match error {
+        ConnectionError::TransportError(error) if error.code == TransportErrorCode::NO_ERROR => "reset",
         ConnectionError::TransportError(error) => match alert(u64::from(error.code)) {
             Some(_) => "tls",
             None => "protocol",

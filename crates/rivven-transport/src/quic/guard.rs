@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
-use quinn::{Connection, VarInt};
+use quinn::VarInt;
 use rivven_transport_pki::internal::{WallClock, principal_of, record_of};
 use rivven_transport_rpc::plain_addr;
 use rivven_types::NodeId;
@@ -15,6 +15,7 @@ use tokio::{
 use tracing::warn;
 
 use super::{
+    carrier::Connection,
     hello::Refusal,
     limits::{HANDOVER_TIME, RENEWAL_TIME},
     trust::{Side, Trust, end_of},
@@ -80,11 +81,8 @@ pub(super) fn action(
 impl Certified {
     /// Authenticates the peer of `connection` by the certificate it has proven to own.
     pub(super) fn of(connection: &Connection, side: Side, trust: &Trust) -> Result<Self, Refusal> {
-        let chain = connection
-            .peer_identity()
-            .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok())
-            .ok_or(Refusal::Nameless)?;
-        Self::of_chain(*chain, plain_addr(connection.remote_address()), side, trust)
+        let chain = connection.peer_chain().ok_or(Refusal::Nameless)?;
+        Self::of_chain(chain, plain_addr(connection.remote_address()), side, trust)
     }
 
     /// Authenticates the peer at `remote`, which has proven to own the certificate `chain`. TLS has verified the chain.
@@ -156,10 +154,7 @@ pub(super) async fn guard(connection: Connection, certified: Certified, trust: A
         end = end_of_authorisation(&certified, &trust, refused) => end,
     };
     match end {
-        Some(End::Renewed) => connection.close(
-            VarInt::from_u32(super::hello::close::DONE),
-            b"certificate renewed",
-        ),
+        Some(End::Renewed) => connection.close(VarInt::from_u32(super::close::DONE), b"certificate renewed"),
         Some(End::Refused(refusal)) => {
             let remote = plain_addr(connection.remote_address());
             warn!(%remote, peer = %certified.name.subject, reason = %refusal, "refused connection");

@@ -6,10 +6,15 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use quinn::{RecvStream, SendStream, VarInt};
+use quinn::VarInt;
 use rivven_transport_rpc::PeerIdentity;
 use rivven_types::{BootEpoch, ClusterId, InstanceId};
+use tokio::io::AsyncReadExt as _;
 
+use super::{
+    carrier::{RecvStream, SendStream},
+    close,
+};
 use crate::identity::{RevokedBy, Subject};
 
 /// First bytes of a hello.
@@ -93,6 +98,8 @@ pub(super) enum Refusal {
     Untrusted(Subject),
     #[error("{0} answered where a node was expected")]
     NotANode(Subject),
+    #[error("{0} is a member, and members connect only over QUIC")]
+    MemberOverTcp(Subject),
     #[error("too many nodes are joining; try again in a moment")]
     TooManyJoins,
     #[error("too many attempts to join from this address were refused; wait a minute")]
@@ -110,7 +117,9 @@ impl Refusal {
             Self::OtherCluster { .. } => close::OTHER_CLUSTER,
             // The answering node is not at fault.
             Self::Unexpected { .. } => close::DONE,
-            Self::Nameless | Self::WrongNode { .. } | Self::NotANode(_) => close::WRONG_NODE,
+            Self::Nameless | Self::WrongNode { .. } | Self::NotANode(_) | Self::MemberOverTcp(_) => {
+                close::WRONG_NODE
+            }
             Self::StaleEpoch { .. } => close::STALE_EPOCH,
             Self::DuplicateNode(_) => close::DUPLICATE_NODE,
             Self::TooManyPeers | Self::TooManyConnections(..) | Self::TooManyJoins => close::TOO_MANY_PEERS,
@@ -130,7 +139,7 @@ impl Refusal {
             Self::Version { .. } => "version",
             Self::OtherCluster { .. } => "other-cluster",
             Self::Nameless => "nameless",
-            Self::WrongNode { .. } => "wrong-node",
+            Self::WrongNode { .. } | Self::MemberOverTcp(_) => "wrong-node",
             Self::Unexpected { .. } => "unexpected-node",
             Self::StaleEpoch { .. } => "stale-epoch",
             Self::DuplicateNode(_) => "duplicate-node-id",
@@ -155,6 +164,7 @@ impl Refusal {
             | Self::Revoked(subject, _)
             | Self::Expired(subject)
             | Self::Untrusted(subject)
+            | Self::MemberOverTcp(subject)
             | Self::NotANode(subject) => Some(subject),
             _ => None,
         }
@@ -178,44 +188,6 @@ const fn version_remedy(ours: Versions, theirs: Versions) -> &'static str {
     } else {
         "upgrade one release at a time"
     }
-}
-
-/// Codes of QUIC's application close frame.
-pub(super) mod close {
-    /// The connection is no longer needed.
-    pub(crate) const DONE: u32 = 0;
-    /// Invalid frame.
-    pub(crate) const PROTOCOL: u32 = 1;
-    /// Malformed hello.
-    pub(super) const MALFORMED: u32 = 2;
-    /// No common protocol version.
-    pub(super) const VERSION: u32 = 3;
-    /// The peer belongs to another cluster.
-    pub(super) const OTHER_CLUSTER: u32 = 4;
-    /// Certificate, hello and expected node id do not match.
-    pub(super) const WRONG_NODE: u32 = 5;
-    /// The boot epoch is lower than the latest known one.
-    pub(super) const STALE_EPOCH: u32 = 6;
-    /// Another instance of this node is connected.
-    pub(crate) const DUPLICATE_NODE: u32 = 7;
-    /// The table of peers, or a connection limit, is full.
-    pub(crate) const TOO_MANY_PEERS: u32 = 8;
-    /// A newer connection, or a newer start of the peer, replaces this one.
-    pub(crate) const SUPERSEDED: u32 = 9;
-    /// The node is shutting down.
-    pub(crate) const SHUTDOWN: u32 = 10;
-    /// The peer is no longer a member.
-    pub(crate) const REMOVED: u32 = 11;
-    /// The peer's certificate has expired since the connection was made.
-    pub(super) const EXPIRED: u32 = 12;
-    /// The authority of the peer's certificate is no longer trusted.
-    pub(super) const UNTRUSTED: u32 = 13;
-    /// The peer has answered no ping.
-    pub(crate) const SILENT: u32 = 14;
-    /// Too many join attempts from this address.
-    pub(crate) const THROTTLED: u32 = 15;
-    /// The peer's certificate is revoked.
-    pub(crate) const REVOKED: u32 = 16;
 }
 
 impl Purpose {
@@ -314,20 +286,21 @@ impl Hello {
 pub(super) async fn write_hello(stream: &mut SendStream, hello: &Hello) -> io::Result<()> {
     let body = hello.encode();
     let len = u16::try_from(body.len()).map_err(io::Error::other)?;
-    stream.write_all(&len.to_be_bytes()).await?;
-    Ok(stream.write_all(&body).await?)
+    Ok(stream
+        .write_all(&[&len.to_be_bytes(), body.as_slice()].concat())
+        .await?)
 }
 
 /// Reads the output of [`write_hello`].
 pub(super) async fn read_hello(stream: &mut RecvStream) -> io::Result<Vec<u8>> {
     let mut len = [0; 2];
-    stream.read_exact(&mut len).await.map_err(io::Error::other)?;
+    stream.read_exact(&mut len).await?;
     let len = usize::from(u16::from_be_bytes(len));
     if len > MAX_LEN {
         return Err(io::Error::other("the hello is too long"));
     }
     let mut body = vec![0; len];
-    stream.read_exact(&mut body).await.map_err(io::Error::other)?;
+    stream.read_exact(&mut body).await?;
     Ok(body)
 }
 

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use quinn::{Connection, ConnectionError, RecvStream, VarInt};
+use quinn::{ConnectionError, VarInt};
 use rivven_transport_rpc::{
     PeerIdentity,
     internal::{Dialler, Dispatch as _},
@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
 use super::{
+    carrier::{Connection, RecvStream},
     control,
     explain::explain,
     hello::{Hello, Purpose, Refusal, read_hello, write_hello},
@@ -49,10 +50,7 @@ pub(super) async fn greet_until(
         Ok(greeted) => greeted.map_err(|error| failed(shared, remote, Some(connection), &error)),
         Err(_) => {
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
-            connection.close(
-                VarInt::from_u32(super::hello::close::PROTOCOL),
-                b"no hello in time",
-            );
+            connection.close(VarInt::from_u32(super::close::PROTOCOL), b"no hello in time");
             Err(unanswered(shared, remote))
         }
     }
@@ -212,12 +210,12 @@ pub(super) fn failed(
     let text = format!("{remote}: {text}");
     let is_member = shared.is_member();
     match code {
-        Some(super::hello::close::DUPLICATE_NODE) => DialError::Duplicate(text),
-        Some(super::hello::close::SHUTDOWN) => DialError::Leaving,
-        Some(super::hello::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
-        Some(super::hello::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
-        Some(super::hello::close::REMOVED) => DialError::Removed(text),
-        Some(super::hello::close::REVOKED) => DialError::Revoked(text),
+        Some(super::close::DUPLICATE_NODE) => DialError::Duplicate(text),
+        Some(super::close::SHUTDOWN) => DialError::Leaving,
+        Some(super::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
+        Some(super::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
+        Some(super::close::REMOVED) => DialError::Removed(text),
+        Some(super::close::REVOKED) => DialError::Revoked(text),
         Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),
         Some(_) | None => DialError::Unreachable(text),
     }
@@ -229,7 +227,7 @@ pub(super) fn unanswered(shared: &Shared, remote: SocketAddr) -> DialError {
     let hint = if local.is_loopback() && !remote.ip().is_loopback() {
         "; this node is bound to loopback, from where it reaches its own machine alone"
     } else {
-        " (none runs there, or UDP is blocked)"
+        shared.silence_hint()
     };
     DialError::Unreachable(format!("no node answered at {remote}{hint}"))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quinn::{Connection, ConnectionError, VarInt};
+use quinn::{ConnectionError, VarInt};
 use rivven_transport_rpc::{
     MAX_TRANSFERS, PeerIdentity, TaskGroup,
     internal::{Dialler, InCertificate as _},
@@ -11,6 +11,7 @@ use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tracing::{info, warn};
 
 use super::{
+    carrier::Connection,
     class::{TRANSFER_BYTE, class_byte, classes},
     control::{self, control_inbound},
     explain::explain,
@@ -65,7 +66,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
     // Discovery connections are frequent, and carry no calls.
     let is_logged = purpose != Purpose::Discover;
     if is_logged {
-        info!(peer = %subject, ?purpose, dialled = false, "connected");
+        info!(peer = %subject, ?purpose, carrier = %connection.carrier(), dialled = false, "connected");
     }
     let _counted = Dialler::Peer.connected(purpose.label());
     let tasks = AbortOnDrop(TaskGroup::current());
@@ -138,7 +139,7 @@ impl Served<'_> {
             let Some(class) = expected.map(|at| left.swap_remove(at)) else {
                 let peer = self.caller.node;
                 warn!(peer, "closing connection: unexpected class of a stream");
-                let code = VarInt::from_u32(super::hello::close::PROTOCOL);
+                let code = VarInt::from_u32(super::close::PROTOCOL);
                 self.connection.close(code, b"unexpected stream");
                 continue;
             };

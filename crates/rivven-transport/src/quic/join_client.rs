@@ -105,7 +105,7 @@ async fn call_at(
     let answered = match connect(&endpoint, remote, &pinned, until.min(deadline)).await {
         Ok(connection) => {
             let answer = timeout_at(deadline, exchange(&connection, method, body)).await;
-            connection.close(VarInt::from_u32(super::hello::close::DONE), b"done");
+            connection.close(VarInt::from_u32(super::close::DONE), b"done");
             answer.unwrap_or_else(|_| Err(JoinCallError::Interrupted("no answer in time".into())))
         }
         Err(error) => Err(error),
@@ -211,9 +211,7 @@ fn was_refused(reason: &ConnectionError) -> bool {
             let code = u32::try_from(frame.error_code.into_inner());
             matches!(
                 code,
-                Ok(super::hello::close::TOO_MANY_PEERS
-                    | super::hello::close::THROTTLED
-                    | super::hello::close::SHUTDOWN)
+                Ok(super::close::TOO_MANY_PEERS | super::close::THROTTLED | super::close::SHUTDOWN)
             )
         }
         _ => false,

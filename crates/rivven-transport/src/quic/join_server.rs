@@ -61,11 +61,11 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             debug!(%remote, %error, "a joining node disconnected or violated the protocol");
-            connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), b"protocol error");
+            connection.close(VarInt::from_u32(super::close::PROTOCOL), b"protocol error");
         }
         Err(_) => debug!(%remote, "a join call timed out"),
     }
-    connection.close(VarInt::from_u32(super::hello::close::DONE), b"done");
+    connection.close(VarInt::from_u32(super::close::DONE), b"done");
 }
 
 async fn one_call(

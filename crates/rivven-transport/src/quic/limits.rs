@@ -268,3 +268,14 @@ pub(super) const MAX_JOIN_SOURCES: usize = 1_024;
 
 /// Longest duration of a connection that was made with an expired certificate.
 pub(super) const RENEWAL_TIME: Duration = Duration::from_secs(10);
+
+/// Time for the handshake of a client over TCP, which may wait in the queue of the node's listener.
+pub(super) const TCP_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Silence that a client tolerates over TCP. A ping waits behind all earlier bytes and their retransmissions, and only the
+/// node's own runtime answers it. The end of a process needs no pings, because its host closes the connection.
+pub(super) const TCP_SILENCE: Duration = Duration::from_secs(4);
+
+/// Number of failures after which the pause between two attempts over TCP stops growing, at up to 1.6 s. No version probes
+/// tell such a client that a node is back.
+pub(super) const TCP_BACKOFF_STEPS: u32 = 5;

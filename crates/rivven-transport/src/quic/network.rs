@@ -8,7 +8,6 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use quinn::VarInt;
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
@@ -48,10 +47,7 @@ pub(super) struct QuicNetwork {
 impl Drop for QuicNetwork {
     fn drop(&mut self) {
         self.shared.closing.cancel();
-        let endpoint = lock(&self.shared.endpoint).take();
-        if let Some(endpoint) = &endpoint {
-            endpoint.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
-        }
+        let endpoint = self.shared.close_connections();
         self.shared.upkeep.abort();
         self.shared.streams.abort();
         self.shared.close_peers();
@@ -137,13 +133,21 @@ impl QuicNetwork {
             .await
             .map_err(|_| {
                 unreachable(format!(
-                    "no node answered at {addr} in time (none runs there, or UDP is blocked)"
+                    "no node answered at {addr} in time{}",
+                    self.shared.silence_hint()
                 ))
             })?
             .ok()
             .flatten()
             .ok_or_else(|| unreachable("this node is shut down".into()))?
             .map_err(|error| error.into_call_error(0))
+    }
+
+    fn note_discovered(&self, node: NodeId, addr: PeerAddr) {
+        if let Some(client) = &self.shared.tcp_client {
+            lock(&client.entries).set(addr.clone());
+        }
+        self.set_address(node, addr);
     }
 
     async fn call_self(&self, method: MethodSpec, body: Bytes, ctx: CallCtx) -> Result<Bytes, CallError> {
@@ -242,7 +246,7 @@ impl Network for QuicNetwork {
             let target = addr.clone();
             let dialling = |shared| async move { discover(&shared, &target, ctx.deadline).await };
             let identity = self.ask(&addr, ctx, dialling).await?;
-            self.set_address(identity.node, addr);
+            self.note_discovered(identity.node, addr);
             Ok(identity)
         }
         .boxed()
@@ -259,7 +263,7 @@ impl Network for QuicNetwork {
             let found = self.ask(&addr, ctx, dialling).await?;
             for (at, answer) in &found {
                 if let Ok(identity) = answer {
-                    self.set_address(identity.node, at.clone());
+                    self.note_discovered(identity.node, at.clone());
                 }
             }
             let told = |(at, answer): (PeerAddr, Result<_, DialError>)| {
@@ -336,7 +340,7 @@ impl Network for QuicNetwork {
     }
 
     fn local_addr(&self) -> Option<SocketAddr> {
-        Some(self.shared.local_addr)
+        self.shared.tcp_client.is_none().then_some(self.shared.local_addr)
     }
 
     fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
@@ -345,7 +349,7 @@ impl Network for QuicNetwork {
                 return false;
             };
             // Uses the address of the last connection, because host names may have changed since.
-            let Some(remote) = peer.remote() else {
+            let Some(remote) = peer.remote().filter(|_| self.shared.tcp_client.is_none()) else {
                 return false;
             };
             let local = self.shared.local_addr;
@@ -365,9 +369,7 @@ impl Network for QuicNetwork {
             // Closing the endpoint discards unsent data, so each peer confirms that it has received all answers.
             self.shared.inbound.close();
             let _ = timeout(LINGER.min(grace), self.shared.inbound.wait()).await;
-            let endpoint = lock(&self.shared.endpoint).take();
-            if let Some(endpoint) = endpoint {
-                endpoint.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
+            if let Some(endpoint) = self.shared.close_connections() {
                 // A peer that misses the close frame detects the end by a timeout.
                 let time = if self.shared.is_member() {
                     CLOSE_TIME

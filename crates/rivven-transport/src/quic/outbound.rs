@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use quinn::Connection;
 use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_transport_rpc::Class;
 use tokio::{
@@ -14,7 +13,10 @@ use tokio::{
 };
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::call_stream::{CallStream, CallStreams};
+use super::{
+    call_stream::{CallStream, CallStreams},
+    carrier::Connection,
+};
 use crate::identity::NodeIdentity;
 
 /// Reason why no further call uses a connection.

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quinn::{Connection, VarInt};
+use quinn::VarInt;
 use rivven_transport_rpc::{
     LinkEstimate, PathStats, PeerIdentity, PeerStatus,
     internal::{Dialler, lock},
@@ -15,6 +15,7 @@ use rivven_types::{NodeId, PeerAddr};
 
 use super::{
     addresses::Addresses,
+    carrier::Connection,
     hello::{Purpose, Refusal},
     limits::{MAX_PEER_CONNECTIONS, MAX_ROUND_TRIP},
     port_probe::PortProbe,
@@ -124,7 +125,7 @@ impl Peer {
     /// Packets on the newest connection.
     pub(super) fn path(&self) -> Option<PathStats> {
         let known = lock(&self.known);
-        let path = known.connections.last()?.1.stats().path;
+        let path = known.connections.last()?.1.as_quic()?.stats().path;
         Some(PathStats {
             round_trip: path.rtt,
             sent_packets: path.sent_packets,
@@ -138,10 +139,11 @@ impl Peer {
             let round_trip = lock(&self.known).open().last()?.1.rtt();
             return Some(LinkEstimate::new(round_trip.min(MAX_ROUND_TRIP), None));
         };
-        let path = connection.stats().path;
-        let rate = u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1);
-        let mut link = LinkEstimate::new(path.rtt.min(MAX_ROUND_TRIP), u64::try_from(rate).ok());
-        link.packet_bytes = Some(path.current_mtu);
+        let path = connection.as_quic().map(|quic| quic.stats().path);
+        let rate = path.map(|path| u128::from(path.cwnd) * 1_000_000 / path.rtt.as_micros().max(1));
+        let rate = rate.and_then(|rate| u64::try_from(rate).ok());
+        let mut link = LinkEstimate::new(connection.rtt().min(MAX_ROUND_TRIP), rate);
+        link.packet_bytes = path.map(|path| path.current_mtu);
         link.queue = *lock(&self.main.queue);
         Some(link)
     }
@@ -162,7 +164,7 @@ impl Peer {
     pub(super) fn close(&self) {
         for (_, connection) in std::mem::take(&mut lock(&self.known).connections) {
             // Dropping the last handle would close the connection without a reason.
-            connection.close(VarInt::from_u32(super::hello::close::SHUTDOWN), b"shutting down");
+            connection.close(VarInt::from_u32(super::close::SHUTDOWN), b"shutting down");
         }
         for route in [&self.main, &self.bulk] {
             route.close("this node is shut down");
@@ -247,7 +249,7 @@ impl Known {
 }
 
 fn supersede(connection: &Connection) {
-    let code = VarInt::from_u32(super::hello::close::SUPERSEDED);
+    let code = VarInt::from_u32(super::close::SUPERSEDED);
     connection.close(code, b"superseded by a newer connection");
 }
 

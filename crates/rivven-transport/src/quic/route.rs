@@ -16,6 +16,7 @@ use tokio::{
 };
 
 use super::{
+    carrier::Connection,
     control_message::GoAway,
     outbound::{Leave, Outbound},
 };
@@ -158,7 +159,7 @@ impl Route {
     }
 
     /// Connection in use, if it is open.
-    pub(super) fn current(&self) -> Option<quinn::Connection> {
+    pub(super) fn current(&self) -> Option<Connection> {
         match &*self.link.borrow() {
             Link::Up(up) => up.is_open().then(|| up.connection.clone()),
             Link::Leaving(_) | Link::Idle | Link::Dialing(_) | Link::Failed(_) => None,

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::Either};
-use quinn::{Connection, RecvStream, SendStream, VarInt};
+use quinn::VarInt;
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
@@ -24,8 +24,8 @@ use tokio::{
 use tracing::{debug, error, warn};
 
 use super::{
+    carrier::{Connection, RecvStream, SendStream},
     class::priority,
-    driver::woken_after_poll,
     frame::{Decoder, FrameError, Head, Kind, Part},
     limits::READ_CHUNKS,
     read::StreamError,
@@ -93,8 +93,7 @@ impl ServedStream {
     /// Requests are read on the runtime of the handlers. Each handler is polled once by the reading task, and only one
     /// that has to wait gets a task of its own; the answers of the others are sent in one write.
     pub(super) async fn run(self, connection: Connection, send: SendStream, recv: RecvStream) {
-        // The stream is new, so it cannot be closed.
-        let _ = send.set_priority(priority(self.class));
+        send.set_priority(priority(self.class));
         let outbox = Arc::new(Outbox::new(send));
         let writer = Arc::clone(&outbox);
         let writing = connection.clone();
@@ -108,7 +107,7 @@ impl ServedStream {
             if writing.close_reason().is_none() {
                 warn!(peer, %error, "closing connection: its peer takes no more answers");
                 writing.close(
-                    VarInt::from_u32(super::hello::close::PROTOCOL),
+                    VarInt::from_u32(super::close::PROTOCOL),
                     b"an answer stream ended",
                 );
             }
@@ -119,7 +118,7 @@ impl ServedStream {
             Ok(()) => drop(connection.closed().await),
             Err(error) if connection.close_reason().is_none() => {
                 warn!(peer = self.peer.node, %error, "closing connection: its peer breaks the protocol");
-                connection.close(VarInt::from_u32(super::hello::close::PROTOCOL), b"protocol error");
+                connection.close(VarInt::from_u32(super::close::PROTOCOL), b"protocol error");
             }
             Err(_) => {}
         }
@@ -129,7 +128,7 @@ impl ServedStream {
         let mut decoder = Decoder::new(max_frame(self.class));
         let mut chunks = [const { Bytes::new() }; READ_CHUNKS];
         let mut begun = None;
-        while let Some(read) = woken_after_poll(stream.read_chunks(&mut chunks)).await? {
+        while let Some(read) = stream.read_chunks(&mut chunks).await? {
             let now = Instant::now();
             for chunk in chunks.iter_mut().take(read) {
                 decoder.push(std::mem::take(chunk));

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quinn::{Connection, Endpoint, VarInt};
+use quinn::{Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, bind_udp,
@@ -19,10 +19,13 @@ use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
 };
+use tokio_rustls::TlsConnector;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
 
 use super::{
+    addresses::Addresses,
+    carrier::Connection,
     connection_limits::{ConnectionLimits, ConnectionPermit, IncomingLimits, Kind},
     explain::Explained,
     guard::{Certified, Denied, Refused, Revoked, guard},
@@ -34,6 +37,7 @@ use super::{
     presented::Presented,
     refusals::RefusalLog,
     standby::Standby,
+    tcp::connection::TcpConnections,
     trust::{Side, Trust},
 };
 use crate::identity::{CertificateName, Subject};
@@ -56,6 +60,9 @@ pub(super) struct Shared {
     pub(super) client: quinn::ClientConfig,
     /// `None` after a shutdown, so that the socket is released.
     pub(super) endpoint: Mutex<Option<Endpoint>>,
+    pub(super) tcp: TcpConnections,
+    /// `None` unless this endpoint dials over TCP. It then has no socket for QUIC.
+    pub(super) tcp_client: Option<TcpClient>,
     /// Cancelled when this node shuts down.
     pub(super) closing: CancellationToken,
     /// Inbound connections whose peer may still wait for answers. A shutdown waits for them.
@@ -85,7 +92,31 @@ pub(super) struct Shared {
     pub(super) presented: Mutex<Presented>,
 }
 
+/// State of a client that dials over TCP.
+pub(super) struct TcpClient {
+    pub(super) tls: TlsConnector,
+    /// Addresses at which a node was discovered, the latest first.
+    pub(super) entries: Mutex<Addresses>,
+}
+
 impl Shared {
+    /// Likely causes of a handshake without an answer, as the end of a message.
+    pub(super) const fn silence_hint(&self) -> &'static str {
+        match self.tcp_client {
+            Some(_) => " (over TCP)",
+            None => " (none runs there, or UDP is blocked)",
+        }
+    }
+
+    /// Closes all connections, and returns the endpoint that sends the last packets of QUIC.
+    pub(super) fn close_connections(&self) -> Option<Endpoint> {
+        let reason = b"shutting down";
+        self.tcp.close_all(super::close::SHUTDOWN, reason);
+        let endpoint = lock(&self.endpoint).take()?;
+        endpoint.close(VarInt::from_u32(super::close::SHUTDOWN), reason);
+        Some(endpoint)
+    }
+
     /// Whether this endpoint is that of a member, and not of a client or operator.
     pub(super) fn is_member(&self) -> bool {
         self.trust.watch().current().name().subject.is_member()
@@ -199,7 +230,7 @@ impl Shared {
         let connection = connection.clone();
         self.tasks.spawn(async move {
             sleep(HELLO_TIMEOUT).await;
-            connection.close(VarInt::from_u32(super::hello::close::DONE), b"discovered");
+            connection.close(VarInt::from_u32(super::close::DONE), b"discovered");
         });
         Ok(permit)
     }

@@ -13,6 +13,7 @@ mod removal;
 mod restart;
 mod roles;
 mod rotation;
+mod tcp_clients;
 mod transfers;
 
 use std::{

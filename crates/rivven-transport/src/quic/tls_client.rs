@@ -2,13 +2,15 @@
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
-use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{ByteStream, Router};
-use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use super::{config::SERVER_NAME, tls_server::HTTP_ALPN, trust::Trust};
+use super::{
+    config::{SERVER_NAME, client_tls},
+    tls_server::HTTP_ALPN,
+    trust::Trust,
+};
 use crate::identity::NodeIdentity;
 
 /// Opens TLS 1.3 connections to the HTTP API of nodes, with a client certificate.
@@ -37,17 +39,8 @@ impl TlsClient {
         let provider = identity.provider().clone();
         let trust = Trust::new(identity.clone().into(), Router::new(), Duration::ZERO, &provider);
         let trust = trust.map_err(io::Error::other)?;
-        let builder =
-            rustls::ClientConfig::builder_with_details(Arc::clone(provider.tls()), Arc::new(WallClock));
-        let mut config = builder
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(io::Error::other)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::clone(&trust) as _)
-            .with_client_cert_resolver(trust);
-        config.alpn_protocols = vec![HTTP_ALPN.to_vec()];
-        config.resumption = Resumption::disabled();
-        config.enable_sni = false;
+        let config = client_tls(Arc::clone(&trust) as _, Some(trust), &provider, HTTP_ALPN)
+            .map_err(io::Error::other)?;
         Ok(Self {
             identity,
             config: Arc::new(config),

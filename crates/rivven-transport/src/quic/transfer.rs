@@ -1,10 +1,9 @@
-//! Transfers over QUIC: one stream on the bulk connection for each.
+//! Transfers: one stream on the bulk connection for each.
 
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use futures_util::{FutureExt, future::BoxFuture};
-use quinn::{RecvStream, SendStream, VarInt};
 use rivven_transport_rpc::{
     Caller, PeerIdentity, TaskGroup, TransferPipe,
     internal::{Broken, Dispatch as _, Frame, FrameReader, FrameWriter, TransferCheck, transfer_pipe},
@@ -17,6 +16,7 @@ use tokio::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
+    carrier::{RecvStream, SendStream},
     class::TRANSFER_BYTE,
     limits::{HELLO_TIMEOUT, TRANSFER_PERMIT_TIMEOUT},
     outbound::Outbound,
@@ -24,10 +24,7 @@ use super::{
 };
 use crate::identity::Role;
 
-/// Code with which a stream is reset or stopped when its transfer is aborted.
-const GIVEN_UP: VarInt = VarInt::from_u32(0);
-
-/// Frame writer on a QUIC stream. Resets the stream on drop, unless it was finished.
+/// Frame writer on a stream. Resets the stream on drop, unless it was finished.
 struct Writer {
     stream: SendStream,
     finished: bool,
@@ -49,21 +46,20 @@ impl FrameWriter for Writer {
     }
 
     fn finish(&mut self) {
-        // Finishing fails only if the stream was stopped or reset; then the end is not read anyway.
-        self.finished = self.stream.finish().is_ok();
+        self.stream.finish();
+        self.finished = true;
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
         if !self.finished {
-            // Fails only if the stream has ended already.
-            let _ = self.stream.reset(GIVEN_UP);
+            self.stream.reset();
         }
     }
 }
 
-/// Frame reader on a QUIC stream. Stops the stream on drop.
+/// Frame reader on a stream. Stops the stream on drop.
 struct Reader(RecvStream);
 
 impl FrameReader for Reader {
@@ -91,7 +87,7 @@ fn pipe(
     moved: impl Fn() -> bool + Send + Sync + 'static,
 ) -> TransferPipe {
     // Any end, by a reset or a lost connection, means that the other end has given up.
-    let gone = send.stopped().map(drop).boxed();
+    let gone = send.stopped();
     let writer = Writer {
         stream: send,
         finished: false,

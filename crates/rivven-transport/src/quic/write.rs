@@ -3,7 +3,6 @@
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    pin::pin,
     sync::{
         Mutex, TryLockError,
         atomic::{AtomicBool, Ordering},
@@ -13,10 +12,11 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
-use quinn::{SendStream, WriteError};
+use quinn::WriteError;
 use rivven_transport_rpc::internal::lock;
 
 use super::{
+    carrier::SendStream,
     driver::send_now,
     frame::{Head, Kind, MAX_HEAD},
     limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES},
@@ -241,8 +241,8 @@ impl Writing {
                 }
                 continue;
             }
-            match pin!(stream.write_chunks(chunks)).poll(cx) {
-                Poll::Ready(Ok(written)) => self.next += written.chunks,
+            match stream.poll_write_chunks(cx, chunks) {
+                Poll::Ready(Ok(written)) => self.next += written,
                 Poll::Ready(Err(error)) => break Poll::Ready(Err(error)),
                 Poll::Pending => break Poll::Pending,
             }

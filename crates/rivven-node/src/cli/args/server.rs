@@ -10,7 +10,7 @@ use std::{
 
 use clap::Args;
 use rivven_cluster::{ClientConfig, PeerAddr};
-use rivven_transport::{TlsClient, identity::SanTemplate};
+use rivven_transport::{Carrier, TlsClient, identity::SanTemplate};
 
 use crate::cli::{
     context::Contexts,
@@ -23,17 +23,18 @@ use crate::cli::{
 const LOCAL_SERVER: &str = "127.0.0.1:9093";
 
 /// Heading of the arguments in the help.
-const HEADING: &str = "Cluster, over QUIC with a certificate";
+const HEADING: &str = "Cluster, with a certificate";
 
 /// Environment variables, each for the flag of the same name.
 const SERVER_VARIABLE: &str = "RIVVEN_SERVER";
 const TLS_DIR_VARIABLE: &str = "RIVVEN_TLS_DIR";
+const CARRIER_VARIABLE: &str = "RIVVEN_CARRIER";
 const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 
 /// Cluster to ask over QUIC, from any machine, and the certificate to use.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerArgs {
-    /// QUIC addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
+    /// Addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
     #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',', value_parser = trimmed::<PeerAddr>)]
     pub(crate) server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. [env: RIVVEN_TLS_DIR]
@@ -42,6 +43,9 @@ pub(crate) struct ServerArgs {
     /// Saved cluster, see `rivven-node context`. Default: the current one, if any. [env: RIVVEN_CONTEXT]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     pub(crate) context: Option<String>,
+    /// quic, the default, or tcp, as through a load balancer or a tunnel. [env: RIVVEN_CARRIER]
+    #[arg(long, help_heading = HEADING, value_name = "NAME")]
+    pub(crate) carrier: Option<Carrier>,
     /// URI template that names the holder of a certificate, as given to `cert init`.
     #[arg(long, help_heading = HEADING, value_name = "URI", hide_short_help = true)]
     pub(crate) name_template: Option<SanTemplate>,
@@ -95,11 +99,16 @@ struct Stated {
     context: Option<String>,
     tls_dir: Option<PathBuf>,
     name_template: Option<SanTemplate>,
+    carrier: Option<Carrier>,
 }
 
 impl Stated {
     /// Adds what `self` does not state.
     fn or(self, other: Self) -> Self {
+        // The carrier of a context belongs to its servers.
+        let carrier = other
+            .carrier
+            .filter(|_| self.servers.is_empty() || other.context.is_none());
         let (servers, context) = match self.servers.is_empty() {
             true => (other.servers, other.context),
             false => (self.servers, self.context),
@@ -109,6 +118,7 @@ impl Stated {
             context,
             tls_dir: self.tls_dir.or(other.tls_dir),
             name_template: self.name_template.or(other.name_template),
+            carrier: self.carrier.or(carrier),
         }
     }
 
@@ -120,6 +130,7 @@ impl Stated {
             context: Some(name.to_owned()),
             tls_dir: Some(context.tls_dir),
             name_template: context.name_template,
+            carrier: context.carrier,
         })
     }
 }
@@ -149,12 +160,16 @@ impl Environment {
                 Failure::usage("bad-server", message)
             })
         });
+        let carrier = set(CARRIER_VARIABLE).map(|name| name.trim().parse()).transpose();
+        let carrier =
+            carrier.map_err(|error| Failure::usage("bad-server", format!("{CARRIER_VARIABLE}: {error}")))?;
         Ok(Self {
             stated: Stated {
                 servers: servers.collect::<Result<_, _>>()?,
                 context: None,
                 tls_dir: set(TLS_DIR_VARIABLE).map(PathBuf::from),
                 name_template: None,
+                carrier,
             },
             context: set(CONTEXT_VARIABLE),
         })
@@ -179,6 +194,7 @@ impl ServerArgs {
         }
         let mut config = ClientConfig::new(tls_dir, servers);
         config.name_template = stated.name_template.unwrap_or_default();
+        config.carrier = stated.carrier.unwrap_or_default();
         if let Some(provider) = &self.tls_provider {
             config.tls_provider.clone_from(provider);
         }
@@ -208,6 +224,7 @@ impl ServerArgs {
             context: None,
             tls_dir: self.tls_dir.clone(),
             name_template: self.name_template.clone(),
+            carrier: self.carrier,
         };
         let stated = if let Some(name) = &self.context {
             flags.or(Stated::saved(&load()?, name)?).or(environment.stated)

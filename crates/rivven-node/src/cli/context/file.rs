@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_cluster::{PeerAddr, disk};
-use rivven_transport::identity::SanTemplate;
+use rivven_transport::{Carrier, identity::SanTemplate};
 use serde::Deserialize;
 
 use crate::cli::{
@@ -37,6 +37,7 @@ pub(crate) struct Context {
     pub(crate) servers: Vec<PeerAddr>,
     pub(crate) tls_dir: PathBuf,
     pub(crate) name_template: Option<SanTemplate>,
+    pub(crate) carrier: Option<Carrier>,
 }
 
 #[derive(Default, Deserialize)]
@@ -52,6 +53,7 @@ struct ContextText {
     servers: Vec<String>,
     tls_dir: PathBuf,
     name_template: Option<String>,
+    carrier: Option<String>,
 }
 
 impl Contexts {
@@ -104,10 +106,12 @@ impl Contexts {
             let servers = context.servers.iter().map(|server| server.parse());
             let servers = servers.collect::<Result<_, _>>();
             let template = context.name_template.map(|template| template.parse()).transpose();
+            let carrier = context.carrier.map(|carrier| carrier.parse()).transpose();
             let context = Context {
                 servers: servers.map_err(|error| wrong("servers", &error))?,
                 tls_dir: home.join(context.tls_dir),
                 name_template: template.map_err(|error| wrong("name_template", &error))?,
+                carrier: carrier.map_err(|error| wrong("carrier", &error))?,
             };
             Ok((name, context))
         });
@@ -169,6 +173,9 @@ impl fmt::Display for Contexts {
             writeln!(f, "  {}:", quoted(name))?;
             writeln!(f, "    servers: [{}]", servers.join(", "))?;
             writeln!(f, "    tls_dir: {}", quoted(&context.tls_dir.to_string_lossy()))?;
+            if let Some(carrier) = context.carrier {
+                writeln!(f, "    carrier: {carrier}")?;
+            }
             if let Some(template) = &context.name_template {
                 writeln!(f, "    name_template: {}", quoted(&template.to_string()))?;
             }
@@ -195,6 +202,7 @@ mod tests {
             servers: vec!["node1.example:9093".parse().unwrap(), "[::1]:9".parse().unwrap()],
             tls_dir: dir.into(),
             name_template: template.map(|template| template.parse().unwrap()),
+            carrier: template.map(|_| Carrier::Tcp),
         };
         let contexts = Contexts {
             current: Some("7".into()),

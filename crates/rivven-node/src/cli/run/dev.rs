@@ -44,6 +44,10 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
             "--dev runs a cluster of one, and cluster.raft.peers names others; leave one of them out";
         return Err(Failure::usage("dev-has-peers", message));
     }
+    // Other programs use this port for TCP, and a first try should not fail because of them.
+    config
+        .tcp_clients
+        .get_or_insert_with(|| std::net::TcpListener::bind(config.bind_address).is_ok());
     let temporary = match &config.data_dir {
         Some(_) => None,
         None => Some(tempfile::Builder::new().prefix("rivven-dev-").tempdir()?),

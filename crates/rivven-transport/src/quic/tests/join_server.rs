@@ -178,8 +178,9 @@ async fn the_members_protocol_refuses_callers_without_a_certificate() {
         identity: first_start(2).as_peer(),
         observed: "127.0.0.1:1".parse().unwrap(),
     };
-    if let Ok((mut send, _recv)) = connection.open_bi().await {
+    if let Ok((send, _recv)) = connection.open_bi().await {
         // The node may have closed the connection already.
+        let mut send = carrier::SendStream::Quic(send);
         let _ = write_hello(&mut send, &hello).await;
     }
     assert_eq!(close_code(&connection.closed().await), Some(5));

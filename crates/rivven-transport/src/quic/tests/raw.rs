@@ -1,12 +1,14 @@
 //! Tests with a misbehaving member: valid handshake, followed by protocol violations.
 
-use quinn::{Connection, ConnectionError, VarInt};
+use quinn::{ConnectionError, VarInt};
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
 use crate::quic::{
+    carrier::Connection,
+    close::PROTOCOL,
     frame::{Head, Kind},
-    hello::{Hello, Purpose, close::PROTOCOL, read_hello, write_hello},
+    hello::{Hello, Purpose, read_hello, write_hello},
 };
 
 /// QUIC endpoint of a member without the transport.
@@ -42,7 +44,7 @@ impl Raw {
         let (endpoint, client) = endpoint(&identity, limits::MAX_STREAMS);
         let addr = to.local_addr().unwrap();
         let connecting = endpoint.connect_with(client, addr, config::SERVER_NAME);
-        let connection = connecting.unwrap().await.unwrap();
+        let connection = Connection::Quic(connecting.unwrap().await.unwrap());
         Self {
             identity,
             endpoint,
@@ -92,7 +94,7 @@ async fn a_connection_without_a_hello_is_closed_when_its_time_is_over() {
 
 /// Accepts a connection, and the stream with the hello of the dialling node.
 async fn accept(identity: NodeIdentity, endpoint: &Endpoint) -> (Raw, control::Streams) {
-    let connection = endpoint.accept().await.unwrap().await.unwrap();
+    let connection = Connection::Quic(endpoint.accept().await.unwrap().await.unwrap());
     let streams = connection.accept_bi().await.unwrap();
     let raw = Raw {
         identity,
@@ -157,7 +159,7 @@ async fn a_peer_that_stops_the_stream_of_answers_loses_the_connection() {
     let one = start(identity(&ca, 1));
     let raw = Raw::dial(identity(&ca, 2), &one).await;
     let _control = raw.greet().await;
-    let (mut send, mut recv) = raw.connection.open_bi().await.unwrap();
+    let (mut send, mut recv) = raw.connection.as_quic().unwrap().open_bi().await.unwrap();
     recv.stop(VarInt::from_u32(0)).unwrap();
     let body = postcard::to_allocvec("hi").unwrap();
     let head = Head {

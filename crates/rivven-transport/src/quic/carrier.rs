@@ -1,0 +1,266 @@
+//! Connections and streams of either carrier. Everything above them is one protocol.
+
+use std::{
+    fmt,
+    future::poll_fn,
+    io,
+    net::SocketAddr,
+    pin::{Pin, pin},
+    str::FromStr,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use quinn::{ConnectionError, ReadError, VarInt, WriteError};
+use rustls_pki_types::CertificateDer;
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::{
+    driver::woken_after_poll,
+    tcp::connection::{TcpConnection, TcpRecv, TcpSend},
+};
+
+/// Protocol that carries the calls of a client. Both use mutual TLS 1.3. Members always use QUIC.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Carrier {
+    /// QUIC over UDP, which every node serves. The client must reach each node.
+    #[default]
+    Quic,
+    /// TCP, which the nodes must be configured to serve. It needs less CPU time and no thread, and one address that leads
+    /// to any node suffices, such as that of a load balancer or a tunnel.
+    Tcp,
+}
+
+impl fmt::Display for Carrier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Quic => "quic",
+            Self::Tcp => "tcp",
+        })
+    }
+}
+
+impl FromStr for Carrier {
+    type Err = io::Error;
+
+    fn from_str(text: &str) -> io::Result<Self> {
+        let found = [Self::Quic, Self::Tcp]
+            .into_iter()
+            .find(|carrier| text.eq_ignore_ascii_case(&carrier.to_string()));
+        found.ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("`{text}` is no carrier; write quic or tcp"),
+            )
+        })
+    }
+}
+
+/// Connection after its TLS handshake. The methods are those of [`quinn::Connection`].
+#[derive(Clone, Debug)]
+pub(super) enum Connection {
+    Quic(quinn::Connection),
+    Tcp(TcpConnection),
+}
+
+impl Connection {
+    pub(super) const fn carrier(&self) -> Carrier {
+        match self {
+            Self::Quic(_) => Carrier::Quic,
+            Self::Tcp(_) => Carrier::Tcp,
+        }
+    }
+
+    pub(super) const fn as_quic(&self) -> Option<&quinn::Connection> {
+        match self {
+            Self::Quic(quic) => Some(quic),
+            Self::Tcp(_) => None,
+        }
+    }
+
+    pub(super) async fn open_bi(&self) -> Result<(SendStream, RecvStream), ConnectionError> {
+        match self {
+            Self::Quic(quic) => quic.open_bi().await.map(of_quic),
+            Self::Tcp(tcp) => tcp.open().map(of_tcp),
+        }
+    }
+
+    pub(super) async fn accept_bi(&self) -> Result<(SendStream, RecvStream), ConnectionError> {
+        match self {
+            Self::Quic(quic) => quic.accept_bi().await.map(of_quic),
+            Self::Tcp(tcp) => tcp.accept().await.map(of_tcp),
+        }
+    }
+
+    pub(super) fn close(&self, code: VarInt, reason: &[u8]) {
+        match self {
+            Self::Quic(quic) => quic.close(code, reason),
+            Self::Tcp(tcp) => tcp.close(u32::try_from(code.into_inner()).unwrap_or(u32::MAX), reason),
+        }
+    }
+
+    pub(super) async fn closed(&self) -> ConnectionError {
+        match self {
+            Self::Quic(quic) => quic.closed().await,
+            Self::Tcp(tcp) => tcp.closed().await,
+        }
+    }
+
+    pub(super) fn close_reason(&self) -> Option<ConnectionError> {
+        match self {
+            Self::Quic(quic) => quic.close_reason(),
+            Self::Tcp(tcp) => tcp.close_reason(),
+        }
+    }
+
+    pub(super) fn remote_address(&self) -> SocketAddr {
+        match self {
+            Self::Quic(quic) => quic.remote_address(),
+            Self::Tcp(tcp) => tcp.remote_address(),
+        }
+    }
+
+    pub(super) fn stable_id(&self) -> usize {
+        match self {
+            Self::Quic(quic) => quic.stable_id(),
+            Self::Tcp(tcp) => tcp.id(),
+        }
+    }
+
+    pub(super) fn rtt(&self) -> Duration {
+        match self {
+            Self::Quic(quic) => quic.rtt(),
+            Self::Tcp(tcp) => tcp.round_trip(),
+        }
+    }
+
+    /// Number that rises whenever something arrives from the peer.
+    pub(super) fn arrivals(&self) -> u64 {
+        match self {
+            Self::Quic(quic) => quic.stats().udp_rx.datagrams,
+            Self::Tcp(tcp) => tcp.reads(),
+        }
+    }
+
+    /// Certificates that the peer has proven to own.
+    pub(super) fn peer_chain(&self) -> Option<Vec<CertificateDer<'static>>> {
+        match self {
+            Self::Quic(quic) => quic.peer_identity()?.downcast().ok().map(|chain| *chain),
+            Self::Tcp(tcp) => tcp.peer_chain(),
+        }
+    }
+}
+
+fn of_quic((send, recv): (quinn::SendStream, quinn::RecvStream)) -> (SendStream, RecvStream) {
+    (SendStream::Quic(send), RecvStream::Quic(recv))
+}
+
+fn of_tcp((send, recv): (TcpSend, TcpRecv)) -> (SendStream, RecvStream) {
+    (SendStream::Tcp(send), RecvStream::Tcp(recv))
+}
+
+/// Sending half of a stream. Dropping it finishes the stream.
+#[derive(Debug)]
+pub(super) enum SendStream {
+    Quic(quinn::SendStream),
+    Tcp(TcpSend),
+}
+
+impl SendStream {
+    /// Writes from the front of `chunks`. Returns the number of those that are written whole, and shortens the next.
+    pub(super) fn poll_write_chunks(
+        &mut self,
+        cx: &mut Context<'_>,
+        chunks: &mut [Bytes],
+    ) -> Poll<Result<usize, WriteError>> {
+        match self {
+            Self::Quic(quic) => pin!(quic.write_chunks(chunks))
+                .poll(cx)
+                .map_ok(|written| written.chunks),
+            Self::Tcp(tcp) => tcp.poll_write(cx, chunks),
+        }
+    }
+
+    pub(super) async fn write_all_chunks(&mut self, mut chunks: &mut [Bytes]) -> Result<(), WriteError> {
+        while !chunks.is_empty() {
+            let written = poll_fn(|cx| self.poll_write_chunks(cx, chunks)).await?;
+            chunks = chunks.split_at_mut(written).1;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn write_all(&mut self, bytes: &[u8]) -> Result<(), WriteError> {
+        self.write_all_chunks(&mut [Bytes::copy_from_slice(bytes)]).await
+    }
+
+    /// Ends the stream after its data. Does nothing if it has ended, as do the next two methods.
+    pub(super) fn finish(&mut self) {
+        match self {
+            Self::Quic(quic) => _ = quic.finish(),
+            Self::Tcp(tcp) => tcp.finish(),
+        }
+    }
+
+    /// Gives the stream up.
+    pub(super) fn reset(&mut self) {
+        match self {
+            Self::Quic(quic) => _ = quic.reset(VarInt::from_u32(0)),
+            Self::Tcp(tcp) => tcp.reset(),
+        }
+    }
+
+    /// TCP has no priorities: it sends in the order of the writes.
+    pub(super) fn set_priority(&self, priority: i32) {
+        if let Self::Quic(quic) = self {
+            let _ = quic.set_priority(priority);
+        }
+    }
+
+    /// Completes when the peer reads no further, or the connection ends.
+    pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
+        match self {
+            Self::Quic(quic) => quic.stopped().map(drop).boxed(),
+            Self::Tcp(tcp) => tcp.stopped().boxed(),
+        }
+    }
+}
+
+/// Receiving half of a stream. Dropping it stops the stream.
+#[derive(Debug)]
+pub(super) enum RecvStream {
+    Quic(quinn::RecvStream),
+    Tcp(TcpRecv),
+}
+
+impl RecvStream {
+    /// Fills the first of `chunks` with what has arrived, and returns their number; `None` at the end. Cancel safe.
+    pub(super) async fn read_chunks(&mut self, chunks: &mut [Bytes]) -> Result<Option<usize>, ReadError> {
+        match (self, chunks) {
+            (Self::Quic(quic), chunks) => woken_after_poll(quic.read_chunks(chunks)).await,
+            (Self::Tcp(_), []) => Ok(Some(0)),
+            (Self::Tcp(tcp), [first, ..]) => {
+                let Some(bytes) = poll_fn(|cx| tcp.poll_read(cx, usize::MAX)).await? else {
+                    return Ok(None);
+                };
+                *first = bytes;
+                Ok(Some(1))
+            }
+        }
+    }
+}
+
+impl AsyncRead for RecvStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Quic(quic) => AsyncRead::poll_read(Pin::new(quic), cx, out),
+            Self::Tcp(tcp) => {
+                let bytes = ready!(tcp.poll_read(cx, out.remaining()))?;
+                out.put_slice(&bytes.unwrap_or_default());
+                Poll::Ready(Ok(()))
+            }
+        }
+    }
+}

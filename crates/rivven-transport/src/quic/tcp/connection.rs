@@ -1,0 +1,485 @@
+//! [`TcpConnection`]: moves the bytes of a [`Mux`] through TLS and a socket.
+//!
+//! A writer encrypts and sends on its own thread. One task reads, and sends what the socket had no room for.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::poll_fn,
+    io::{self, BufRead as _, IoSlice, Write},
+    mem::MaybeUninit,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{Arc, Mutex, Weak},
+    task::{Context, Poll, Waker, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use quinn::{ConnectionClose, ConnectionError, ReadError, Side, TransportErrorCode, WriteError};
+use quinn_proto::TransportError;
+use rivven_transport_rpc::{TaskGroup, internal::lock, plain_addr};
+use rustls::AlertDescription;
+use rustls_pki_types::CertificateDer;
+use tokio::{
+    io::{AsyncRead as _, ReadBuf},
+    net::{
+        TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{frame::Kind, mux::Mux};
+use crate::quic::{
+    close::{DONE, PROTOCOL},
+    limits::CLIENT_PACE,
+};
+
+/// Size of one read from the socket. The buffer is on the stack, so an idle connection has none.
+const READ_BYTES: usize = 64 << 10;
+
+/// Time for which a closed connection is still read. Unread bytes would make the system reset it, and the peer might then
+/// miss the reason.
+const LINGER: Duration = Duration::from_millis(500);
+
+/// Connections of one endpoint.
+#[derive(Default)]
+pub(in crate::quic) struct TcpConnections(Arc<Mutex<BTreeMap<usize, Weak<Inner>>>>);
+
+impl TcpConnections {
+    /// Takes over a socket whose handshake is complete. It is read by a task of `tasks`, on their runtime.
+    pub(in crate::quic) fn adopt(
+        &self,
+        socket: TcpStream,
+        tls: rustls::Connection,
+        tasks: &TaskGroup,
+    ) -> io::Result<TcpConnection> {
+        let side = match tls {
+            rustls::Connection::Client(_) => Side::Client,
+            rustls::Connection::Server(_) => Side::Server,
+        };
+        let inner = Arc::new(Inner {
+            remote: plain_addr(socket.peer_addr()?),
+            closed: CancellationToken::new(),
+            state: Mutex::new(State {
+                mux: Mux::new(side, Instant::now()),
+                tls,
+                output: None,
+                driver: None,
+                reads: 0,
+            }),
+        });
+        let socket = socket.into_std()?;
+        lock(&self.0).insert(inner.id(), Arc::downgrade(&inner));
+        let driver = Driver {
+            inner: Arc::clone(&inner),
+            all: Self(Arc::clone(&self.0)),
+        };
+        tasks.spawn(driver.run(socket));
+        Ok(TcpConnection(Arc::new(CloseOnDrop(inner))))
+    }
+
+    pub(in crate::quic) fn close_all(&self, code: u32, reason: &[u8]) {
+        let all: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
+        all.iter().for_each(|inner| inner.close(code, reason));
+    }
+}
+
+/// Handle to a connection, which is closed when the last handle and stream are dropped.
+#[derive(Clone)]
+pub(in crate::quic) struct TcpConnection(Arc<CloseOnDrop>);
+
+struct CloseOnDrop(Arc<Inner>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close(DONE, b"");
+    }
+}
+
+impl fmt::Debug for TcpConnection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TcpConnection")
+            .field(&self.remote_address())
+            .finish()
+    }
+}
+
+impl TcpConnection {
+    pub(in crate::quic) fn open(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
+        // The frame leaves with the first bytes of the stream.
+        let id = lock(&self.inner().state).mux.open()?;
+        Ok(self.halves(id))
+    }
+
+    pub(in crate::quic) async fn accept(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
+        let id = poll_fn(|cx| self.with(|mux| mux.poll_accept(cx.waker()))).await?;
+        Ok(self.halves(id))
+    }
+
+    pub(in crate::quic) fn close(&self, code: u32, reason: &[u8]) {
+        self.inner().close(code, reason);
+    }
+
+    pub(in crate::quic) async fn closed(&self) -> ConnectionError {
+        self.inner().closed.cancelled().await;
+        self.close_reason().unwrap_or(ConnectionError::LocallyClosed)
+    }
+
+    pub(in crate::quic) fn close_reason(&self) -> Option<ConnectionError> {
+        lock(&self.inner().state).mux.closed.clone()
+    }
+
+    pub(in crate::quic) fn remote_address(&self) -> SocketAddr {
+        self.inner().remote
+    }
+
+    pub(in crate::quic) fn id(&self) -> usize {
+        self.inner().id()
+    }
+
+    pub(in crate::quic) fn round_trip(&self) -> Duration {
+        lock(&self.inner().state).mux.round_trip()
+    }
+
+    /// Number of reads that have returned bytes.
+    pub(in crate::quic) fn reads(&self) -> u64 {
+        lock(&self.inner().state).reads
+    }
+
+    pub(in crate::quic) fn peer_chain(&self) -> Option<Vec<CertificateDer<'static>>> {
+        lock(&self.inner().state)
+            .tls
+            .peer_certificates()
+            .map(<[_]>::to_vec)
+    }
+
+    fn inner(&self) -> &Arc<Inner> {
+        &self.0.0
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut Mux) -> T) -> T {
+        self.inner().with(|state| change(&mut state.mux))
+    }
+
+    fn halves(&self, id: u32) -> (TcpSend, TcpRecv) {
+        (
+            TcpSend {
+                connection: self.clone(),
+                id,
+            },
+            TcpRecv {
+                connection: self.clone(),
+                id,
+            },
+        )
+    }
+}
+
+/// Sending half of a stream. Dropping it finishes the stream.
+#[derive(Debug)]
+pub(in crate::quic) struct TcpSend {
+    connection: TcpConnection,
+    id: u32,
+}
+
+impl TcpSend {
+    pub(in crate::quic) fn poll_write(
+        &self,
+        cx: &Context<'_>,
+        chunks: &mut [Bytes],
+    ) -> Poll<Result<usize, WriteError>> {
+        self.connection
+            .with(|mux| mux.poll_write(Instant::now(), self.id, chunks, cx.waker()))
+    }
+
+    pub(in crate::quic) fn finish(&self) {
+        self.connection.with(|mux| mux.end(self.id, Kind::Finish));
+    }
+
+    pub(in crate::quic) fn reset(&self) {
+        self.connection.with(|mux| mux.end(self.id, Kind::Reset));
+    }
+
+    pub(in crate::quic) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let connection = self.connection.clone();
+        let id = self.id;
+        poll_fn(move |cx| connection.with(|mux| mux.poll_stopped(id, cx.waker())))
+    }
+}
+
+impl Drop for TcpSend {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+/// Receiving half of a stream. Dropping it stops the stream.
+#[derive(Debug)]
+pub(in crate::quic) struct TcpRecv {
+    connection: TcpConnection,
+    id: u32,
+}
+
+impl TcpRecv {
+    pub(in crate::quic) fn poll_read(
+        &self,
+        cx: &Context<'_>,
+        max: usize,
+    ) -> Poll<Result<Option<Bytes>, ReadError>> {
+        self.connection
+            .with(|mux| mux.poll_read(self.id, max, cx.waker()))
+    }
+}
+
+impl Drop for TcpRecv {
+    fn drop(&mut self) {
+        self.connection.with(|mux| mux.stop(self.id));
+    }
+}
+
+struct Inner {
+    remote: SocketAddr,
+    closed: CancellationToken,
+    state: Mutex<State>,
+}
+
+struct State {
+    mux: Mux,
+    tls: rustls::Connection,
+    /// `None` until the driver runs, and after the last write.
+    output: Option<Output>,
+    /// Waker of the driver, unless that already waits for room in the socket.
+    driver: Option<Waker>,
+    reads: u64,
+}
+
+impl Inner {
+    fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    fn close(&self, code: u32, reason: &[u8]) {
+        self.with(|state| state.mux.close(code, reason, ConnectionError::LocallyClosed));
+    }
+
+    /// Runs `change`, and sends its frames. Tasks are woken after the lock is released, because they need it next.
+    fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = lock(&self.state);
+        let result = change(&mut state);
+        let driver = if state.flush() { None } else { state.driver.take() };
+        let woken = std::mem::take(&mut state.mux.woken);
+        let is_closed = state.mux.closed.is_some();
+        drop(state);
+        woken.into_iter().chain(driver).for_each(Waker::wake);
+        if is_closed {
+            self.closed.cancel();
+        }
+        result
+    }
+}
+
+impl State {
+    /// Sends all that is unsent. Returns `false` if the socket has no room for it.
+    fn flush(&mut self) -> bool {
+        match self.try_flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+            // The driver reads on to the end, because the peer may have told its reason before.
+            Err(_) => self.output = None,
+            Ok(()) if self.mux.closed.is_some() => self.output = None,
+            Ok(()) => {}
+        }
+        true
+    }
+
+    fn try_flush(&mut self) -> io::Result<()> {
+        let Some(output) = &mut self.output else {
+            return Ok(());
+        };
+        loop {
+            while self.tls.wants_write() {
+                self.tls.write_tls(output)?;
+            }
+            if self.mux.unsent.is_empty() {
+                return Ok(());
+            }
+            self.tls
+                .writer()
+                .write_all(&std::mem::take(&mut self.mux.unsent))?;
+            self.mux.handle_sent();
+        }
+    }
+
+    /// Lets the task of `cx` send the rest whenever the socket has room again.
+    fn flush_with(&mut self, cx: &mut Context<'_>) {
+        while !self.flush() {
+            let room = self
+                .output
+                .as_ref()
+                .map(|output| output.0.as_ref().poll_write_ready(cx));
+            if !matches!(room, Some(Poll::Ready(Ok(())))) {
+                self.driver = None;
+                return;
+            }
+        }
+        self.driver.get_or_insert_with(|| cx.waker().clone());
+    }
+
+    /// Decrypts `bytes`, and whatever has arrived with the end of the handshake.
+    fn receive(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let now = Instant::now();
+        while self.mux.closed.is_none() {
+            self.tls.process_new_packets().map_err(io::Error::other)?;
+            let mut reader = self.tls.reader();
+            while let Ok(plain) = reader.fill_buf() {
+                let len = plain.len();
+                if len == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                if let Err(rule) = self.mux.handle_received(now, plain) {
+                    let error = local_error(TransportErrorCode::PROTOCOL_VIOLATION, rule.to_owned());
+                    self.mux.close(PROTOCOL, rule.as_bytes(), error);
+                }
+                reader.consume(len);
+            }
+            if bytes.is_empty() {
+                break;
+            }
+            self.tls.read_tls(&mut bytes)?;
+        }
+        Ok(())
+    }
+}
+
+/// Sending half of the socket, which never waits.
+struct Output(OwnedWriteHalf);
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        match parts {
+            [only] => self.write(only),
+            _ => self.0.try_write_vectored(parts),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Task of a connection. However it ends, the socket is released and all streams fail.
+struct Driver {
+    inner: Arc<Inner>,
+    all: TcpConnections,
+}
+
+impl Driver {
+    async fn run(self, socket: std::net::TcpStream) {
+        let lingered = async {
+            self.inner.closed.cancelled().await;
+            sleep(LINGER).await;
+        };
+        let error = tokio::select! {
+            biased;
+            ended = self.read(socket) => connection_error(&ended.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into())),
+            () = self.silence() => ConnectionError::TimedOut,
+            () = lingered => return,
+        };
+        self.inner.with(|state| state.mux.fail(error));
+    }
+
+    /// Reads to the end of the socket.
+    async fn read(&self, socket: std::net::TcpStream) -> io::Result<()> {
+        let (mut input, output) = TcpStream::from_std(socket)?.into_split();
+        self.inner.with(|state| {
+            // The mux limits what is unsent.
+            state.tls.set_buffer_limit(None);
+            state.output = Some(Output(output));
+            state.receive(&[])
+        })?;
+        poll_fn(|cx| {
+            self.inner.with(|state| state.flush_with(cx));
+            self.poll_read(cx, &mut input)
+        })
+        .await
+    }
+
+    fn poll_read(&self, cx: &mut Context<'_>, input: &mut OwnedReadHalf) -> Poll<io::Result<()>> {
+        let mut space = [MaybeUninit::uninit(); READ_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut space);
+        loop {
+            ready!(Pin::new(&mut *input).poll_read(cx, &mut buffer))?;
+            if buffer.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            self.inner.with(|state| {
+                state.reads += 1;
+                state.receive(buffer.filled())
+            })?;
+            if buffer.remaining() == 0 {
+                // A peer that sends without a pause must let other tasks run.
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            buffer.clear();
+        }
+    }
+
+    /// Waits for a period without any byte. A client pings more often than that, so the connection is half-open then.
+    async fn silence(&self) {
+        loop {
+            let before = lock(&self.inner.state).reads;
+            sleep(CLIENT_PACE.idle_timeout).await;
+            if lock(&self.inner.state).reads == before {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        lock(&self.all.0).remove(&self.inner.id());
+        self.inner.close(DONE, b"");
+        let mut state = lock(&self.inner.state);
+        state.output = None;
+        state.driver = None;
+    }
+}
+
+/// Error of TCP or TLS, as QUIC would report it.
+pub(in crate::quic) fn connection_error(error: &io::Error) -> ConnectionError {
+    let of_alert = |alert: AlertDescription| TransportErrorCode::crypto(alert.into());
+    let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(alert)) => {
+            return ConnectionError::ConnectionClosed(ConnectionClose {
+                error_code: of_alert(*alert),
+                frame_type: None,
+                reason: Bytes::new(),
+            });
+        }
+        Some(rustls::Error::InvalidCertificate(cause)) => {
+            return local_error(of_alert(cause.clone().into()), error.to_string());
+        }
+        Some(_) => format!("the peer does not speak this protocol over TLS: {error}"),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "the TCP connection was closed without a reason".to_owned()
+        }
+        None => format!("the TCP connection has failed: {error}"),
+    };
+    local_error(TransportErrorCode::NO_ERROR, reason)
+}
+
+const fn local_error(code: TransportErrorCode, reason: String) -> ConnectionError {
+    ConnectionError::TransportError(TransportError {
+        code,
+        frame: None,
+        reason,
+    })
+}

@@ -1,0 +1,49 @@
+//! Header of the frames that carry streams over TCP. See `docs/formats/wire.md`.
+
+pub(super) const HEAD_LEN: usize = 9;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The client opens the stream with the next number.
+    Open = 0,
+    /// `value` bytes of the stream follow.
+    Data = 1,
+    /// The receiver may send `value` further bytes.
+    Credit = 2,
+    /// The sender has sent all its data.
+    Finish = 3,
+    /// The sender gives up its direction of the stream.
+    Reset = 4,
+    /// The sender reads no further.
+    Stop = 5,
+    /// The connection ends with the code in `stream`. `value` bytes of a reason follow.
+    Close = 6,
+    /// Asks for [`Self::Echo`], to measure the round trip.
+    Probe = 7,
+    Echo = 8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Head {
+    pub(super) kind: Kind,
+    pub(super) stream: u32,
+    pub(super) value: u32,
+}
+
+impl Head {
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        out.push(self.kind as u8);
+        out.extend_from_slice(&self.stream.to_be_bytes());
+        out.extend_from_slice(&self.value.to_be_bytes());
+    }
+
+    /// `None` for an unknown kind.
+    pub(super) fn decode([kind, a, b, c, d, value @ ..]: [u8; HEAD_LEN]) -> Option<Self> {
+        use Kind::{Close, Credit, Data, Echo, Finish, Open, Probe, Reset, Stop};
+        Some(Self {
+            kind: *[Open, Data, Credit, Finish, Reset, Stop, Close, Probe, Echo].get(usize::from(kind))?,
+            stream: u32::from_be_bytes([a, b, c, d]),
+            value: u32::from_be_bytes(value),
+        })
+    }
+}

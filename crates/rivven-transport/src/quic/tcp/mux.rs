@@ -1,0 +1,417 @@
+//! [`Mux`]: several streams in one sequence of bytes, without I/O.
+//!
+//! Each stream has a window of its own, as in QUIC. So the connection can always be read, and a stream whose reader waits
+//! holds up neither the other streams nor the pings.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use quinn::{ApplicationClose, ConnectionError, ReadError, Side, VarInt, WriteError};
+use tokio::time::Instant;
+
+use super::frame::{HEAD_LEN, Head, Kind};
+use crate::quic::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
+
+/// Unsent bytes from which a write waits.
+const MAX_UNSENT: usize = 64 << 10;
+
+/// Size up to which a write may use twice that, so that a ping does not compete with large answers.
+const SMALL_WRITE: usize = 64;
+
+/// Unsent bytes at which the connection ends. Only a peer that asks for frames and reads none gets there.
+const MAX_BACKLOG: usize = 4 * MAX_UNSENT;
+
+/// Bytes that are read before the peer gets them back as credit. On a slow link that is also its only sign of life.
+const CREDIT_STEP: u32 = 32 << 10;
+
+const MAX_REASON: u32 = 1_024;
+
+/// Interval at which a client measures the round trip, if it writes at all.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Rule that the peer has broken.
+pub(super) type Violation = &'static str;
+
+pub(super) struct Mux {
+    side: Side,
+    streams: BTreeMap<u32, Stream>,
+    next_stream: u32,
+    /// Streams that the peer has opened, and nobody has accepted yet.
+    opened: VecDeque<u32>,
+    acceptor: Option<Waker>,
+    /// Beginning of the next header, or of the reason of a close.
+    partial: Vec<u8>,
+    /// Frame whose body is arriving. Its `value` counts the missing bytes.
+    arriving: Option<Head>,
+    /// Bytes for the peer. The driver removes them, and then calls [`Self::handle_sent`].
+    pub(super) unsent: Vec<u8>,
+    /// Tasks that the driver has to wake.
+    pub(super) woken: Vec<Waker>,
+    pub(super) closed: Option<ConnectionError>,
+    round_trip: Option<Duration>,
+    probe: Probe,
+}
+
+#[derive(Clone, Copy)]
+enum Probe {
+    Due(Instant),
+    Sent(Instant),
+}
+
+#[derive(Default)]
+struct Stream {
+    received: BytesMut,
+    /// Bytes that were read, and not given back as credit yet.
+    consumed: u32,
+    incoming: Incoming,
+    /// Bytes that were sent, and for which the peer has given no credit yet.
+    in_flight: u32,
+    /// Whether the peer has stopped reading, and whether this side has ended its direction.
+    is_stopped: bool,
+    is_ended: bool,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    stop_watcher: Option<Waker>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Incoming {
+    #[default]
+    Open,
+    Finished,
+    Reset,
+    /// This side reads no further.
+    Stopped,
+}
+
+impl Stream {
+    fn take_wakers(&mut self) -> impl Iterator<Item = Waker> + use<> {
+        [self.reader.take(), self.writer.take(), self.stop_watcher.take()]
+            .into_iter()
+            .flatten()
+    }
+}
+
+impl Mux {
+    pub(super) const fn new(side: Side, now: Instant) -> Self {
+        Self {
+            side,
+            streams: BTreeMap::new(),
+            next_stream: 0,
+            opened: VecDeque::new(),
+            acceptor: None,
+            partial: Vec::new(),
+            arriving: None,
+            unsent: Vec::new(),
+            woken: Vec::new(),
+            closed: None,
+            round_trip: None,
+            probe: Probe::Due(now),
+        }
+    }
+
+    /// Takes the next bytes of the peer, which may end anywhere.
+    pub(super) fn handle_received(&mut self, now: Instant, mut bytes: &[u8]) -> Result<(), Violation> {
+        while !bytes.is_empty() && self.closed.is_none() {
+            let missing = self
+                .arriving
+                .map_or_else(|| HEAD_LEN - self.partial.len(), |head| head.value as usize);
+            let (part, rest) = bytes.split_at(missing.min(bytes.len()));
+            bytes = rest;
+            if let Some(head) = self.arriving.take() {
+                self.handle_body(head, part);
+                continue;
+            }
+            self.partial.extend_from_slice(part);
+            if let Ok(head) = self.partial.as_slice().try_into() {
+                self.partial.clear();
+                self.handle_head(now, Head::decode(head).ok_or("a frame is of an unknown kind")?)?;
+            }
+            if self.unsent.len() > MAX_BACKLOG {
+                return Err("the peer reads nothing");
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the writers continue, after bytes were removed from [`Self::unsent`].
+    pub(super) fn handle_sent(&mut self) {
+        let with_credit = self
+            .streams
+            .values_mut()
+            .filter(|stream| stream.in_flight < STREAM_WINDOW);
+        self.woken
+            .extend(with_credit.filter_map(|stream| stream.writer.take()));
+    }
+
+    pub(super) fn open(&mut self) -> Result<u32, ConnectionError> {
+        self.check_open()?;
+        let id = self.next_stream;
+        self.next_stream = id.checked_add(1).ok_or(ConnectionError::CidsExhausted)?;
+        self.streams.insert(id, Stream::default());
+        self.send(Kind::Open, id, 0);
+        Ok(id)
+    }
+
+    pub(super) fn poll_accept(&mut self, waker: &Waker) -> Poll<Result<u32, ConnectionError>> {
+        self.check_open()?;
+        self.acceptor = Some(waker.clone());
+        self.opened
+            .pop_front()
+            .map_or(Poll::Pending, |id| Poll::Ready(Ok(id)))
+    }
+
+    /// Up to `max` bytes of a stream; `None` after its last.
+    pub(super) fn poll_read(
+        &mut self,
+        id: u32,
+        max: usize,
+        waker: &Waker,
+    ) -> Poll<Result<Option<Bytes>, ReadError>> {
+        // Requests that wait must not be served once this side has refused the peer.
+        if self.closed == Some(ConnectionError::LocallyClosed) {
+            self.check_open()?;
+        }
+        let stream = self.streams.get_mut(&id).ok_or(ReadError::ClosedStream)?;
+        if stream.received.is_empty() {
+            return match stream.incoming {
+                Incoming::Finished => Poll::Ready(Ok(None)),
+                Incoming::Reset | Incoming::Stopped => Poll::Ready(Err(ReadError::Reset(VarInt::default()))),
+                Incoming::Open => {
+                    stream.reader = Some(waker.clone());
+                    self.check_open()?;
+                    Poll::Pending
+                }
+            };
+        }
+        let bytes = match max < stream.received.len() {
+            true => stream.received.split_to(max),
+            // An idle stream keeps no buffer.
+            false => std::mem::take(&mut stream.received),
+        };
+        stream.consumed += narrow(bytes.len());
+        if stream.consumed >= CREDIT_STEP {
+            let credit = std::mem::take(&mut stream.consumed);
+            self.send(Kind::Credit, id, credit);
+        }
+        Poll::Ready(Ok(Some(bytes.freeze())))
+    }
+
+    /// Takes bytes from the front of `chunks`, and returns the number of chunks that it has taken whole.
+    pub(super) fn poll_write(
+        &mut self,
+        now: Instant,
+        id: u32,
+        chunks: &mut [Bytes],
+        waker: &Waker,
+    ) -> Poll<Result<usize, WriteError>> {
+        self.check_open()?;
+        let stream = self
+            .streams
+            .get_mut(&id)
+            .filter(|stream| !stream.is_ended)
+            .ok_or(WriteError::ClosedStream)?;
+        if stream.is_stopped {
+            return Poll::Ready(Err(WriteError::Stopped(VarInt::default())));
+        }
+        let offered: usize = chunks.iter().map(Bytes::len).sum();
+        let limit = if offered <= SMALL_WRITE {
+            2 * MAX_UNSENT
+        } else {
+            MAX_UNSENT
+        };
+        let credit = (STREAM_WINDOW - stream.in_flight) as usize;
+        let mut len = offered.min(credit).min(limit.saturating_sub(self.unsent.len()));
+        if len == 0 && offered > 0 {
+            stream.writer = Some(waker.clone());
+            return Poll::Pending;
+        }
+        stream.in_flight += narrow(len);
+        self.unsent.reserve(2 * HEAD_LEN + len);
+        if self.side == Side::Client && matches!(self.probe, Probe::Due(due) if due <= now) {
+            self.probe = Probe::Sent(now);
+            self.send(Kind::Probe, 0, 0);
+        }
+        self.send(Kind::Data, id, narrow(len));
+        for chunk in chunks.iter_mut() {
+            let taken = len.min(chunk.len());
+            self.unsent.extend_from_slice(chunk.split_at(taken).0);
+            chunk.advance(taken);
+            len -= taken;
+        }
+        Poll::Ready(Ok(chunks.iter().take_while(|chunk| chunk.is_empty()).count()))
+    }
+
+    /// Ready once the peer reads a stream no further.
+    pub(super) fn poll_stopped(&mut self, id: u32, waker: &Waker) -> Poll<()> {
+        match self
+            .streams
+            .get_mut(&id)
+            .filter(|stream| !stream.is_stopped && self.closed.is_none())
+        {
+            Some(stream) => {
+                stream.stop_watcher = Some(waker.clone());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        }
+    }
+
+    /// Ends this side's direction of a stream with [`Kind::Finish`] or [`Kind::Reset`]. The first call counts.
+    pub(super) fn end(&mut self, id: u32, kind: Kind) {
+        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_ended) {
+            stream.is_ended = true;
+            self.send(kind, id, 0);
+            self.forget_if_unused(id);
+        }
+    }
+
+    /// Discards all further bytes of a stream.
+    pub(super) fn stop(&mut self, id: u32) {
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.incoming = Incoming::Stopped;
+            stream.received = BytesMut::new();
+            self.send(Kind::Stop, id, 0);
+            self.forget_if_unused(id);
+        }
+    }
+
+    /// Tells the peer why the connection ends, and then [fails](Self::fail) with `error`.
+    pub(super) fn close(&mut self, code: u32, reason: &[u8], error: ConnectionError) {
+        if self.closed.is_none() {
+            let reason = reason.get(..MAX_REASON as usize).unwrap_or(reason);
+            self.send(Kind::Close, code, narrow(reason.len()));
+            self.unsent.extend_from_slice(reason);
+            self.fail(error);
+        }
+    }
+
+    /// Ends all streams. The first error counts.
+    pub(super) fn fail(&mut self, error: ConnectionError) {
+        self.closed.get_or_insert(error);
+        self.woken.extend(self.acceptor.take());
+        self.woken
+            .extend(self.streams.values_mut().flat_map(Stream::take_wakers));
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.round_trip.unwrap_or(INITIAL_RTT)
+    }
+
+    fn check_open(&self) -> Result<(), ConnectionError> {
+        self.closed.clone().map_or(Ok(()), Err)
+    }
+
+    fn send(&mut self, kind: Kind, stream: u32, value: u32) {
+        if self.closed.is_none() {
+            Head { kind, stream, value }.put(&mut self.unsent);
+        }
+    }
+
+    fn forget_if_unused(&mut self, id: u32) {
+        if self
+            .streams
+            .get(&id)
+            .is_some_and(|stream| stream.is_ended && stream.incoming == Incoming::Stopped)
+        {
+            self.woken
+                .extend(self.streams.remove(&id).and_then(|stream| stream.stop_watcher));
+        }
+    }
+
+    fn handle_head(&mut self, now: Instant, head: Head) -> Result<(), Violation> {
+        // Frames of a stream that this side has forgotten may still be on their way, and are ignored.
+        match (head.kind, self.streams.get_mut(&head.stream)) {
+            (Kind::Open, _) => self.handle_open(head.stream)?,
+            (Kind::Probe, _) => self.send(Kind::Echo, 0, 0),
+            (Kind::Echo, _) => self.handle_echo(now),
+            (Kind::Close, _) if head.value > MAX_REASON => return Err("a reason is too long"),
+            (Kind::Data, Some(stream))
+                if head.value > STREAM_WINDOW - stream.consumed - narrow(stream.received.len()) =>
+            {
+                return Err("a stream exceeds its window");
+            }
+            (Kind::Data | Kind::Close, _) => self.handle_body(head, &[]),
+            (Kind::Credit, Some(stream)) => {
+                stream.in_flight = stream
+                    .in_flight
+                    .checked_sub(head.value)
+                    .ok_or("a credit exceeds the window")?;
+                self.woken.extend(stream.writer.take());
+            }
+            (Kind::Finish | Kind::Reset, Some(stream)) if stream.incoming == Incoming::Open => {
+                stream.incoming = if head.kind == Kind::Finish {
+                    Incoming::Finished
+                } else {
+                    Incoming::Reset
+                };
+                self.woken.extend(stream.reader.take());
+            }
+            (Kind::Stop, Some(stream)) => {
+                stream.is_stopped = true;
+                self.woken.extend(stream.take_wakers());
+            }
+            (Kind::Credit | Kind::Finish | Kind::Reset | Kind::Stop, _) => {}
+        }
+        Ok(())
+    }
+
+    fn handle_open(&mut self, id: u32) -> Result<(), Violation> {
+        if self.side == Side::Client || id != self.next_stream || id == u32::MAX {
+            return Err("a stream is opened out of turn");
+        }
+        self.next_stream += 1;
+        if self.streams.len() >= MAX_STREAMS as usize {
+            self.send(Kind::Reset, id, 0);
+            self.send(Kind::Stop, id, 0);
+        } else {
+            self.streams.insert(id, Stream::default());
+            self.opened.push_back(id);
+            self.woken.extend(self.acceptor.take());
+        }
+        Ok(())
+    }
+
+    /// A long sample may have waited behind data, so it counts an eighth. A short one is certain.
+    fn handle_echo(&mut self, now: Instant) {
+        if let Probe::Sent(sent) = self.probe {
+            let sample = now - sent;
+            self.round_trip = Some(
+                self.round_trip
+                    .map_or(sample, |known| sample.min((7 * known + sample) / 8)),
+            );
+            self.probe = Probe::Due(now + PROBE_INTERVAL);
+        }
+    }
+
+    fn handle_body(&mut self, mut head: Head, part: &[u8]) {
+        head.value -= narrow(part.len());
+        self.arriving = Some(head).filter(|head| head.value > 0);
+        if head.kind == Kind::Close {
+            self.partial.extend_from_slice(part);
+            if self.arriving.is_none() {
+                let reason = std::mem::take(&mut self.partial).into();
+                self.fail(ConnectionError::ApplicationClosed(ApplicationClose {
+                    error_code: head.stream.into(),
+                    reason,
+                }));
+            }
+        } else if let Some(stream) = self
+            .streams
+            .get_mut(&head.stream)
+            .filter(|stream| stream.incoming == Incoming::Open)
+        {
+            stream.received.extend_from_slice(part);
+            self.woken.extend(stream.reader.take());
+        }
+    }
+}
+
+/// Length that is bounded by a window or by the header of a frame.
+fn narrow(len: usize) -> u32 {
+    u32::try_from(len).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,158 @@
+//! Handshakes of a client over TCP.
+//!
+//! A node is tried at its own addresses first. Then follow the *entries*: addresses at which any node has answered, and
+//! which pass the connection on. So one forwarded port suffices, and a client that reaches the nodes needs no relay.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use rivven_transport_rpc::internal::{Dialler, lock};
+use rivven_types::{NodeId, PeerAddr};
+use rustls_pki_types::ServerName;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::{
+    carrier::Connection,
+    config::SERVER_NAME,
+    connect::{expect_node, first_of, resolve},
+    hello_exchange::failed,
+    limits::{DIAL_STAGGER, DIAL_TIMEOUT, TCP_HANDSHAKE_TIMEOUT},
+    peer::Peer,
+    route::DialError,
+    shared::{Shared, TcpClient},
+    tcp::connection::connection_error,
+};
+use crate::identity::dns_name;
+
+/// Time after which the next address is tried although a node has taken the connection. It may only be busy with the
+/// handshakes of others, to which a second attempt would add.
+const QUEUED_STAGGER: Duration = Duration::from_secs(2);
+
+pub(super) async fn reach_peer(
+    shared: &Shared,
+    client: &TcpClient,
+    peer: &Peer,
+) -> Result<Connection, DialError> {
+    let entries = lock(&client.entries).all().to_vec();
+    let mut addrs = peer.addrs();
+    // A node that has answered at its only address needs no relay, which would only find that it is down.
+    if !matches!(addrs.as_slice(), [only] if entries.contains(only)) {
+        addrs.retain(|addr| !entries.contains(addr));
+        let (own, others): (Vec<_>, Vec<_>) = entries
+            .into_iter()
+            .partition(|entry| peer.addrs().contains(entry));
+        addrs.extend(own.into_iter().chain(others));
+    }
+    let mut addrs = addrs.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut causes = Vec::new();
+    loop {
+        let is_queued = Arc::new(AtomicBool::new(false));
+        attempts.extend(
+            addrs
+                .next()
+                .map(|addr| reach_node(shared, client, addr, peer.node, Arc::clone(&is_queued))),
+        );
+        let stagger = async {
+            sleep(DIAL_STAGGER).await;
+            if is_queued.load(Ordering::Relaxed) {
+                sleep(QUEUED_STAGGER).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = attempts.next() => match ended {
+                Some(Err(DialError::Unreachable(cause))) => causes.push(cause),
+                Some(result) => return result,
+                None => return Err(DialError::Unreachable(causes.join(", and "))),
+            },
+            () = stagger, if addrs.len() > 0 => {}
+        }
+    }
+}
+
+async fn reach_node(
+    shared: &Shared,
+    client: &TcpClient,
+    addr: PeerAddr,
+    node: NodeId,
+    is_queued: Arc<AtomicBool>,
+) -> Result<Connection, DialError> {
+    let until = Instant::now() + DIAL_TIMEOUT;
+    let remotes = resolve(shared, &addr, until).await?;
+    let (socket, remote) = first_of(remotes, until, |remote| async move {
+        Ok((connect(remote, until).await?, remote))
+    })
+    .await?;
+    is_queued.store(true, Ordering::Relaxed);
+    expect_node(
+        shared,
+        handshake(shared, client, socket, remote, dns_name(node)).await?,
+        node,
+    )
+}
+
+/// Connects to whichever node answers at `remote`, if it takes the connection by `until`.
+pub(super) async fn reach_any(
+    shared: &Shared,
+    client: &TcpClient,
+    remote: SocketAddr,
+    until: Instant,
+) -> Result<Connection, DialError> {
+    handshake(
+        shared,
+        client,
+        connect(remote, until).await?,
+        remote,
+        SERVER_NAME.to_owned(),
+    )
+    .await
+}
+
+async fn connect(remote: SocketAddr, until: Instant) -> Result<TcpStream, DialError> {
+    let connected = timeout_at(until, TcpStream::connect(remote))
+        .await
+        .map_err(std::io::Error::from)
+        .flatten();
+    connected.map_err(|error| {
+        let kind = error.kind();
+        DialError::Unreachable(format!(
+            "no node answered at {remote} over TCP: {kind} (none runs there, or it lacks `tcp_clients: true`)"
+        ))
+    })
+}
+
+async fn handshake(
+    shared: &Shared,
+    client: &TcpClient,
+    socket: TcpStream,
+    remote: SocketAddr,
+    name: String,
+) -> Result<Connection, DialError> {
+    let handshake = async {
+        socket.set_nodelay(true)?;
+        let name = ServerName::try_from(name).map_err(std::io::Error::other)?;
+        let (socket, tls) = client.tls.connect(name, socket).await?.into_inner();
+        shared.tcp.adopt(socket, tls.into(), &shared.streams)
+    };
+    match timeout(TCP_HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
+        Ok(Ok(connection)) => Ok(Connection::Tcp(connection)),
+        Ok(Err(error)) => Err(failed(shared, remote, None, &connection_error(&error).into())),
+        Err(_) => {
+            Dialler::Us.handshake_failed("timeout");
+            Err(DialError::Unreachable(format!(
+                "{remote} has taken the TCP connection, but does not answer"
+            )))
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Accepts clients over TCP, and passes those that ask for another node on to it.
+//!
+//! A client behind a load balancer or a tunnel cannot choose the node that it reaches. So it names the wanted one as the
+//! server name of TLS, and this node relays the bytes. TLS stays between the client and that node, which applies all guards.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::FutureExt as _;
+use rivven_transport_rpc::{FairLimit, FairPermit, FairShare, Source, plain_addr};
+use rivven_types::NodeId;
+use rustls::server::{Accepted, Acceptor};
+use socket2::{Domain, Socket, Type};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+use tokio_rustls::server::StartHandshake;
+use tracing::{debug, error};
+
+use super::{
+    accept::{self, Arrival},
+    carrier::Connection,
+    connect::{first_of, resolve},
+    limits::{CLIENT_PACE, DIAL_TIMEOUT, TCP_HANDSHAKE_TIMEOUT},
+    route::DialError,
+    shared::Shared,
+    tcp::connection::connection_error,
+};
+use crate::identity::dns_name;
+
+/// Length of the system's queue of connections. Handshakes are admitted from it in turn.
+const BACKLOG: i32 = 8_192;
+
+/// Time after which a handshake can lose its place to a waiting connection.
+const PROTECTED: Duration = Duration::from_secs(1);
+
+/// Pause after a failure to accept, such as a lack of descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// First byte of a relayed connection, with which no TLS record begins. It is not relayed again, so there are no loops.
+const RELAYED: u8 = 0;
+
+/// Longest `ClientHello` of TLS.
+const MAX_HELLO_BYTES: usize = 16 << 10;
+
+/// Size of one read of a relay.
+const RELAY_BYTES: usize = 64 << 10;
+
+pub(super) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    if addr.is_ipv6() && addr.ip().is_unspecified() {
+        socket.set_only_v6(false)?;
+    }
+    // A restart must not wait for the connections of the last run. On Windows this would share the port instead.
+    socket.set_reuse_address(cfg!(unix))?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&addr.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Accepts connections until the node shuts down. The port is closed then, so that a balancer chooses other nodes.
+pub(super) async fn listen(shared: Arc<Shared>, socket: std::net::TcpListener, tls: rustls::ServerConfig) {
+    let socket = match TcpListener::from_std(socket) {
+        Ok(socket) => socket,
+        Err(error) => return error!(%error, "cannot accept clients over TCP"),
+    };
+    let budget = shared.connection_limits.tcp;
+    // All clients behind a balancer are one source.
+    let handshakes = FairLimit::new(FairShare {
+        permits: budget.handshakes,
+        per_source: budget.handshakes,
+        protected: PROTECTED,
+    });
+    let listener = Arc::new(Listener {
+        shared: Arc::clone(&shared),
+        tls: Arc::new(tls),
+        relays: Arc::new(Semaphore::new(budget.relays)),
+    });
+    let accepting = async {
+        loop {
+            match socket.accept().await {
+                Ok((stream, remote)) => {
+                    let permit = handshakes.acquire(Source::from(remote.ip())).await;
+                    shared
+                        .tasks
+                        .spawn(Arc::clone(&listener).begin(stream, plain_addr(remote), permit));
+                }
+                Err(error) => {
+                    debug!(%error, "cannot accept a client over TCP");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    };
+    shared.closing.run_until_cancelled(accepting).await;
+}
+
+struct Listener {
+    shared: Arc<Shared>,
+    tls: Arc<rustls::ServerConfig>,
+    relays: Arc<Semaphore>,
+}
+
+impl Listener {
+    async fn begin(self: Arc<Self>, stream: TcpStream, remote: SocketAddr, permit: FairPermit) {
+        let routed = tokio::select! {
+            biased;
+            routed = timeout(TCP_HANDSHAKE_TIMEOUT, self.route(stream)) => routed.map_err(io::Error::from).flatten(),
+            () = permit.revoked() => return,
+        };
+        let start = match routed {
+            Ok(Some(start)) => start,
+            Ok(None) => return,
+            // Health checks of balancers end here too.
+            Err(error) => return debug!(%remote, %error, "no connection over TCP"),
+        };
+        let shared = Arc::clone(&self.shared);
+        let handshake = async move {
+            let (socket, tls) = start.into_stream(Arc::clone(&self.tls)).await?.into_inner();
+            self.shared
+                .tcp
+                .adopt(socket, tls.into(), &self.shared.streams)
+                .map(Connection::Tcp)
+        };
+        let handshake = handshake
+            .map(|result| result.map_err(|error| connection_error(&error)))
+            .boxed();
+        let arrival = Arrival {
+            remote,
+            permit,
+            time_limit: TCP_HANDSHAKE_TIMEOUT,
+            handshake,
+        };
+        shared.tasks.spawn(accept::serve(Arc::clone(&shared), arrival));
+    }
+
+    /// Returns the connection if it is for this node, and starts its relay otherwise.
+    async fn route(&self, mut stream: TcpStream) -> io::Result<Option<StartHandshake<TcpStream>>> {
+        stream.set_nodelay(true)?;
+        let (accepted, bytes) = read_client_hello(&mut stream).await?;
+        let wanted = accepted.client_hello().server_name().and_then(node_named);
+        let Some(node) =
+            wanted.filter(|node| *node != self.shared.local.node && bytes.first() != Some(&RELAYED))
+        else {
+            return Ok(Some(StartHandshake::from_parts(accepted, stream)));
+        };
+        let permit = Arc::clone(&self.relays).try_acquire_owned().map_err(|_| {
+            let limits = &self.shared.connection_limits;
+            let refusal = format!(
+                "a connection was not passed on to node {node}: the limit is {} relays; raise the node's limit of open files",
+                limits.tcp.relays
+            );
+            limits.note_refusal(refusal.clone());
+            io::Error::other(refusal)
+        })?;
+        let mut onward = self.connect(node).await.ok_or(io::ErrorKind::HostUnreachable)?;
+        onward.set_nodelay(true)?;
+        onward.write_all(&[&[RELAYED], bytes.as_slice()].concat()).await?;
+        // From its first byte on, the other node counts the connection among its own handshakes.
+        onward.peek(&mut [0]).await?;
+        // The transport's own thread must stay free for the pings of members.
+        let sockets = [stream.into_std()?, onward.into_std()?];
+        self.shared.streams.spawn(async move {
+            let _permit = permit;
+            relay(sockets).await
+        });
+        Ok(None)
+    }
+
+    /// Connects to a member at its known addresses. A client cannot name any other target.
+    async fn connect(&self, node: NodeId) -> Option<TcpStream> {
+        let peer = self.shared.peer(node).filter(|_| !self.shared.is_denied(node))?;
+        let until = Instant::now() + DIAL_TIMEOUT;
+        let connect_to = |remote| async move {
+            TcpStream::connect(remote)
+                .await
+                .map_err(|error| DialError::Unreachable(error.to_string()))
+        };
+        let connect = |addr| async move {
+            first_of(resolve(&self.shared, &addr, until).await?, until, connect_to).await
+        };
+        // The address of a connection is proven to be that member's.
+        let addrs = peer
+            .remote()
+            .map_or_else(|| peer.addrs(), |remote| vec![remote.into()]);
+        timeout(DIAL_TIMEOUT, first_of(addrs, until, connect))
+            .await
+            .ok()?
+            .ok()
+    }
+}
+
+/// Returns the first message of TLS, and all bytes that were read for it.
+async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<u8>)> {
+    let mut acceptor = Acceptor::default();
+    let mut bytes = Vec::with_capacity(2 << 10);
+    loop {
+        let known = bytes.len();
+        if known >= MAX_HELLO_BYTES || stream.read_buf(&mut bytes).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let mut new = bytes
+            .split_at(known.max(usize::from(bytes.first() == Some(&RELAYED))))
+            .1;
+        while !new.is_empty() && acceptor.read_tls(&mut new)? > 0 {}
+        if let Some(accepted) = acceptor.accept().map_err(|(error, _)| io::Error::other(error))? {
+            return Ok((accepted, bytes));
+        }
+    }
+}
+
+/// Node with this [`dns_name`].
+fn node_named(name: &str) -> Option<NodeId> {
+    let node = name
+        .trim_matches(|sign: char| !sign.is_ascii_digit())
+        .parse()
+        .ok()?;
+    (dns_name(node) == name).then_some(node)
+}
+
+/// Copies in both directions until the node closes its side, or either side falls silent.
+async fn relay([client, node]: [std::net::TcpStream; 2]) -> io::Result<()> {
+    let mut client = TcpStream::from_std(client)?;
+    let mut node = TcpStream::from_std(node)?;
+    let (from_client, to_client) = client.split();
+    let (from_node, to_node) = node.split();
+    tokio::select! {
+        biased;
+        ended = copy(from_node, to_client) => ended,
+        Err(error) = copy(from_client, to_node) => Err(error),
+    }
+}
+
+async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
+    loop {
+        let step = async {
+            // An idle relay keeps no buffer.
+            from.readable().await?;
+            let mut bytes = Vec::with_capacity(RELAY_BYTES);
+            let len = from.read_buf(&mut bytes).await?;
+            to.write_all(&bytes).await.map(|()| len)
+        };
+        if timeout(2 * CLIENT_PACE.idle_timeout, step).await?? == 0 {
+            return to.shutdown().await;
+        }
+    }
+}

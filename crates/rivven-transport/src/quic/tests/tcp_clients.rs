@@ -1,0 +1,220 @@
+//! Clients over TCP: directly, and through a proxy that misbehaves.
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use rivven_transport_rpc::{Outcome, TransferCtx};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
+    sync::watch,
+};
+
+use super::*;
+use crate::identity::{Revocations, Roles};
+
+methods! {
+    /// Waits for some milliseconds, and returns the id of the node and the bytes.
+    Mirror = 0x8100, "mirror", Client, 2 << 20 => 2 << 20, (u64, String) => (NodeId, String), Roles::ANY;
+}
+
+transfers! {
+    /// Returns the number of received bytes.
+    Upload = 0x8100, "upload", 16 => 16, () => u64, Roles::ANY;
+}
+
+fn node(ca: &CertificateAuthority, id: NodeId) -> QuicTransportBuilder {
+    let router = router(&Events::default());
+    router.register::<Mirror, _, _>(move |_, (ms, text)| async move {
+        sleep(Duration::from_millis(ms)).await;
+        Ok((id, text))
+    });
+    router.register_transfer::<Upload, _, _>(|_, (), offered| async move {
+        let mut incoming = offered.accept_from(0).await;
+        while incoming.chunk().await?.is_some() {}
+        Ok(incoming.offset())
+    });
+    quic(identity(ca, id)).router(router).tcp_clients(true)
+}
+
+async fn connect_as(identity: NodeIdentity, to: SocketAddr) -> Result<Transport, CallError> {
+    let client = quic(identity).carrier(Carrier::Tcp).start().unwrap();
+    client.discover(to.into(), ctx(10_000)).await.map(|_| client)
+}
+
+async fn connect(ca: &CertificateAuthority, to: SocketAddr) -> Result<Transport, CallError> {
+    connect_as(identity_of(ca, &client("app")), to).await
+}
+
+async fn mirror(from: &Transport, to: NodeId, wait_ms: u64, bytes: usize) -> Result<(), CallError> {
+    let request = (wait_ms, "x".repeat(bytes));
+    let answer = from.call::<Mirror>(to, &request, ctx(30_000)).await?;
+    assert!(answer == (to, request.1));
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    /// The present connections pass no further byte, and stay open.
+    Silence,
+    /// They are closed.
+    Close,
+}
+
+/// Port that leads to `to`, and the sender of its faults.
+async fn proxy(to: SocketAddr) -> (SocketAddr, watch::Sender<Fault>) {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let faults = watch::Sender::new(Fault::Close);
+    let sender = faults.clone();
+    TaskGroup::current().spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut fault = faults.subscribe();
+            TaskGroup::current().spawn(async move {
+                let mut node = TcpStream::connect(to).await.unwrap();
+                tokio::select! {
+                    biased;
+                    _ = fault.changed() => {}
+                    _ = tokio::io::copy_bidirectional(&mut client, &mut node) => return,
+                }
+                drop(fault.wait_for(|fault| *fault == Fault::Close).await);
+            });
+        }
+    });
+    (addr, sender)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_and_transfers_of_any_size_reach_every_node_through_one_port() {
+    let ca = authority();
+    let [one, two] = [1, 2].map(|id| node(&ca, id).start().unwrap());
+    introduce(&one, &two);
+    let client = connect(&ca, one.local_addr().unwrap()).await.unwrap();
+    let closed = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    client.set_address(2, closed.into());
+    for to in [1, 2] {
+        let sizes = [0, 100, 70_000, 1 << 20].repeat(6);
+        try_join_all(sizes.into_iter().map(|bytes| mirror(&client, to, 0, bytes)))
+            .await
+            .unwrap();
+        // More transfers than a connection has streams.
+        for _ in 0..2 * limits::MAX_STREAMS {
+            let source = async |offset| Ok(Bytes::from(vec![7; if offset < 100_000 { 50_000 } else { 0 }]));
+            let sent = client.send_stream::<Upload, _, _>(to, &(), source, TransferCtx::new());
+            assert_eq!(sent.await.unwrap(), 100_000);
+        }
+        assert_eq!(
+            echo(&client, to, ctx(5_000)).await.unwrap_err().code(),
+            "role-not-allowed"
+        );
+    }
+}
+
+#[tokio::test]
+async fn wrong_addresses_make_no_loop_of_relays() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let addr = one.local_addr().unwrap();
+    let client = connect(&ca, addr).await.unwrap();
+    one.set_address(2, addr.into());
+    client.set_address(2, addr.into());
+    let error = echo(&client, 2, ctx(2_000)).await.unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("node 1 answered where node 2 was expected"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn the_refusals_of_quic_apply_and_are_named() {
+    let ca = authority();
+    let one = node(&ca, 1).max_client_connections(1).start().unwrap();
+    let addr = one.local_addr().unwrap();
+    let check = |result: Result<Transport, CallError>, expected: &str| {
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    };
+    check(connect(&authority(), addr).await, "this node refused the peer");
+    check(
+        connect_as(identity(&ca, 2), addr).await,
+        "members connect only over QUIC",
+    );
+    let first = connect(&ca, addr).await.unwrap();
+    check(connect(&ca, addr).await, "max_client_connections");
+
+    let mut revoked = Revocations::default();
+    revoked.holders.insert(client("app").into(), u64::MAX);
+    one.revoke(revoked.into());
+    until("the connection ends", || first.status(1) != PeerStatus::Up).await;
+    assert_eq!(
+        mirror(&first, 1, 0, 0).await.unwrap_err().code(),
+        "certificate-revoked"
+    );
+
+    let mut stranger = TcpStream::connect(addr).await.unwrap();
+    stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+    assert_eq!(stranger.read(&mut [0; 64]).await.unwrap_or_default(), 0);
+}
+
+#[tokio::test]
+async fn a_client_replaces_a_connection_that_is_dropped_or_half_open() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let (addr, faults) = proxy(one.local_addr().unwrap()).await;
+    let client = connect(&ca, addr).await.unwrap();
+    faults.send_replace(Fault::Close);
+    until("the connection ends", || client.status(1) != PeerStatus::Up).await;
+    mirror(&client, 1, 0, 10).await.unwrap();
+
+    faults.send_replace(Fault::Silence);
+    let error = mirror(&client, 1, 0, 10).await.unwrap_err();
+    assert!(
+        error.outcome() == Outcome::Unknown && error.to_string().contains("fell silent"),
+        "{error}"
+    );
+    mirror(&client, 1, 0, 10).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_frees_the_place_of_a_half_open_connection() {
+    let ca = authority();
+    let one = node(&ca, 1)
+        .runtime(Handle::current())
+        .max_client_connections(1)
+        .start()
+        .unwrap();
+    let (addr, faults) = proxy(one.local_addr().unwrap()).await;
+    let _lost = connect(&ca, addr).await.unwrap();
+    faults.send_replace(Fault::Silence);
+    assert_eq!(connect(&ca, addr).await.unwrap_err().code(), "too-many-clients");
+    tokio::time::pause();
+    sleep(3 * limits::CLIENT_PACE.idle_timeout).await;
+    tokio::time::resume();
+    connect(&ca, addr).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_shutdown_answers_the_calls_in_flight_and_frees_the_port() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let addr = one.local_addr().unwrap();
+    let client = connect(&ca, addr).await.unwrap();
+    let shutdown = async {
+        // Calls of one class arrive in their order.
+        mirror(&client, 1, 0, 0).await.unwrap();
+        one.shutdown(Duration::from_secs(10)).await;
+    };
+    let (answered, ()) = tokio::join!(mirror(&client, 1, 300, 10), shutdown);
+    answered.unwrap();
+    let without_tcp = node(&ca, 1).bind(addr).tcp_clients(false).start().unwrap();
+    let error = connect(&ca, addr).await.unwrap_err().to_string();
+    assert!(error.contains("tcp_clients: true"), "{error}");
+    without_tcp.shutdown(Duration::ZERO).await;
+    let _again = node(&ca, 1).bind(addr).start().unwrap();
+    mirror(&client, 1, 0, 10).await.unwrap();
+}
