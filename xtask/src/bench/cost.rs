@@ -16,6 +16,8 @@ pub(super) struct Cost {
     pub(super) client_cpu_us: f64,
     /// Context switches of the servers.
     pub(super) switches: f64,
+    /// Bytes that the servers have written to their disks.
+    pub(super) written: f64,
     pub(super) seconds: f64,
 }
 
@@ -31,8 +33,9 @@ impl Cost {
             let traffic = usage::received("lo").filter(|_| is_isolated);
             let cpu_ns: Option<u64> = pids.iter().map(|id| usage::cpu_ns_of(*id)).sum();
             let switches = pids.iter().map(|id| usage::switches_of(*id)).sum();
+            let written = pids.iter().map(|id| usage::disk_bytes_of(*id)).sum();
             let (packets, bytes) = traffic.unzip();
-            [packets, bytes, cpu_ns, usage::cpu_ns(), switches]
+            [packets, bytes, cpu_ns, usage::cpu_ns(), switches, written]
                 .map(|counter| counter.map_or(f64::NAN, |count| count as f64))
         };
         let before = read();
@@ -45,6 +48,7 @@ impl Cost {
             cpu_us: (after[2] - before[2]) / 1e3,
             client_cpu_us: (after[3] - before[3]) / 1e3,
             switches: after[4] - before[4],
+            written: after[5] - before[5],
             seconds: began.elapsed().as_secs_f64(),
         };
         Ok((result, cost))

@@ -7,6 +7,7 @@ mod group;
 mod load;
 mod log;
 mod peer;
+mod peer_tls;
 mod plan;
 mod process;
 mod raft;

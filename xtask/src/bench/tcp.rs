@@ -9,13 +9,11 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
-use rivven_transport::TaskGroup;
+use futures_util::FutureExt as _;
+use rivven_transport::{ByteStream, TaskGroup};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{
-        TcpListener, TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf},
+    net::{TcpListener, TcpStream},
     sync::{Notify, oneshot},
     task::yield_now,
     time::Instant,
@@ -76,7 +74,7 @@ fn take_frame(bytes: &mut BytesMut) -> Option<BytesMut> {
 pub(super) struct Client(Arc<Shared>);
 
 struct Shared {
-    write: OwnedWriteHalf,
+    write: tokio::sync::Mutex<WriteHalf<Box<dyn ByteStream>>>,
     queue: Mutex<Queue>,
     queued: Notify,
 }
@@ -89,17 +87,19 @@ struct Queue {
 
 impl Client {
     pub(super) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
-        let stream = TcpStream::connect(addr).await?;
-        stream.set_nodelay(true)?;
-        let (read, write) = stream.into_split();
+        Ok(Self::over(super::peer_tls::connect(addr, None).await?, tasks))
+    }
+
+    pub(super) fn over(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Self {
+        let (read, write) = tokio::io::split(stream);
         let client = Self(Arc::new(Shared {
-            write,
+            write: write.into(),
             queue: Mutex::default(),
             queued: Notify::new(),
         }));
         tasks.spawn(read_loop(Arc::clone(&client.0), read));
         tasks.spawn(write_loop(Arc::clone(&client.0)));
-        Ok(client)
+        client
     }
 
     /// Sends a request, and waits for an answer of [`RESPONSE`] bytes.
@@ -135,9 +135,12 @@ impl Shared {
     /// Writes a single request from the caller's task, as far as the socket accepts it. Returns whether it was
     /// written completely.
     fn write_now(&self, bytes: &mut Vec<u8>) -> bool {
-        let written = self.write.try_write(bytes).unwrap_or(0);
-        bytes.drain(..written);
-        bytes.is_empty()
+        let Ok(mut write) = self.write.try_lock() else {
+            return false;
+        };
+        let written = write.write(bytes).now_or_never().and_then(Result::ok);
+        bytes.drain(..written.unwrap_or(0));
+        bytes.is_empty() && write.flush().now_or_never().is_some()
     }
 }
 
@@ -146,19 +149,14 @@ async fn write_loop(shared: Arc<Shared>) -> Result<()> {
         shared.queued.notified().await;
         // Lets other tasks queue their requests first.
         yield_now().await;
-        let mut bytes = std::mem::take(&mut shared.queue().bytes);
-        while !bytes.is_empty() {
-            shared.write.writable().await?;
-            match shared.write.try_write(&bytes) {
-                Ok(written) => drop(bytes.drain(..written)),
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        let mut write = shared.write.lock().await;
+        let bytes = std::mem::take(&mut shared.queue().bytes);
+        write.write_all(&bytes).await?;
+        write.flush().await?;
     }
 }
 
-async fn read_loop(shared: Arc<Shared>, mut stream: OwnedReadHalf) -> Result<()> {
+async fn read_loop(shared: Arc<Shared>, mut stream: ReadHalf<Box<dyn ByteStream>>) -> Result<()> {
     let mut read = BytesMut::with_capacity(READ);
     let mut answers = Vec::new();
     loop {

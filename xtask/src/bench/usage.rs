@@ -55,6 +55,11 @@ pub(super) fn written_bytes() -> Option<u64> {
     field(Path::new("/proc/self/io"), "wchar:")
 }
 
+/// Bytes that process `id` has caused to be written to disks.
+pub(super) fn disk_bytes_of(id: u32) -> Option<u64> {
+    field(Path::new(&format!("/proc/{id}/io")), "write_bytes:")
+}
+
 /// Number in the line `name` of the status of process `id`; memory is in KiB.
 pub(crate) fn status_of(id: &str, name: &str) -> Option<u64> {
     field(&Path::new("/proc").join(id).join("status"), name)

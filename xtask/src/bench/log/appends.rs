@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 
 use super::{
     RECORD, Setup, files,
-    jetstream::{self, JetStream},
+    jetstream::{self, JetStream, Mode},
     median,
     nodes::Nodes,
 };
@@ -116,6 +116,7 @@ const OURS: &str = "nodes";
 const PUT: &str = "kv put";
 const JETSTREAM: &str = "JetStream";
 const SYNCED: &str = "JetStream, synced";
+const WITH_TLS: &str = "JetStream with TLS";
 const FILES: &str = "files";
 
 /// Numbers of records in flight for the references: those of the loads, and one between, where JetStream may be best.
@@ -145,7 +146,7 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
             "rate",
             "1/s",
             |of| of.per_second,
-            &[JETSTREAM, SYNCED, FILES],
+            &[JETSTREAM, WITH_TLS, SYNCED, FILES],
             best,
         );
         add("p50", "us", |of| of.p50_us, &[JETSTREAM, FILES, PUT], None);
@@ -191,15 +192,16 @@ async fn nodes(setup: &Setup, samples: &mut Samples) -> Result<()> {
 }
 
 async fn references(setup: &Setup, samples: &mut Samples) -> Result<()> {
-    for (system, program) in setup
-        .nats
-        .iter()
-        .flat_map(|program| [(JETSTREAM, program), (SYNCED, program)])
-    {
+    for (system, mode) in [
+        (JETSTREAM, Mode::Default),
+        (SYNCED, Mode::Synced),
+        (WITH_TLS, Mode::Tls),
+    ] {
+        let Some(program) = &setup.nats else { break };
         if system == SYNCED && !jetstream::version(program)?.1 {
             continue;
         }
-        let servers = JetStream::start(program, &setup.dir, system == SYNCED).await?;
+        let servers = JetStream::start(program, &setup.dir, mode).await?;
         for window in WINDOWS {
             let load = servers.connect().await?.load(window, setup.sizes.load);
             samples.take((system, window), (&servers.pids(), 1), load).await?;

@@ -1,11 +1,12 @@
 //! NATS JetStream with three servers and one stream in files on all of them, and a client for it.
 //!
-//! With the default settings nothing is synced before it is acknowledged. The client is one loop without TLS
-//! and without callers to wake, and is connected to the leader of the stream.
+//! With the default settings nothing is synced before it is acknowledged. The client is one loop
+//! without callers to wake, and is connected to the leader of the stream.
 
 use std::{collections::VecDeque, net::Ipv4Addr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rivven_transport::ByteStream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{
@@ -17,6 +18,7 @@ use tokio::{
 use super::{RECORD, eventually, node::TOPIC};
 use crate::bench::{
     load::{LoadResults, WARM_UP},
+    peer_tls::{self, PeerTls},
     process::Process,
     raft::reference::free_ports,
 };
@@ -24,28 +26,45 @@ use crate::bench::{
 /// Time limit of a request that manages the stream. Servers without a leader do not answer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
+/// Difference to the default settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Default,
+    Synced,
+    Tls,
+}
+
 /// Running servers, killed on drop.
 pub(super) struct JetStream {
     processes: Vec<Process>,
     /// Ports for clients. The name of a server is its index.
     ports: [u16; 3],
+    tls: Option<PeerTls>,
     _dir: TempDir,
 }
 
 impl JetStream {
     /// Starts the servers with files below `parent`, and creates the stream.
-    pub(super) async fn start(program: &Path, parent: &Path, is_synced: bool) -> Result<Self> {
+    pub(super) async fn start(program: &Path, parent: &Path, mode: Mode) -> Result<Self> {
         let dir = tempfile::tempdir_in(parent)?;
         let ports = free_ports::<2>()?;
         let config = dir.path().join("nats.conf");
-        std::fs::write(
-            &config,
-            if is_synced {
-                "jetstream { sync_interval: always }"
-            } else {
-                "debug: false"
-            },
-        )?;
+        let tls = (mode == Mode::Tls)
+            .then(|| PeerTls::create(dir.path(), None))
+            .transpose()?;
+        let settings = match &tls {
+            Some(PeerTls {
+                authority, identity, ..
+            }) => {
+                let tls = format!(
+                    "tls {{ cert_file: {identity:?}, key_file: {identity:?}, ca_file: {authority:?}, verify: true, timeout: 20 }}"
+                );
+                format!("{tls}\ncluster {{ {tls} }}")
+            }
+            None if mode == Mode::Synced => "jetstream { sync_interval: always }".to_owned(),
+            None => "debug: false".to_owned(),
+        };
+        std::fs::write(&config, settings)?;
         let url = |port: u16| format!("nats://{}:{port}", Ipv4Addr::LOCALHOST);
         let mut processes = Vec::new();
         for (index, [client, route]) in ports.into_iter().enumerate() {
@@ -72,6 +91,7 @@ impl JetStream {
         let started = Self {
             processes,
             ports,
+            tls,
             _dir: dir,
         };
         let stream = json!({"name": TOPIC, "subjects": [TOPIC], "storage": "file", "num_replicas": 3});
@@ -92,14 +112,18 @@ impl JetStream {
             ensure!(is_current(0) && is_current(1), "a follower is behind: {info}");
             let leader = info.pointer("/cluster/leader").and_then(Value::as_str);
             let index: usize = leader.context("the stream has no leader")?.parse()?;
-            Connection::open(*self.ports.get(index).context("the leader is unknown")?).await
+            Connection::open(
+                *self.ports.get(index).context("the leader is unknown")?,
+                self.tls.as_ref(),
+            )
+            .await
         })
         .await
     }
 
     async fn manage(&self, verb: &str, body: &str) -> Result<Value> {
         let request = async {
-            let mut connection = Connection::open(self.ports[0]).await?;
+            let mut connection = Connection::open(self.ports[0], self.tls.as_ref()).await?;
             let message = publication(&format!("$JS.API.STREAM.{verb}.{TOPIC}"), body.as_bytes());
             connection.stream.write_all(&message).await?;
             anyhow::Ok(serde_json::from_slice(connection.answer().await?)?)
@@ -128,15 +152,17 @@ pub(super) fn version(program: &Path) -> Result<(String, bool)> {
 
 /// Connection that has subscribed to its answers.
 pub(super) struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn ByteStream>>,
     line: String,
     body: Vec<u8>,
 }
 
 impl Connection {
-    async fn open(port: u16) -> Result<Self> {
+    async fn open(port: u16, tls: Option<&PeerTls>) -> Result<Self> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-        stream.set_nodelay(true)?;
+        // The server greets with one line, and the handshake follows.
+        while stream.read_u8().await? != b'\n' {}
+        let mut stream = peer_tls::secure(stream, tls).await?;
         stream
             .write_all(b"CONNECT {\"verbose\":false}\r\nSUB answers 1\r\n")
             .await?;
@@ -161,6 +187,7 @@ impl Connection {
                 let (due, _) = messages.split_at((in_flight - sent.len()) * message.len());
                 sent.resize(in_flight, now);
                 self.stream.write_all(due).await?;
+                self.stream.flush().await?;
             }
             match sent.pop_front() {
                 Some(start) => {

@@ -53,6 +53,9 @@ pub(crate) struct Args {
     /// Program of NATS. Default: `nats-server` in PATH, or that of Debian's package.
     #[arg(long, value_name = "PATH")]
     nats: Option<PathBuf>,
+    /// Carrier of our client: quic or tcp.
+    #[arg(long, value_name = "NAME", default_value_t)]
+    carrier: rivven_transport::Carrier,
     /// Directory for up to 10 GB of files, on the disk to measure. Default: `target` in the workspace.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -77,6 +80,7 @@ enum Row {
 
 /// Settings of a whole run.
 struct Setup {
+    carrier: rivven_transport::Carrier,
     dir: PathBuf,
     nats: Option<PathBuf>,
     /// Whether the run has a network namespace of its own.
@@ -144,6 +148,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         println!("packets and bytes are not counted without a network namespace: {reason:#}");
     }
     let setup = Setup {
+        carrier: args.carrier,
         dir,
         nats,
         is_isolated: isolated.is_ok(),

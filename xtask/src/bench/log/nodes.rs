@@ -42,7 +42,9 @@ impl Nodes {
         for config in ClusterConfig::dev_cluster(dir.path(), 3)? {
             processes.insert(config.node_id, launch(&args, config.node_id).await?);
         }
-        let client = Client::connect(ClientConfig::dev(dir.path())?).await?;
+        let mut config = ClientConfig::dev(dir.path())?;
+        config.carrier = setup.carrier;
+        let client = Client::connect(config).await?;
         eventually(async || Ok(client.kv().put("started", "").await?)).await?;
         Ok(Self {
             client,

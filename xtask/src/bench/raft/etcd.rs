@@ -9,28 +9,33 @@ use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::{RecvStream, SendStream, client::SendRequest};
 use http::Request;
-use rivven_transport::TaskGroup;
+use rivven_transport::{ByteStream, TaskGroup};
 use tokio::net::TcpStream;
 
 use super::{
     VALUE_BYTES,
     reference::{Reference, System, free_ports},
 };
-use crate::bench::process::Process;
+use crate::bench::{
+    peer_tls::{self, PeerTls},
+    process::Process,
+};
 
 /// Starts the members with files in `dir`.
-pub(super) fn start(dir: &Path, program: &Path) -> Result<Reference> {
-    let url = |port: u16| format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
-    let ports = free_ports::<2>()?;
+pub(super) fn start(dir: &Path, program: &Path, has_tls: bool) -> Result<Reference> {
+    let scheme = if has_tls { "https" } else { "http" };
+    let url = |port: u16| format!("{scheme}://{}:{port}", Ipv4Addr::LOCALHOST);
+    let ports = free_ports::<3>()?;
     let cluster = (1..)
         .zip(ports)
-        .map(|(id, [_, peer])| format!("{id}={}", url(peer)));
+        .map(|(id, [_, peer, _])| format!("{id}={}", url(peer)));
     let cluster = cluster.collect::<Vec<_>>().join(",");
     let mut started = Reference {
         system: System::Etcd,
+        tls: has_tls.then(|| PeerTls::create(dir, Some(b"h2"))).transpose()?,
         ..Reference::default()
     };
-    for (id, [client, peer]) in (1..).zip(ports) {
+    for (id, [client, peer, http]) in (1..).zip(ports) {
         let data = dir.join(format!("etcd-{id}"));
         let args = [
             ("name", format!("{id}")),
@@ -41,7 +46,24 @@ pub(super) fn start(dir: &Path, program: &Path) -> Result<Reference> {
             ("initial-advertise-peer-urls", url(peer)),
             ("initial-cluster", cluster.clone()),
         ];
-        let args = args.map(|(name, value)| format!("--{name}={value}"));
+        let mut args = args.map(|(name, value)| format!("--{name}={value}")).to_vec();
+        if let Some(PeerTls {
+            authority, identity, ..
+        }) = &started.tls
+        {
+            for side in ["", "peer-"] {
+                args.push(format!("--{side}cert-file={identity}"));
+                args.push(format!("--{side}key-file={identity}"));
+                args.push(format!("--{side}trusted-ca-file={authority}"));
+                args.push(format!("--{side}client-cert-auth"));
+            }
+            // Without a port of its own for HTTP, etcd serves gRPC over TLS through a slower server.
+            args.push(format!(
+                "--listen-client-http-urls=http://{}:{http}",
+                Ipv4Addr::LOCALHOST
+            ));
+            started.plain_ports.insert(client, http);
+        }
         started.log = data.with_extension("log");
         let process = Process::start_program(program, &args, &started.log)?;
         started.processes.push(process);
@@ -61,7 +83,10 @@ impl Client {
     }
 
     pub(in crate::bench) async fn over(stream: TcpStream, tasks: &TaskGroup) -> Result<Self> {
-        stream.set_nodelay(true)?;
+        Self::with(peer_tls::secure(stream, None).await?, tasks).await
+    }
+
+    pub(in crate::bench) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
         let (client, connection) = h2::client::Builder::new()
             // Answers are small, and many wait for their callers.
             .data_frame_budget(1 << 20)

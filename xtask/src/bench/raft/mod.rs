@@ -1,5 +1,4 @@
-//! `cargo xtask bench raft`: three Raft nodes under external load, beside etcd, ZooKeeper and a baseline
-//! without consensus.
+//! `cargo xtask bench raft`: three Raft nodes under external load, beside a baseline without consensus.
 
 pub(super) mod etcd;
 mod floor;
@@ -22,7 +21,7 @@ pub(crate) use self::{
 };
 use self::{
     group::{Group, Shape, Usage},
-    reference::{Reference, ReferenceArgs},
+    reference::Reference,
 };
 use super::{
     load::{self, LoadResults, WARM_UP},
@@ -62,8 +61,6 @@ pub(crate) struct Args {
     /// Skip the baseline.
     #[arg(long)]
     no_floor: bool,
-    #[command(flatten)]
-    references: ReferenceArgs,
 }
 
 /// Part of the measurements.
@@ -140,7 +137,7 @@ pub(crate) async fn main(args: &Args) -> Result<()> {
     };
     let wanted = |part| args.only.is_none_or(|only| only == part);
     if wanted(Part::Puts) {
-        let mut references = reference::start(bench.dir.path(), &args.references, bench.effort.load).await?;
+        let mut references = Vec::new();
         if !args.no_floor {
             println!("floor: three processes over plain TCP, group commit to a plain file, no consensus");
             references.push(floor::start(bench.dir.path()).await?);

@@ -1,26 +1,27 @@
 //! Systems that get the same load as the nodes, in the same run: the baseline, etcd and ZooKeeper.
 
 use std::{
+    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     process::Command,
-    sync::Arc,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use clap::builder::RangedU64ValueParser;
-use rivven_transport::TaskGroup;
+use rivven_transport::{ByteStream, TaskGroup};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     time::{Instant, sleep, timeout},
 };
 
-use super::{Counter, VALUE_BYTES, etcd, zookeeper};
+use super::{VALUE_BYTES, etcd, zookeeper};
 use crate::bench::{
     load::{self, LoadResults},
+    peer_tls::{self, PeerTls},
     process::Process,
     tcp,
 };
@@ -39,7 +40,7 @@ pub(in crate::bench) struct ReferenceArgs {
     /// installed package.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
-    /// Number of connections that the clients of etcd and ZooKeeper share; in `bench scale`, ours too. More than one
+    /// Number of connections that the clients of each system share. More than one
     /// favours ZooKeeper, which reads one request of each at a time.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub(in crate::bench) connections: usize,
@@ -62,27 +63,9 @@ pub(in crate::bench) struct Reference {
     pub(in crate::bench) members: Vec<SocketAddr>,
     /// Output of a member.
     pub(super) log: PathBuf,
-    /// Number of connections, if there are as many clients.
-    pub(super) connections: usize,
-}
-
-/// Connection to the leader, which many clients share.
-#[derive(Clone)]
-enum Connection {
-    Floor(tcp::Client),
-    Etcd(etcd::Client),
-    ZooKeeper(zookeeper::Client),
-}
-
-impl Connection {
-    /// Writes one value.
-    async fn put(self, key: &str) -> Result<()> {
-        match self {
-            Self::Floor(client) => client.call(Bytes::from_static(&[7; VALUE_BYTES])).await,
-            Self::Etcd(client) => client.put(key).await,
-            Self::ZooKeeper(client) => client.put(key).await,
-        }
-    }
+    pub(in crate::bench) tls: Option<PeerTls>,
+    /// Port without TLS at which a member tells its role, by its port for clients. Default: that one.
+    pub(super) plain_ports: BTreeMap<u16, u16>,
 }
 
 /// etcd or ZooKeeper, as installed on this machine.
@@ -91,7 +74,7 @@ pub(in crate::bench) struct Installed {
     pub(in crate::bench) system: System,
     /// Program of etcd, or directory of ZooKeeper.
     pub(in crate::bench) path: PathBuf,
-    connections: usize,
+    pub(in crate::bench) has_tls: bool,
 }
 
 impl ReferenceArgs {
@@ -134,81 +117,57 @@ impl ReferenceArgs {
             Some(jars) => found.push((System::ZooKeeper, jars)),
             None => println!("ZooKeeper: not measured; install it, or name its directory with --zookeeper"),
         }
-        if !found.is_empty() {
-            println!("etcd, ZooKeeper: defaults and no TLS, which favours them");
-        }
-        let installed = |(system, path)| Installed {
-            system,
-            path,
-            connections: self.connections,
+        let both = |(system, path): (System, PathBuf)| {
+            [false, true].map(|has_tls| Installed {
+                system,
+                path: path.clone(),
+                has_tls,
+            })
         };
-        found.into_iter().map(installed).collect()
+        found.into_iter().flat_map(both).collect()
     }
 }
 
 impl Installed {
+    pub(in crate::bench) const fn name(&self) -> &'static str {
+        self.system.name(self.has_tls)
+    }
+
     /// Starts three members with files in `dir`.
     pub(in crate::bench) async fn start(&self, dir: &Path) -> Result<Reference> {
-        let mut started = if self.system == System::Etcd {
-            etcd::start(dir, &self.path)?
-        } else {
-            let started = zookeeper::start(dir, &self.path)?;
-            started.create_keys().await?;
-            started
-        };
-        started.connections = self.connections;
+        if self.system == System::Etcd {
+            return etcd::start(dir, &self.path, self.has_tls);
+        }
+        let started = zookeeper::start(dir, &self.path, self.has_tls)?;
+        started.create_keys().await?;
         Ok(started)
     }
 }
 
-/// Starts etcd and ZooKeeper if they are installed, with files in `dir`.
-pub(super) async fn start(dir: &Path, args: &ReferenceArgs, warm_up: Duration) -> Result<Vec<Reference>> {
-    let mut references = Vec::new();
-    for installed in args.installed() {
-        let reference = installed.start(dir).await?;
-        // Java compiles during the first load.
-        reference.load(64, warm_up).await?;
-        references.push(reference);
-    }
-    Ok(references)
-}
-
 impl System {
-    pub(in crate::bench) const fn name(self) -> &'static str {
-        match self {
-            Self::Floor => "floor",
-            Self::Etcd => "etcd",
-            Self::ZooKeeper => "ZooKeeper",
+    const fn name(self, has_tls: bool) -> &'static str {
+        match (self, has_tls) {
+            (Self::Floor, _) => "floor",
+            (Self::Etcd, false) => "etcd",
+            (Self::Etcd, true) => "etcd with TLS",
+            (Self::ZooKeeper, false) => "ZooKeeper",
+            (Self::ZooKeeper, true) => "ZooKeeper with TLS",
         }
     }
 }
 
 impl Reference {
     pub(super) const fn name(&self) -> &'static str {
-        self.system.name()
+        self.system.name(self.tls.is_some())
     }
 
-    /// Writes with `clients` concurrent clients.
+    /// Writes to the floor with `clients` concurrent clients.
     pub(in crate::bench) async fn load(&self, clients: usize, duration: Duration) -> Result<LoadResults> {
         let tasks = TaskGroup::current();
-        let mut connections = Vec::new();
-        for _ in 0..self.connections.min(clients).max(1) {
-            connections.push(self.connect(&tasks).await?);
-        }
-        let connections: Arc<[_]> = connections.into();
-        if clients == 1 {
-            self.start_second_client(&tasks).await?;
-        }
-        let counter = Counter::default();
+        let client = tcp::Client::connect(self.leader().await?, &tasks).await?;
         let before = self.cpu();
         let loaded = load::run(clients, duration, move || {
-            let connections = Arc::clone(&connections);
-            let n = counter.next();
-            async move {
-                let connection = connections.get(usize::try_from(n)? % connections.len());
-                let connection = connection.context("no connection")?.clone();
-                connection.put(&super::key(n)).await
-            }
+            client.clone().call(Bytes::from_static(&[7; VALUE_BYTES]))
         });
         // A connection that ends leaves its clients waiting.
         let loaded = timeout(duration * 2 + START_TIMEOUT, loaded).await;
@@ -221,32 +180,24 @@ impl Reference {
     /// ZooKeeper writes only to keys that exist.
     async fn create_keys(&self) -> Result<()> {
         let tasks = TaskGroup::current();
-        self.start_second_client(&tasks).await?;
-        if let Connection::ZooKeeper(client) = self.connect(&tasks).await? {
-            client.create_keys().await?;
-        }
+        let leader = self.leader().await?;
+        let session = async || zookeeper::Client::with(self.connect(leader).await?, &tasks).await;
+        // Before version 3.8.1, ZooKeeper can miss the commit of a write, and answers it only after the next write of
+        // another client.
+        tasks.spawn(session().await?.write_at_intervals());
+        session().await?.create_keys().await?;
         tasks.abort();
         Ok(())
     }
 
-    /// Before version 3.8.1, ZooKeeper can miss the commit of a write, and answers it only after the next write of
-    /// another client. So a second client writes at intervals.
-    async fn start_second_client(&self, tasks: &TaskGroup) -> Result<()> {
-        if self.system == System::ZooKeeper
-            && let Connection::ZooKeeper(client) = self.connect(tasks).await?
-        {
-            tasks.spawn(client.write_at_intervals());
-        }
-        Ok(())
+    pub(in crate::bench) async fn connect(&self, member: SocketAddr) -> Result<Box<dyn ByteStream>> {
+        peer_tls::connect(member, self.tls.as_ref()).await
     }
 
-    async fn connect(&self, tasks: &TaskGroup) -> Result<Connection> {
-        let leader = self.leader().await?;
-        Ok(match self.system {
-            System::Floor => Connection::Floor(tcp::Client::connect(leader, tasks).await?),
-            System::Etcd => Connection::Etcd(etcd::Client::connect(leader, tasks).await?),
-            System::ZooKeeper => Connection::ZooKeeper(zookeeper::Client::connect(leader, tasks).await?),
-        })
+    fn plain(&self, member: SocketAddr) -> SocketAddr {
+        self.plain_ports
+            .get(&member.port())
+            .map_or(member, |port| SocketAddr::new(member.ip(), *port))
     }
 
     /// Waits until a member says that it leads.
@@ -259,7 +210,10 @@ impl Reference {
         let until = Instant::now() + START_TIMEOUT;
         while Instant::now() < until {
             for member in &self.members {
-                if ask(*member, question).await.is_ok_and(|text| text.contains(yes)) {
+                if ask(self.plain(*member), question)
+                    .await
+                    .is_ok_and(|text| text.contains(yes))
+                {
                     return Ok(*member);
                 }
             }
@@ -279,7 +233,7 @@ impl Reference {
             System::ZooKeeper => ("srvr\n", "version: "),
             System::Etcd | System::Floor => ("GET /version HTTP/1.0\r\n\r\n", "\"etcdserver\":\""),
         };
-        let answer = ask(self.leader().await?, question).await?;
+        let answer = ask(self.plain(self.leader().await?), question).await?;
         let (_, rest) = answer.split_once(before).context("the answer has no version")?;
         Ok(rest
             .chars()

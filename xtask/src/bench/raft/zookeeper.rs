@@ -10,14 +10,14 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, BytesMut};
 use futures_util::future::try_join_all;
-use rivven_transport::TaskGroup;
+use rivven_transport::{ByteStream, TaskGroup};
 use tokio::time::sleep;
 
 use super::{
     KEYS, VALUE_BYTES,
     reference::{Reference, System, free_ports},
 };
-use crate::bench::{process::Process, tcp};
+use crate::bench::{peer_tls::PeerTls, process::Process, tcp};
 use crate::program::in_path;
 
 /// Request types.
@@ -40,20 +40,24 @@ pub(super) fn installed() -> Option<PathBuf> {
 }
 
 /// Starts the members with files in `dir`. `jars` is the directory of ZooKeeper, or the one with its jar files.
-pub(super) fn start(dir: &Path, jars: &Path) -> Result<Reference> {
+pub(super) fn start(dir: &Path, jars: &Path, has_tls: bool) -> Result<Reference> {
     let java = in_path("java").context("ZooKeeper needs `java` in PATH")?;
     let host = Ipv4Addr::LOCALHOST;
-    let ports = free_ports::<3>()?;
+    let ports = free_ports::<4>()?;
     let servers = (1..)
         .zip(ports)
-        .map(|(id, [_, peer, election])| format!("server.{id}={host}:{peer}:{election}\n"));
+        .map(|(id, [_, peer, election, _])| format!("server.{id}={host}:{peer}:{election}\n"));
     let servers = servers.collect::<String>();
-    let classes = format!("{0}/*:{0}/lib/*", jars.display());
+    // TLS needs these, which the manifest of Debian's package lacks.
+    let netty = ["codec", "resolver", "transport-native-unix-common"]
+        .map(|jar| format!(":/usr/share/java/netty-{jar}.jar"));
+    let classes = format!("{0}/*:{0}/lib/*{1}", jars.display(), netty.concat());
     let mut started = Reference {
         system: System::ZooKeeper,
+        tls: has_tls.then(|| PeerTls::create(dir, None)).transpose()?,
         ..Reference::default()
     };
-    for (id, [client, ..]) in (1..).zip(ports) {
+    for (id, [client, .., secure]) in (1..).zip(ports) {
         let data = dir.join(format!("zookeeper-{id}"));
         fs::create_dir(&data)?;
         fs::write(data.join("myid"), format!("{id}"))?;
@@ -64,7 +68,9 @@ pub(super) fn start(dir: &Path, jars: &Path) -> Result<Reference> {
              clientPortAddress={host}\nclientPort={client}\n{servers}",
             data.display()
         );
-        fs::write(&config, text)?;
+        let tls = started.tls.as_ref().map(|tls| tls_settings(tls, secure));
+        fs::write(&config, text + &tls.unwrap_or_default())?;
+        started.plain_ports.insert(secure, client);
         // The memory limit of its start script.
         let args = [
             "-Xmx1000m",
@@ -77,9 +83,33 @@ pub(super) fn start(dir: &Path, jars: &Path) -> Result<Reference> {
         started.log = data.with_extension("log");
         let process = Process::start_program(&java, &args, &started.log)?;
         started.processes.push(process);
-        started.members.push(SocketAddr::from((host, client)));
+        started
+            .members
+            .push(SocketAddr::from((host, if has_tls { secure } else { client })));
     }
     Ok(started)
+}
+
+/// Only the server that is built on Netty speaks TLS to clients.
+fn tls_settings(
+    PeerTls {
+        authority, identity, ..
+    }: &PeerTls,
+    port: u16,
+) -> String {
+    let of_side = |side| {
+        format!(
+            "{side}.keyStore.location={identity}\n{side}.keyStore.type=PEM\n{side}.trustStore.location={authority}\n\
+             {side}.trustStore.type=PEM\n{side}.clientAuth=need\n{side}.protocol=TLSv1.3\n{side}.enabledProtocols=TLSv1.3\n\
+             {side}.ciphersuites=TLS_AES_128_GCM_SHA256\n"
+        )
+    };
+    format!(
+        "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsslQuorum=true\n\
+         secureClientPortAddress={}\nsecureClientPort={port}\n{}",
+        Ipv4Addr::LOCALHOST,
+        ["ssl", "ssl.quorum"].map(of_side).concat()
+    )
 }
 
 /// Session. The requests have the frames of the TCP reference, and are answered in order.
@@ -88,8 +118,8 @@ pub(in crate::bench) struct Client(tcp::Client);
 
 impl Client {
     /// Starts a session.
-    pub(in crate::bench) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
-        let client = tcp::Client::connect(addr, tasks).await?;
+    pub(in crate::bench) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
+        let client = tcp::Client::over(stream, tasks);
         let mut connect = BytesMut::new();
         // Version, last transaction seen, timeout, session (none), password, not read-only.
         connect.put_i32(0);

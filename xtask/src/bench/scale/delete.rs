@@ -26,7 +26,7 @@ const PREFIX: &str = "deleted/";
 
 /// Writes keys, deletes those that do not stay, and measures the largest node before, in between and afterwards.
 pub(super) async fn delete(trial: &mut Trial<'_>, stays: fn(u32) -> bool) -> Result<()> {
-    let nodes = Nodes::start(&trial.setup.binary, FOUNDERS).await?;
+    let nodes = Nodes::start(&trial.setup.binary, trial.setup.carrier, FOUNDERS).await?;
     let client = Client::connect(nodes.client_config(0)?).await?;
     let kv = &client.kv();
     let size = trial.size;

@@ -37,9 +37,7 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
         let tasks = &trial.tasks;
         async move {
             let key = format!("client/{number}");
-            let client = servers
-                .connect_threadless(number / CLIENTS_PER_CERTIFICATE, tasks)
-                .await?;
+            let client = servers.connect(number / CLIENTS_PER_CERTIFICATE, tasks).await?;
             let lease = client.lease(number).await?;
             lease.put(&key).await?;
             let watch = client.watch(std::slice::from_ref(&key), tasks).await?;

@@ -56,6 +56,9 @@ pub(crate) struct Args {
     /// Another `rivven-node` program, which gets the same puts and reads in turn. Other rows leave it out.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
+    /// Carrier of our clients: tcp, or quic, which programs of earlier releases need.
+    #[arg(long, value_name = "NAME", default_value = "tcp")]
+    carrier: rivven_transport::Carrier,
     /// Measure neither etcd nor ZooKeeper.
     #[arg(long)]
     no_peers: bool,
@@ -201,7 +204,11 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         None => program::build(root, "rivven-node", Some(profile))?,
     };
     ensure!(binary.is_file(), "there is no program {}", binary.display());
-    println!("scale: {} with default settings", binary.display());
+    println!(
+        "scale: {} with default settings, clients over {}",
+        binary.display(),
+        args.carrier
+    );
     println!("conditions: {}", usage::conditions());
     // Fetched before the network is left.
     let peers = match (args.no_peers, args.common.quick) {
@@ -228,6 +235,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     let mut bench = Bench {
         setup: Setup {
             binary,
+            carrier: args.carrier,
             beside: args.beside.as_ref().map(std::path::absolute).transpose()?,
             openraft: openraft.transpose()?,
             rounds: args.rounds.unwrap_or(if args.common.quick { 1 } else { 3 }),
@@ -327,12 +335,12 @@ impl Bench {
         let (ours, ended) = trial(&self.setup, None, row, size).await;
         let mut beside = Vec::new();
         let mut peers = self.peers.iter().filter(|_| row.applies_to_etcd(size));
-        if let Some(etcd) = peers.find(|peer| peer.system == System::Etcd) {
+        if let Some(etcd) = peers.find(|peer| peer.system == System::Etcd && !peer.has_tls) {
             let (theirs, ended) = trial(&self.setup, Some(etcd), row, size).await;
             if let Err(error) = ended {
                 self.report.add_failure(format!("{case}, etcd"), &error);
             }
-            beside.push((etcd.system.name(), theirs));
+            beside.push((etcd.name(), theirs));
         }
         beside.extend(first.clone().map(|figures| ("first size", figures)));
         report_beside(&mut self.report, case, &ours, &beside);

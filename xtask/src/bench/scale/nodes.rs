@@ -9,8 +9,8 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use rivven_cluster::{Client, ClientConfig, NodeId, PeerAddr, Profile};
 use rivven_node::harness::{Harness, HarnessOptions};
-use rivven_transport::{BootEpoch, InstanceId, LocalIdentity, QuicTransport, random_bytes};
-use tokio::{runtime::Handle, time::sleep};
+use rivven_transport::Carrier;
+use tokio::time::sleep;
 
 use super::trial::STEP_LIMIT;
 use crate::{bench::usage, cluster_test::hosts::Network};
@@ -28,15 +28,21 @@ const JOIN_PAUSE: Duration = Duration::from_millis(15);
 pub(super) struct Nodes {
     pub(super) harness: Harness,
     profile: Profile,
+    carrier: Carrier,
     /// Addresses of the founders.
     seeds: Vec<PeerAddr>,
 }
 
 impl Nodes {
     /// Starts `count` nodes on loopback.
-    pub(super) async fn start(binary: &Path, count: u32) -> Result<Self> {
+    pub(super) async fn start(binary: &Path, carrier: Carrier, count: u32) -> Result<Self> {
         ensure!(count >= FOUNDERS, "the smallest size is {FOUNDERS} members");
-        let mut nodes = Self::found(Harness::prepare(HarnessOptions::new(binary))?, Profile::Lan).await?;
+        let mut nodes = Self::found_for(
+            carrier,
+            Harness::prepare(HarnessOptions::new(binary))?,
+            Profile::Lan,
+        )
+        .await?;
         for id in FOUNDERS + 1..=count {
             let joined = nodes.join(id.into()).await;
             joined.with_context(|| format!("member {id} cannot join"))?;
@@ -45,9 +51,14 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Starts the founders of a prepared harness.
+    /// Starts the founders of a prepared harness, for clients over QUIC.
     pub(super) async fn found(harness: Harness, profile: Profile) -> Result<Self> {
+        Self::found_for(Carrier::Quic, harness, profile).await
+    }
+
+    async fn found_for(carrier: Carrier, harness: Harness, profile: Profile) -> Result<Self> {
         let mut nodes = Self {
+            carrier,
             harness,
             profile,
             seeds: Vec::new(),
@@ -80,6 +91,8 @@ impl Nodes {
     fn launch(&mut self, id: NodeId) -> Result<()> {
         self.harness.configure(id, |config| {
             config.profile = self.profile;
+            // Earlier releases do not know this setting.
+            config.tcp_clients = (self.carrier == Carrier::Tcp).then_some(true);
             config.founding.founders = Some(FOUNDERS);
             config.raft.election_timeout_min_ms = None;
             config.raft.election_timeout_max_ms = None;
@@ -134,21 +147,14 @@ impl Nodes {
     /// Configuration of a client with the certificate of this number.
     pub(super) fn client_config(&self, certificate: u32) -> Result<ClientConfig> {
         let tls_dir = self.certificate("client", &format!("bench-{certificate}"))?;
-        Ok(ClientConfig::new(tls_dir, self.seeds.clone()))
+        let mut config = ClientConfig::new(tls_dir, self.seeds.clone());
+        config.carrier = self.carrier;
+        Ok(config)
     }
 
-    /// Connects a client that stands for a program of its own. It has no thread, and so one open file instead of six.
-    pub(super) async fn connect_threadless(&self, certificate: u32) -> Result<Client> {
-        let config = self.client_config(certificate)?;
-        let identity = config.identity()?;
-        let local = LocalIdentity {
-            cluster: identity.cluster(),
-            node: identity.node(),
-            instance: InstanceId::from_random(random_bytes()?),
-            boot_epoch: BootEpoch(1),
-        };
-        let transport = QuicTransport::builder(identity, local).runtime(Handle::current());
-        Ok(Client::over(transport.start()?, &config.nodes, config.connect_timeout).await?)
+    /// Connects a client as a program of its own does.
+    pub(super) async fn connect(&self, certificate: u32) -> Result<Client> {
+        Ok(Client::connect(self.client_config(certificate)?).await?)
     }
 
     /// Directory of a certificate, which is issued at its first use.

@@ -121,7 +121,7 @@ impl Drop for HostRuntime {
 
 /// Kills a follower and then the Raft leader, and measures until both other nodes know a leader of each partition.
 pub(super) async fn fail_over(trial: &mut Trial<'_>) -> Result<()> {
-    let mut nodes = Nodes::start(&trial.setup.binary, FOUNDERS).await?;
+    let mut nodes = Nodes::start(&trial.setup.binary, trial.setup.carrier, FOUNDERS).await?;
     for first in (0..trial.size).step_by(usize::try_from(TOPIC_PARTITIONS)?) {
         create_topic(
             &nodes,

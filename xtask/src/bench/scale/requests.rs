@@ -53,7 +53,7 @@ impl Comparison {
         ];
         for (name, binary) in builds {
             let Some(binary) = binary else { continue };
-            let servers = Servers::Nodes(Box::new(Nodes::start(binary, FOUNDERS).await?));
+            let servers = Servers::Nodes(Box::new(Nodes::start(binary, setup.carrier, FOUNDERS).await?));
             let system = None;
             entrants.push(Entrant {
                 name,
@@ -62,8 +62,15 @@ impl Comparison {
             });
         }
         for peer in peers {
-            let servers = Servers::start(&Trial::new(setup, Some(peer), 0), FOUNDERS).await?;
-            let name = peer.system.name();
+            let name = peer.name();
+            let servers = match Servers::start(&Trial::new(setup, Some(peer), 0), FOUNDERS).await {
+                // An old installed version may lack a setting.
+                Err(error) if peer.has_tls => {
+                    println!("{name}: not measured: {error:#}");
+                    continue;
+                }
+                started => started?,
+            };
             let system = Some(peer.system);
             entrants.push(Entrant {
                 name,
@@ -196,7 +203,7 @@ fn add_results(trial: &mut Trial<'_>, results: &LoadResults) {
     trial.add("p99", results.percentile_us(99), "us");
 }
 
-/// Median of each metric of the first round; the lower one of two.
+/// Median of each metric of the first round; the lower one of two. The rate of the worst round follows.
 fn medians(rounds: &[Figures]) -> Figures {
     let median = |&(metric, (first, unit)): &(&'static str, (f64, &'static str))| {
         let same = rounds.iter().flatten().filter(|(other, _)| *other == metric);
@@ -205,7 +212,12 @@ fn medians(rounds: &[Figures]) -> Figures {
         let middle = values.get((values.len() - 1) / 2);
         (metric, (middle.copied().unwrap_or(first), unit))
     };
-    rounds.iter().take(1).flatten().map(median).collect()
+    let rates = rounds.iter().flatten().filter(|(metric, _)| *metric == "rate");
+    let worst = rates
+        .map(|(_, (rate, _))| *rate)
+        .reduce(f64::min)
+        .map(|rate| ("worst rate", (rate, "1/s")));
+    rounds.iter().take(1).flatten().map(median).chain(worst).collect()
 }
 
 #[cfg(test)]
@@ -216,6 +228,9 @@ mod tests {
     fn each_metric_has_a_median_of_its_own() {
         let round = |rate, p99| vec![("rate", (rate, "1/s")), ("p99", (p99, "us"))];
         let rounds = [round(9.0, 5.0), round(1.0, 7.0), round(2.0, 90.0)];
-        assert_eq!(medians(&rounds), round(2.0, 7.0));
+        assert_eq!(
+            medians(&rounds),
+            [round(2.0, 7.0), vec![("worst rate", (1.0, "1/s"))]].concat()
+        );
     }
 }

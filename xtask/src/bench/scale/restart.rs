@@ -28,13 +28,15 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Kills and starts the leader, and then all nodes. Measures the time from the kill until every client has written.
 pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
-    let mut nodes = Nodes::start(&trial.setup.binary, FOUNDERS).await?;
+    let mut nodes = Nodes::start(&trial.setup.binary, trial.setup.carrier, FOUNDERS).await?;
     let connected = stream::iter(0..trial.size).map(async |number| {
-        let client = nodes.connect_threadless(number / CLIENTS_PER_CERTIFICATE).await?;
+        let client = nodes.connect(number / CLIENTS_PER_CERTIFICATE).await?;
         let client = Connection::Nodes(Box::new(client));
         client.put("first").await.map(|()| client)
     });
-    let clients: Vec<_> = connected.buffer_unordered(BUSY_CLIENTS).try_collect().await?;
+    let connected = connected.buffer_unordered(BUSY_CLIENTS).try_collect::<Vec<_>>();
+    let (clients, first) = trial.cost(&[], connected).await?;
+    trial.add("first: all served", first.seconds, "s");
     let leader = vec![nodes.leader().await?];
     for (metrics, killed) in [
         (

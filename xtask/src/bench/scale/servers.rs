@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
-use rivven_cluster::{Client, HealthState};
+use rivven_cluster::HealthState;
 use rivven_node::harness::until;
 use rivven_transport::TaskGroup;
 use tempfile::TempDir;
@@ -43,7 +43,7 @@ impl Servers {
     /// Starts the system of `trial`, and waits for its leader. A peer has three members, whatever `members` is.
     pub(super) async fn start(trial: &Trial<'_>, members: u32) -> Result<Self> {
         let Some(peer) = trial.peer else {
-            let nodes = Nodes::start(&trial.setup.binary, members).await?;
+            let nodes = Nodes::start(&trial.setup.binary, trial.setup.carrier, members).await?;
             return Ok(Self::Nodes(Box::new(nodes)));
         };
         let dir = tempfile::tempdir()?;
@@ -144,21 +144,11 @@ impl Servers {
     pub(super) async fn connect(&self, certificate: u32, tasks: &TaskGroup) -> Result<Connection> {
         Ok(match self {
             Self::Nodes(nodes) => {
-                let client = Client::connect(nodes.client_config(certificate)?).await?;
+                let client = nodes.connect(certificate).await?;
                 Connection::Nodes(Box::new(client))
             }
             Self::Peer { leader, .. } => Connection::Etcd(etcd::Client::connect(*leader, tasks).await?),
         })
-    }
-
-    /// Like [`Self::connect`], with [`Nodes::connect_threadless`].
-    pub(super) async fn connect_threadless(&self, certificate: u32, tasks: &TaskGroup) -> Result<Connection> {
-        match self {
-            Self::Nodes(nodes) => Ok(Connection::Nodes(Box::new(
-                nodes.connect_threadless(certificate).await?,
-            ))),
-            Self::Peer { .. } => self.connect(certificate, tasks).await,
-        }
     }
 
     /// Connects `count` clients, each with a certificate of its own.

@@ -25,6 +25,7 @@ pub(super) async fn ended(task: &mut Task) -> Result<()> {
 /// Settings of a whole run.
 pub(super) struct Setup {
     pub(super) binary: PathBuf,
+    pub(super) carrier: rivven_transport::Carrier,
     /// Another build, which gets the same puts and reads.
     pub(super) beside: Option<PathBuf>,
     /// Program `bare-openraft`, which gets the same puts.
@@ -87,6 +88,7 @@ impl<'a> Trial<'a> {
         self.add("packets", cost.packets / count, "each");
         self.add("bytes", cost.bytes / count, "B each");
         self.add("cpu", cost.cpu_us / count, "us each");
+        self.add("written", cost.written / count, "B each");
         self.add("switches", cost.switches / count, "each");
         self.add("client cpu", cost.client_cpu_us / count, "us each");
     }

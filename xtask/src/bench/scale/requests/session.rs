@@ -108,7 +108,7 @@ impl Session {
                 return Ok(Self::Http(Box::new(nodes.harness.node(leader)?.client().into())));
             }
             Servers::Nodes(nodes) => {
-                let client = nodes.connect_threadless(number / CLIENTS_PER_CERTIFICATE).await?;
+                let client = nodes.connect(number / CLIENTS_PER_CERTIFICATE).await?;
                 return Ok(Self::Nodes(Box::new(client)));
             }
             Servers::Peer { reference, .. } => reference,
@@ -118,9 +118,11 @@ impl Session {
         let member = reference.members.iter().cycle().nth(member.try_into()?);
         let member = *member.context("there is no member")?;
         Ok(match reference.system {
-            System::ZooKeeper => Self::ZooKeeper(zookeeper::Client::connect(member, tasks).await?),
+            System::ZooKeeper => {
+                Self::ZooKeeper(zookeeper::Client::with(reference.connect(member).await?, tasks).await?)
+            }
             System::Floor => Self::Floor(tcp::Client::connect(member, tasks).await?),
-            System::Etcd => Self::Etcd(etcd::Client::connect(member, tasks).await?),
+            System::Etcd => Self::Etcd(etcd::Client::with(reference.connect(member).await?, tasks).await?),
         })
     }
 
