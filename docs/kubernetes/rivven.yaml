@@ -10,6 +10,7 @@ data:
       node_id: from-hostname # pod rivven-0 is node 1
       data_dir: /var/lib/rivven
       tls_dir: /run/rivven
+      tcp_clients: true # for `kubectl port-forward` and load balancers
       tls:
         issuer: { ca_key: /etc/rivven/tls.key } # each pod holds the key of the authority, and makes its own certificate
       raft:

@@ -47,5 +47,6 @@ mod states;
 mod streams;
 mod support;
 mod systemd;
+mod tcp;
 mod tokens;
 mod typed;
