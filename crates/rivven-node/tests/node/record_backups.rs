@@ -158,6 +158,34 @@ async fn damage_is_named_and_accepted_losses_stay_visible() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..10);
+    let lost = site.read("orders");
+    site.run("records save saved --keep 1");
+    let node = site.0.0.node_mut(1).unwrap();
+    node.terminate(LIMIT).await.unwrap();
+    let config = ClusterConfig::from_yaml_file(&node.spec().config).unwrap();
+    fs::remove_dir_all(config.effective().records.dir.unwrap()).unwrap();
+    node.start().unwrap();
+    until("the loss is accepted", async || {
+        site.command("topic elect orders --accept-loss --reason lost")
+            .output()?;
+        let (text, exit) = said(site.command("consume orders --exit --timeout 2s").output()?);
+        ensure!(exit == Some(0), text);
+        Ok(())
+    })
+    .await;
+    site.produce("orders", 10..40);
+    assert!(
+        site.run("records save saved --keep 1")
+            .contains("new records: 30,")
+    );
+    site.run("records restore saved --backup 1 --as lost");
+    assert_eq!(site.read("lost"), lost);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cut_stream_serves_no_client_and_is_continued_under_new_leaders() {
     let mut site = Site::start(Shell::prepare(3)).await;
     site.run("topic create large --partitions 3 --set min-in-sync-replicas=2");

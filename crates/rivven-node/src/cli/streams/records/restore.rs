@@ -81,6 +81,8 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
             })
         };
         with_progress("restored", restore).0?;
+    } else if is_standard(&args.path) {
+        with_progress("verified", |progress| archive.verify(progress)).0?;
     }
     if !out.json(&json!({ "topics": rows, "is_plan": args.plan })) {
         show_topics(&rows, out);
