@@ -120,9 +120,12 @@ impl ApiError {
     pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = json(self.status, &self.body);
         response.headers_mut().extend(self.headers);
-        // All quotas are rates per second.
+        // A quota that tells no time is a rate per second.
         if self.status == StatusCode::TOO_MANY_REQUESTS {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
+            response
+                .headers_mut()
+                .entry(RETRY_AFTER)
+                .or_insert(HeaderValue::from(1));
         }
         response
     }

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{
     Response, StatusCode,
     body::Body as _,
+    header::RETRY_AFTER,
     http::{request, response},
 };
 use rivven_cluster::transport::admission::Cost;
@@ -62,7 +63,7 @@ pub(super) fn read<'a>(
     };
     api.admission
         .serve(cost, 0, deadline(), attempt)
-        .map(Rest::join)
+        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(api, cost, error)))
         .boxed()
 }
 
@@ -79,8 +80,17 @@ pub(super) fn write(api: &Arc<Api>, cost: Cost, run: Run, input: Input) -> BoxFu
     };
     api.admission
         .serve(cost, len, deadline(), attempt)
-        .map(Rest::join)
+        .map(move |parts| Rest::join(parts).map_err(|error| with_retry_after(api, cost, error)))
         .boxed()
+}
+
+/// Tells a caller who exceeds a rate when to return. A large request can use up the rate of many seconds.
+fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
+    if error.status != StatusCode::TOO_MANY_REQUESTS {
+        return error;
+    }
+    let seconds = api.admission.time_until_turn(cost).as_secs() + 1;
+    error.with(RETRY_AFTER, seconds.into())
 }
 
 fn declared_as_read() -> ApiError {

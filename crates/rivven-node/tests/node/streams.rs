@@ -85,7 +85,7 @@ impl Shell {
     }
 
     /// Status and body of the answer to `request`, which is a method and a path.
-    fn http(&self, token: &str, request: &str, body: &str) -> (u16, Value) {
+    pub(crate) fn http(&self, token: &str, request: &str, body: &str) -> (u16, Value) {
         let (method, path) = request.split_once(' ').unwrap();
         let admin = self.0.node(1).unwrap().spec().admin;
         let mut curl = Command::new("curl");
@@ -103,7 +103,10 @@ impl Shell {
         let answer = prints(curl.arg(format!("http://{admin}/v1/{path}")));
         let (head, rest) = answer.rsplit_once("\r\n\r\n").unwrap();
         let (body, status) = rest.split_at(rest.len() - 3);
-        assert_eq!(head.contains("retry-after: 1"), status == "429", "{head}");
+        // The only refused request follows one that has used up the rate of 100 s.
+        let seconds = head.lines().find_map(|line| line.strip_prefix("retry-after: "));
+        let is_long = seconds.map(|seconds| (40..=100).contains(&seconds.parse::<u32>().unwrap()));
+        assert_eq!(is_long, (status == "429").then_some(true), "{head}");
         (status.parse().unwrap(), serde_json::from_str(body).unwrap())
     }
 }

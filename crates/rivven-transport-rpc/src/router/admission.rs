@@ -119,6 +119,16 @@ impl Admission {
         self.0.budget.used()
     }
 
+    /// Time for which the current [`Principal`] has used up the rate that `cost` counts against.
+    #[must_use]
+    pub fn time_until_turn(&self, cost: Cost) -> Duration {
+        match cost.quota {
+            Some(Quota::AppendBytes) => self.0.appends.time_until_turn(&client_name()),
+            Some(Quota::Requests) => self.0.requests.time_until_turn(&client_name()),
+            None => Duration::ZERO,
+        }
+    }
+
     /// Counts an append of `client` against [`Quota::AppendBytes`].
     ///
     /// # Errors

@@ -51,6 +51,15 @@ impl Rates {
         Some(used_until.saturating_duration_since(now + BURST))
     }
 
+    /// Time until the next call of `client` has its turn at once.
+    pub(super) fn time_until_turn(&self, client: &str) -> Duration {
+        let free_until = Instant::now() + BURST;
+        let used_until = lock(&self.0).get(client).copied();
+        used_until.map_or(Duration::ZERO, |until| {
+            until.saturating_duration_since(free_until)
+        })
+    }
+
     /// Counts `amount`, which the client has got already.
     pub(super) fn charge(&self, client: &str, amount: usize, per_second: u64) {
         self.take_turn(client, amount, per_second, MAX_DEBT);
