@@ -73,7 +73,7 @@ pub enum LogError {
     },
     /// The topic of this handle was deleted. One that is created again under its name is another topic.
     #[error(
-        "topic `{topic}` was deleted; if it has been created again, get a new handle with `LogClient::partition`"
+        "topic `{topic}` was deleted; if it has been created again, open it again, or repeat the command"
     )]
     TopicDeleted {
         /// Topic name.

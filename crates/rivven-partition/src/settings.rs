@@ -79,7 +79,7 @@ pub enum ZoneRule {
 #[non_exhaustive]
 pub enum SettingError {
     /// The key does not exist, or not at this level. Check its name, or begin it with `x-`.
-    #[error("there is no key {key} at this level; check its name, or begin a key of your own with x-")]
+    #[error("{}", describe_unknown(key))]
     UnknownKey {
         /// Name of the key.
         key: String,
@@ -101,6 +101,24 @@ pub enum SettingError {
         /// Name of the key.
         key: String,
     },
+}
+
+/// Cause and remedy of [`SettingError::UnknownKey`]. A known key with `x-` before it would be accepted and do nothing.
+fn describe_unknown(key: &str) -> String {
+    const FINALIZE: &str = "upgrade all nodes, and finalise the level that `rivven-node feature list` offers";
+    match Key::up_to(u32::MAX)
+        .find(|row| row.name == key)
+        .map(|row| row.scope)
+    {
+        None => {
+            format!("there is no key {key} at this level; check its name, or begin a key of your own with x-")
+        }
+        Some(Scope::Topic) => format!("{key} needs a higher feature level; {FINALIZE}"),
+        Some(Scope::Cluster) => format!(
+            "{key} is a setting of the whole cluster, and may need a higher feature level; set it with `rivven-node \
+             settings set`. If that is refused, {FINALIZE}"
+        ),
+    }
 }
 
 impl SettingError {

@@ -126,3 +126,11 @@ fn what_cannot_be_set_is_refused() {
     let many = (0..=MAX_OWN_SETTINGS).map(|i| (format!("x-{i}"), Some(String::new())));
     assert!(Settings::default().with(Scope::Topic, &many.collect()).is_err());
 }
+
+#[test]
+fn only_a_key_that_no_level_has_gets_the_advice_to_rename_it() {
+    let text = |key: &str| SettingError::UnknownKey { key: key.into() }.to_string();
+    assert!(text("retention").ends_with("x-"));
+    assert!(text("retention-time").contains("needs a higher feature level"));
+    assert!(text(REBUILD_HOLD).contains("settings set"));
+}
