@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-d8gaMg//WN/V//ouLPVstHL0LRb2WtpB8NlpyPuzQbo='; \
+    script-src 'sha256-bCrbWGbdLbBIALSP5TRQm7Oju2w10wbsAAzAGjgSTgY='; \
     style-src 'sha256-smPjrDpfS94KbWP+oYptSfYB/Stwtl+aicfsmKyLdvw='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

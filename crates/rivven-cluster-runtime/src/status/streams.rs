@@ -32,6 +32,10 @@ pub struct TopicStatus {
     pub lag: u64,
     /// Time of the last backup of its records, in seconds since 1970-01-01 UTC; `None` if it has none.
     pub backup_taken_s: Option<u64>,
+    /// Number of partitions of the topic; 0 from a release up to 0.1.3.
+    pub partitions: u32,
+    /// Number of partitions that `records` includes: those with a leader. `None` if such a release has a part in it.
+    pub counted_partitions: Option<u32>,
 }
 
 /// Progress of one consumer group, on one node or in the cluster.

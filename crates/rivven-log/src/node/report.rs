@@ -146,14 +146,18 @@ impl Sums {
             };
             let mut sum = TopicStatus::default();
             sum.name = topic.name.to_string();
+            sum.partitions = topic.partition_count();
+            let mut led = 0;
             for replica in replicas {
                 let state = lock(&replica.state);
                 sum.bytes += state.summary.map_or(0, |summary| summary.bytes);
                 if let Some(leading) = &state.leading {
                     sum.records += leading.core.watermark().offset.saturating_sub(state.start());
                     sum.lag += leading.core.lag();
+                    led += 1;
                 }
             }
+            sum.counted_partitions = Some(led);
             let limits = Limits::of(&topic.settings, map.settings());
             sizes.push(TopicSize {
                 name: sum.name.clone(),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use comfy_table::Table;
 use rivven_admin::HealthBody;
-use rivven_cluster::GroupStatus;
+use rivven_cluster::{GroupStatus, TopicStatus};
 
 use super::text::ago;
 use crate::cli::output::{
@@ -29,7 +29,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
     let topics = topics.iter().map(|of| {
         [
             printable(&of.name),
-            of.records.to_string(),
+            records(of),
             size(of.bytes),
             of.lag.to_string(),
             of.backup_taken_s
@@ -56,6 +56,15 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
         ),
     ];
     tables.into_iter().flatten()
+}
+
+/// Only leaders count records, so a partition without one must not look empty.
+fn records(topic: &TopicStatus) -> String {
+    match topic.counted_partitions {
+        Some(0) => "unknown".to_owned(),
+        Some(counted) if counted < topic.partitions => format!("at least {}", topic.records),
+        Some(_) | None => topic.records.to_string(),
+    }
 }
 
 /// The first `most` groups, those with members first, and then the sums of the others.
