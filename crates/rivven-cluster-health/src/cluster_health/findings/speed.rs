@@ -62,9 +62,10 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
             Some(usual) => {
                 let own = mbit(own);
                 let usual = mbit(usual);
+                let cut = failed_calls(survey, node);
                 (
                     ProblemKind::BandwidthLow,
-                    format!("It carries about {own}, and those of most voters {usual}. {GIVES_WAY}"),
+                    format!("It carries about {own}, and those of most voters {usual}. {cut}{GIVES_WAY}"),
                 )
             }
             None if suffers && !is_one_thin && group.leader == Some(node) => (
@@ -87,6 +88,27 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         };
         Some(explain(titled(survey, kind, &[node]), GIVES_WAY))
     }));
+}
+
+/// Sentences about the failed calls of a `node` with a thin link, if it has any. They count as an effect of that link,
+/// but look the same as those on a link that is also cut.
+fn failed_calls(survey: &Survey, node: NodeId) -> String {
+    let fails = |from: NodeId, to: NodeId| {
+        survey
+            .report(from)
+            .is_some_and(|report| report.silent.contains_key(&to))
+    };
+    let peers = survey.reports().map(|(peer, _)| peer);
+    let peers: Vec<_> = peers
+        .filter(|peer| fails(node, *peer) || fails(*peer, node))
+        .collect();
+    if peers.is_empty() {
+        return String::new();
+    }
+    format!(
+        "Calls between it and {} fail. If they also fail without load, let UDP pass between them in both directions. ",
+        nodes(&peers)
+    )
 }
 
 /// Way in which the controller finds `node` clearly worse than the others.
