@@ -60,6 +60,9 @@ pub enum GroupError {
     /// The keys of the group could not be written. [`WriteError::outcome`] says whether they may have changed.
     #[error(transparent)]
     Write(#[from] WriteError),
+    /// The member was [evicted](crate::Group::evict). Do not retry.
+    #[error("this member was evicted from its group; ask the operator why, before you start it again")]
+    Evicted,
 }
 
 impl GroupError {
@@ -74,6 +77,7 @@ impl GroupError {
             Self::UnknownMember => "unknown-group-member",
             Self::NameInUse => "member-name-in-use",
             Self::Replaced => "member-replaced",
+            Self::Evicted => "member-evicted",
             Self::NotEmpty => "group-not-empty",
             Self::NoCoordinator { .. } => "no-coordinator",
             Self::Unreadable { .. } => "group-unreadable",

@@ -74,6 +74,7 @@ impl Group {
             Answer::Assigned(assignment) => Ok(assignment),
             Answer::Taken(_) => Err(GroupError::NameInUse),
             Answer::Replaced => Err(GroupError::Replaced),
+            Answer::Evicted => Err(GroupError::Evicted),
             Answer::Unknown => Err(GroupError::UnknownMember),
             Answer::Full(cause) => Err(GroupError::Limit { cause }),
             Answer::Fenced | Answer::Unchanged | Answer::Left => Err(GroupError::Fenced),
@@ -119,7 +120,7 @@ impl Group {
         Ok(())
     }
 
-    async fn step(&self, member: &MemberId, step: Step) -> Result<Answer, GroupError> {
+    pub(crate) async fn step(&self, member: &MemberId, step: Step) -> Result<Answer, GroupError> {
         self.link
             .send(&Request::new(&self.name, member, step), PATIENCE, TIMEOUT)
             .await

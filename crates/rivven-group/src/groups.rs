@@ -4,6 +4,7 @@
     reason = "`Group` describes the errors of all methods"
 )]
 
+mod evict;
 pub(crate) mod scan;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -104,6 +105,11 @@ pub struct MemberInfo {
     pub assignment: Assignment,
     /// Partitions that it has yet to give up.
     pub revoking: Vec<PartitionId>,
+    /// Holder of its certificate, such as `client/billing`. `None` for a worker in a node.
+    pub client: Option<String>,
+    /// Address and port from which it has joined, or `node N` for a worker in a node. `None` if it has joined through a
+    /// release up to 0.1.3.
+    pub host: Option<String>,
 }
 
 impl Group {
@@ -184,6 +190,8 @@ impl Group {
                 assignment: record.assignment(),
                 revoking: record.revoking.into_keys().collect(),
                 id: record.id,
+                client: record.client,
+                host: record.host,
             })
         });
         members.collect()

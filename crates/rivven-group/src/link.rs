@@ -134,7 +134,7 @@ impl Link {
             coordinator: Some(reply.coordinator),
             nodes: reply.nodes,
         };
-        Ok(reply.answer)
+        Ok(reply.exact.unwrap_or(reply.answer))
     }
 
     /// Node for attempt `number`: in turn the last coordinator, the nearest node, and the others. `None` stands for the

@@ -55,8 +55,11 @@ pub(crate) struct Record {
     /// Names of the topics in `assigned`.
     pub(crate) topics: BTreeMap<TopicId, String>,
     /// Client against whose quota the member counts; `None` for one of a node.
-    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "appended")]
     pub(crate) client: Option<String>,
+    /// See [`MemberInfo::host`](crate::MemberInfo::host).
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<String>,
 }
 
 impl Record {
@@ -64,13 +67,13 @@ impl Record {
     /// block the writes of all groups.
     pub(crate) fn decode(key: &str, value: &[u8]) -> Result<Self, GroupError> {
         let record: Self = decode(key, value)?;
+        let names = [&record.id, &record.client, &record.host];
         let is_valid = TIMEOUTS.contains(&record.session)
             && TIMEOUTS.contains(&record.revoke_timeout)
-            && record.id.as_ref().is_none_or(|id| id.len() <= MAX_NAME_BYTES)
-            && record
-                .client
-                .as_ref()
-                .is_none_or(|name| name.len() <= MAX_NAME_BYTES)
+            && names
+                .into_iter()
+                .flatten()
+                .all(|name| name.len() <= MAX_NAME_BYTES)
             && record.assigned.len() + record.revoking.len() <= MAX_SHARE
             && record.sources.check().is_ok()
             && check_topics(record.topics.values().map(String::as_str)).is_ok();

@@ -11,7 +11,7 @@ use std::{
 };
 
 use rivven_cluster::{
-    Cluster, Consistency, LockError, Singleton,
+    Cluster, Consistency, LockError, NodeId, Singleton,
     identity::Principal,
     transport::{CallCtx, CallError, Rejection},
 };
@@ -46,7 +46,7 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
     cluster
         .router()
         .register::<Heartbeat, _, _>(move |caller, request| {
-            Arc::clone(&handler).handle(request, caller.deadline)
+            Arc::clone(&handler).handle(request, caller.peer.node, caller.deadline)
         });
     let partitions = cluster.partitions();
     cluster
@@ -58,22 +58,27 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
 }
 
 impl Service {
-    async fn handle(self: Arc<Self>, mut request: Request, deadline: Instant) -> Result<Reply, Rejection> {
+    async fn handle(
+        self: Arc<Self>,
+        mut request: Request,
+        peer: NodeId,
+        deadline: Instant,
+    ) -> Result<Reply, Rejection> {
         let checked = request.check();
         checked.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
         if let Some(caller) = Principal::current() {
             request.client = Some(caller.name.clone());
+            request.host = caller.address.map(|address| address.to_string());
+        } else if !request.is_relayed {
+            request.host = Some(format!("node {peer}"));
         }
         let active = lock(&self.active).clone();
         let Some(active) = active else {
             return self.relay(request, deadline).await;
         };
         let answer = active.answer(&request, self.room_for(&request).await?).await?;
-        Ok(Reply {
-            answer,
-            coordinator: self.cluster.me().node,
-            nodes: lock(&active.state).nodes.clone(),
-        })
+        let nodes = lock(&active.state).nodes.clone();
+        Ok(Reply::new(answer, self.cluster.me().node, nodes))
     }
 
     /// Room for a request that sets a subscription; `None` for others, and if no quota applies.

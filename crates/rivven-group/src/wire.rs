@@ -63,8 +63,11 @@ pub(crate) struct Request {
     #[serde(deserialize_with = "appended")]
     pub(crate) client: Option<String>,
     /// Number of claims that the program of the worker has left untaken for too long.
-    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "appended")]
     pub(crate) untaken: Option<u32>,
+    /// Origin of the request. The first node sets it from the connection.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +96,8 @@ pub(crate) enum Step {
         /// Whether its share waits one session for a successor of the same name.
         keeps_share: bool,
     },
+    /// Extends the session no more, on the word of another than the member. Releases up to 0.1.3 cannot decode this.
+    Evict,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +107,21 @@ pub(crate) struct Reply {
     pub(crate) coordinator: NodeId,
     /// Some nodes to call if the coordinator does not answer.
     pub(crate) nodes: Vec<NodeId>,
+    /// Answer that releases up to 0.1.3 cannot decode. `answer` then has the nearest one that they know.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) exact: Option<Answer>,
+}
+
+impl Reply {
+    pub(crate) fn new(answer: Answer, coordinator: NodeId, nodes: Vec<NodeId>) -> Self {
+        let is_evicted = answer == Answer::Evicted;
+        Self {
+            answer: if is_evicted { Answer::Replaced } else { answer },
+            coordinator,
+            nodes,
+            exact: is_evicted.then_some(Answer::Evicted),
+        }
+    }
 }
 
 /// Only the first two variants extend the session, from the time at which the request was sent.
@@ -117,6 +137,7 @@ pub(crate) enum Answer {
     Fenced,
     /// The join or the subscription exceeds the limit that the text names.
     Full(String),
+    Evicted,
 }
 
 impl Request {
@@ -129,6 +150,7 @@ impl Request {
             is_relayed: false,
             client: None,
             untaken: None,
+            host: None,
         }
     }
 
@@ -137,7 +159,7 @@ impl Request {
         match &self.step {
             Step::Join { subscription, .. } => Some(&subscription.sources),
             Step::Renew { sources, .. } => sources.as_ref(),
-            Step::Leave { .. } => None,
+            Step::Leave { .. } | Step::Evict => None,
         }
     }
 
@@ -162,7 +184,7 @@ impl Request {
                 })?;
                 sources.iter().try_for_each(Sources::check)
             }
-            Step::Leave { .. } => Ok(()),
+            Step::Leave { .. } | Step::Evict => Ok(()),
         }
     }
 }

@@ -104,8 +104,8 @@ impl Worker {
     /// Waits for the next partition to work on. Cancel safety: no claim is lost.
     ///
     /// # Errors
-    /// The worker has stopped for good, and its claims are revoked: it was [replaced](GroupError::Replaced), is no
-    /// longer admitted, or its node has stopped. An outage is no error.
+    /// The worker has stopped for good, and its claims are revoked: it was [replaced](GroupError::Replaced) or
+    /// [evicted](GroupError::Evicted), is no longer admitted, or its node has stopped. An outage is no error.
     pub async fn next(&mut self) -> Result<Claim, GroupError> {
         let mut changes = self.shared.changes.subscribe();
         loop {
@@ -205,7 +205,7 @@ impl Driver {
         let interval = lock(&self.0.state).interval();
         let (patience, timeout) = match request.step {
             Step::Renew { .. } => (interval / 2, interval * HEARTBEATS),
-            Step::Join { .. } | Step::Leave { .. } => (PATIENCE, STEP_TIMEOUT),
+            Step::Join { .. } | Step::Leave { .. } | Step::Evict => (PATIENCE, STEP_TIMEOUT),
         };
         let mut answer = pin!(async {
             let mut can_read = self.0.can_read.subscribe();

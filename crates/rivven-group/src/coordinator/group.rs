@@ -70,6 +70,7 @@ impl Group {
             } => {
                 let mut joiner = Member::new(now, id, *attempt, subscription, session);
                 joiner.record.client.clone_from(&request.client);
+                joiner.record.host.clone_from(&request.host);
                 self.join(name, joiner, replaces.as_deref())
             }
             Step::Renew {
@@ -106,6 +107,10 @@ impl Group {
                 {
                     self.end_session(now, name, *keeps_share);
                 }
+                Ok(())
+            }
+            Step::Evict => {
+                self.evict(now, name, id);
                 Ok(())
             }
         }
@@ -182,7 +187,7 @@ impl Group {
         };
         let record = &member.record;
         Some(match (&request.step, check_process(member, id)) {
-            (Step::Leave { .. }, _) => Answer::Left,
+            (Step::Leave { .. } | Step::Evict, _) => Answer::Left,
             (_, Err(refusal)) => refusal,
             (Step::Join { attempt, .. }, _) if *attempt != record.attempt => Answer::Fenced,
             (Step::Renew { epoch, .. }, _) if member.accepted_stamp(*epoch).is_none() => Answer::Fenced,
@@ -201,7 +206,7 @@ impl Group {
     /// Answer to a request whose member does not exist.
     pub(super) const fn without_member(request: &Request) -> Answer {
         match request.step {
-            Step::Leave { .. } => Answer::Left,
+            Step::Leave { .. } | Step::Evict => Answer::Left,
             Step::Join { .. } | Step::Renew { .. } => Answer::Unknown,
         }
     }
@@ -242,6 +247,7 @@ impl Group {
                     member.is_replaced |= replaces == Some(other);
                     return Err(Answer::Taken(other.clone()));
                 }
+                Some(_) if member.is_evicted => return Err(Answer::Evicted),
                 Some(_) if member.is_replaced => return Err(Answer::Replaced),
                 // The join is repeated because its answer was lost.
                 Some(_) if attempt == known.attempt && known.previous == 0 => {
@@ -263,6 +269,15 @@ impl Group {
         Ok(())
     }
 
+    /// A process relies on its session, so it keeps its partitions until it leaves or that session is over.
+    fn evict(&mut self, now: Instant, name: &str, id: &str) {
+        match self.members.get_mut(name) {
+            Some(member) if member.record.id.is_none() => self.end_session(now, name, false),
+            Some(member) => member.is_evicted |= member.record.is_of(id),
+            None => {}
+        }
+    }
+
     fn insert(&mut self, name: &str, member: Member) {
         self.usage.add(&member.record);
         if let Some(replaced) = self.members.insert(name.to_owned(), member) {
@@ -273,7 +288,9 @@ impl Group {
     fn end_session(&mut self, now: Instant, name: &str, keeps_share: bool) {
         let released = match self.members.get_mut(name) {
             // A member that has never been stored has no share.
-            Some(member) if keeps_share && member.record.stamp > 0 => member.vacate(now),
+            Some(member) if keeps_share && !member.is_evicted && member.record.stamp > 0 => {
+                member.vacate(now)
+            }
             Some(_) | None => {
                 self.needs_targets = true;
                 let member = self
@@ -319,6 +336,7 @@ fn check_process(member: &Member, id: &str) -> Result<(), Answer> {
     match &member.record.id {
         None => Err(Answer::Unknown),
         Some(known) if known != id || member.is_replaced => Err(Answer::Replaced),
+        Some(_) if member.is_evicted => Err(Answer::Evicted),
         Some(_) => Ok(()),
     }
 }

@@ -26,6 +26,8 @@ pub(super) struct Member {
     pub(super) is_current: bool,
     /// Whether a successor waits for the name, so that the session is not extended.
     pub(super) is_replaced: bool,
+    /// Whether an operator has evicted the process, so that the session is not extended.
+    pub(super) is_evicted: bool,
 }
 
 impl Member {
@@ -50,6 +52,7 @@ impl Member {
             revoked_at: 0,
             topics: Default::default(),
             client: None,
+            host: None,
         };
         Self {
             is_current: true,
@@ -64,6 +67,7 @@ impl Member {
             revoke_by: now + record.revoke_timeout + record.session,
             is_current: false,
             is_replaced: false,
+            is_evicted: false,
             record,
         }
     }

@@ -27,6 +27,7 @@ fn record() -> Record {
         revoked_at: 12,
         topics: [(TopicId(7), "t".into())].into(),
         client: None,
+        host: None,
     }
 }
 
@@ -66,7 +67,13 @@ fn an_offset_keeps_its_epoch_in_bytes_that_earlier_releases_ignore() {
 fn keys_and_values_keep_their_bytes() {
     let bytes =
         b"\x01\x01\x01p\x01\x01\x01t\x02\0\x1e\0\x0c\x0a\x01\x01\x07\x03\x09\x01\0\x04\x08\x0c\x01\x07\x01t";
-    check_stored(&record(), bytes);
+    assert_eq!(Record::decode("key", bytes).unwrap(), record());
+    check_stored(&record(), &[bytes, &b"\0"[..]].concat());
+    let host = Some("h".into());
+    check_stored(
+        &Record { host, ..record() },
+        &[bytes, &b"\0\x01\x01h"[..]].concat(),
+    );
     let client = Some("c".into());
     check_stored(
         &Record { client, ..record() },
@@ -91,7 +98,17 @@ fn messages_keep_their_bytes() {
     let request = Request::new("g", &MemberId::named("n", "p"), Step::Leave { keeps_share: true });
     let released = b"\x01g\x01n\x01p\x02\x01\0\0\0";
     assert_eq!(postcard::from_bytes::<Request>(released).unwrap(), request);
-    check_sent(&request, &[released, &b"\0"[..]].concat());
+    let with_client = [released, &b"\0"[..]].concat();
+    assert_eq!(postcard::from_bytes::<Request>(&with_client).unwrap(), request);
+    check_sent(&request, &[released, &b"\0\0"[..]].concat());
+    let host = Some("h".into());
+    check_sent(
+        &Request {
+            host,
+            ..request.clone()
+        },
+        &[released, &b"\0\0\x01\x01h"[..]].concat(),
+    );
     let untaken = Some(3);
     check_sent(
         &Request { untaken, ..request },
@@ -110,11 +127,7 @@ fn messages_keep_their_bytes() {
         wants_assignment: true,
     };
     check_sent(&renew, b"\x01\x0c\x01\x01\x01\x07\x03\0\x01");
-    let reply = Reply {
-        answer: Answer::Assigned(record().assignment()),
-        coordinator: 2,
-        nodes: vec![1],
-    };
+    let reply = Reply::new(Answer::Assigned(record().assignment()), 2, vec![1]);
     check_sent(
         &reply,
         b"\x01\x0c\x02\0\x01\x01\x07\x03\x09\x01\x07\x01t\x02\x01\x01",
@@ -131,6 +144,13 @@ fn messages_keep_their_bytes() {
         full,
     ];
     check_sent(&others, b"\0\x02\x03\x01o\x04\x05\x06\x07\x01f");
+}
+
+#[test]
+fn an_eviction_looks_like_a_replacement_to_earlier_releases() {
+    check_sent(&Step::Evict, b"\x03");
+    check_sent(&Reply::new(Answer::Evicted, 2, vec![]), b"\x04\x02\0\x01\x08");
+    assert_eq!(postcard::from_bytes::<Reply>(b"\x04\x02\0").unwrap().exact, None);
 }
 
 #[test]
@@ -163,6 +183,8 @@ fn the_largest_record_fits_a_value_and_a_reply() {
     });
     let largest = Record {
         id: Some("p".repeat(200)),
+        client: Some("c".repeat(200)),
+        host: Some("h".repeat(200)),
         sources: Sources::of_topics(names.clone()),
         assigned: partitions.map(|partition| (partition, u64::MAX)).collect(),
         topics: ids.zip(names).collect(),

@@ -297,3 +297,37 @@ fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
     // Three of the 128 operations of a transaction are for the head, `active` and `idle`.
     assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(125));
 }
+
+#[test]
+fn an_evicted_member_keeps_its_partition_until_it_leaves_or_its_session_ends() {
+    for leaves in [true, false] {
+        let mut rig = Rig::new(1);
+        let (a, _) = rig.sees("a/1", join(None));
+        rig.ask("a/0", Step::Evict);
+        assert_eq!(
+            rig.sees("a/1", renew(a, &[0])).1,
+            [0],
+            "another process was meant"
+        );
+        rig.ask("a/1", Step::Evict);
+        rig.pass(SESSION - SECOND);
+        assert_eq!(rig.ask("a/1", renew(a, &[0])), Answer::Evicted);
+        assert_eq!(rig.ask("a/1", join(None)), Answer::Evicted);
+        let (b, share) = rig.sees("b", join(None));
+        assert!(share.is_empty());
+        match leaves {
+            true => drop(rig.ask("a/1", Step::Leave { keeps_share: true })),
+            false => rig.pass(SECOND),
+        }
+        assert_eq!(rig.sees("b", renew(b, &[])).1, [0]);
+    }
+}
+
+#[test]
+fn an_eviction_frees_a_share_that_waits_for_a_successor() {
+    let mut rig = Rig::new(1);
+    rig.sees("a/1", join(None));
+    rig.ask("a/1", Step::Leave { keeps_share: true });
+    rig.ask("a", Step::Evict);
+    assert_eq!(rig.sees("b", join(None)).1, [0]);
+}

@@ -131,6 +131,7 @@ impl WorkerState {
                 *replaces = Some(other)
             }
             (Answer::Taken(_) | Answer::Replaced, _) => self.stop(now, Some(GroupError::Replaced)),
+            (Answer::Evicted, _) => self.stop(now, Some(GroupError::Evicted)),
             (Answer::Full(cause), _) => self.stop(now, Some(GroupError::Limit { cause })),
             (Answer::Unknown | Answer::Fenced, _) => self.lose_session(now),
         }

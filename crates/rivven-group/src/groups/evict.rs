@@ -1,0 +1,49 @@
+//! [`Group::evict`].
+
+use std::time::Duration;
+
+use rivven_cluster::Consistency;
+use tokio::time::{Instant, sleep};
+
+use super::Group;
+use crate::{
+    error::GroupError,
+    record::{Record, member_key},
+    types::MemberId,
+    wire::Step,
+};
+
+/// Longest wait for the member to go. It outlasts the default session of the profile `lan`.
+const WAIT: Duration = Duration::from_secs(7);
+
+/// Interval at which the eviction is repeated meanwhile, because a new coordinator does not know of it.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+impl Group {
+    /// Stops the member `name` with [`GroupError::Evicted`] at its next heartbeat. Its partitions move once it has given
+    /// them up, or its session has ended. A process that starts again can join again.
+    ///
+    /// Returns whether it has gone within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such member, and
+    /// with [`GroupError::NoCoordinator`] if the coordinator runs a release up to 0.1.3.
+    pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
+        let deadline = Instant::now() + WAIT;
+        let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;
+        // A share that waits for a successor has no process, so any id will do.
+        let member = MemberId::named(name, evicted.as_deref().unwrap_or(name));
+        while Instant::now() < deadline {
+            Box::pin(self.step(&member, Step::Evict)).await?;
+            sleep(INTERVAL).await;
+            let is_successor = |record: Record| record.id.is_some() && record.id != evicted;
+            if self.member(name).await?.is_none_or(is_successor) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn member(&self, name: &str) -> Result<Option<Record>, GroupError> {
+        let key = member_key(&self.name, name);
+        let entry = self.link.kv.get(&key, Consistency::Linearizable).await?;
+        entry.map(|entry| Record::decode(&key, &entry.value)).transpose()
+    }
+}
