@@ -58,6 +58,16 @@ pub(crate) fn joined(items: impl IntoIterator<Item = impl ToString>, separator: 
     items.join(separator)
 }
 
+/// Number with a noun, such as `1 record` or `2 records`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Cell of a table, with a dash for an unknown value.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()))
+}
+
 /// Standard output of a command.
 ///
 /// Keeps the first write error until the end of the command, and writes nothing after it.

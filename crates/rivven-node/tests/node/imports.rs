@@ -1,6 +1,6 @@
 //! Records and keys from files, and into pipes.
 
-use std::fs;
+use std::{fs, io::Read as _, process::Stdio};
 
 use crate::{
     streams::Shell,
@@ -11,9 +11,11 @@ use crate::{
 async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consumer() {
     let mut shell = Shell::start(1).await;
     resumed_records(&shell);
+    noted_progress(&shell);
     copied_keys(&shell);
     #[cfg(unix)]
     blocked_pipe(&shell).await;
+    killed_import(&shell);
     shell.0.stop_all().await.unwrap();
 }
 
@@ -25,7 +27,7 @@ fn resumed_records(shell: &Shell) {
         .unwrap();
     let said = String::from_utf8(failed.stderr).unwrap();
     assert!(
-        said.contains("line 3 has failed, and 1 records are stored"),
+        said.contains("line 3 has failed, and 1 record is stored"),
         "{said}"
     );
     let resumed = format!("produce orders --json -p 0 {}", said.split('`').nth(1).unwrap());
@@ -34,8 +36,67 @@ fn resumed_records(shell: &Shell) {
     }
     shell.app(&resumed, input);
     fs::write(shell.0.dir().join("whole"), "c\r\nd").unwrap();
+    for wrong in ["typo", "tls"] {
+        fails(
+            &mut shell.client("app", &format!("produce orders --files whole {wrong}"), b""),
+            2,
+            "bad-record",
+        );
+    }
     shell.app("produce orders -p 0 --files whole", b"");
     assert_eq!(shell.app("consume orders -e -K =", b""), "=a\n=b\n=c\r\nd\n");
+}
+
+fn noted_progress(shell: &Shell) {
+    prints(&mut shell.admin("topic create noted --partitions 1 --replication-factor 1"));
+    let command = "produce noted --progress noted";
+    let too_long = [&b"a\n"[..], &vec![b'x'; 2 << 20], b"\nc\n"].concat();
+    let said = fails(
+        &mut shell.client("app", command, &too_long),
+        1,
+        "records-too-large",
+    );
+    assert!(said.contains("at line 2"), "{said}");
+    for input in ["a\nb\n", "a\nb\n", "a\nb\nc\n"] {
+        shell.app(command, input.as_bytes());
+    }
+    for (other, input) in [
+        (command, "a\nb\n"),
+        (command, "x\nb\nc\nd\n"),
+        ("produce noted --progress noted -k key", "a\nb\nc\nd\n"),
+        ("produce noted --progress whole", "a\n"),
+    ] {
+        fails(
+            &mut shell.client("app", other, input.as_bytes()),
+            1,
+            "bad-progress-file",
+        );
+    }
+    assert_eq!(shell.app("consume noted -e", b""), "a\nb\nc\n");
+}
+
+/// A run whose output is not read blocks after a round is stored, and before it notes that.
+fn killed_import(shell: &Shell) {
+    const LINES: u32 = 20_000;
+    prints(&mut shell.admin("topic create killed --partitions 2 --replication-factor 1"));
+    let input = Vec::from_iter((0..LINES).map(|number| number.to_string())).join("\n");
+    let command = "produce killed --progress killed -o json";
+    for partitions in 3..6 {
+        let mut run = shell
+            .client("app", command, input.as_bytes())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        run.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        prints(&mut shell.admin(&format!("topic change killed --partitions {partitions}")));
+        run.kill().unwrap();
+        run.wait().unwrap();
+    }
+    shell.app(command, input.as_bytes());
+    let stored = shell.app("consume killed -e", b"");
+    let mut numbers: Vec<u32> = stored.lines().map(|line| line.parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert!(numbers.iter().copied().eq(0..LINES), "{} records", numbers.len());
 }
 
 fn copied_keys(shell: &Shell) {
@@ -55,6 +116,11 @@ fn copied_keys(shell: &Shell) {
             exported.as_bytes(),
         )
     };
+    fails(
+        &mut shell.client("app", "kv import - --prefix rivven/", exported.as_bytes()),
+        2,
+        "bad-import",
+    );
     fails(&mut import(""), 1, "import-conflict");
     assert!(prints(&mut import(" --plan")).starts_with("new      x/a\ndiffers  x/b\n"));
     assert_eq!(
@@ -70,8 +136,6 @@ fn copied_keys(shell: &Shell) {
 
 #[cfg(unix)]
 async fn blocked_pipe(shell: &Shell) {
-    use std::{io::Read as _, process::Stdio};
-
     use anyhow::Context as _;
     use rustix::process::{Pid, Signal, kill_process};
 

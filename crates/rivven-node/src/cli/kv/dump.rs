@@ -7,6 +7,9 @@ use data_encoding::BASE64;
 use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
+/// Prefix of the cluster's own keys. They contain ids and revisions, which mean something else in another cluster.
+pub(super) const OWN_KEYS: &str = "rivven/";
+
 /// Line of `kv export`. Unknown fields are refused, because other programs write base64 into `value`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

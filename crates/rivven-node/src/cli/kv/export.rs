@@ -7,12 +7,9 @@ use rivven_cluster::{Consistency, KeyRange};
 
 use super::{
     connection::{ConnectArgs, with_kv},
-    dump::Line,
+    dump::{Line, OWN_KEYS},
 };
 use crate::cli::{failure::Failure, output::Output, runtime::block_on};
-
-/// Prefix of the cluster's own keys. They contain ids and revisions, which mean something else in another cluster.
-const OWN_KEYS: &str = "rivven/";
 
 /// Most keys of one read.
 const PAGE_KEYS: usize = 1_000;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     connection::{ConnectArgs, with_kv},
-    dump::Dump,
+    dump::{Dump, OWN_KEYS},
 };
 use crate::cli::{
     failure::Failure,
@@ -35,6 +35,9 @@ pub(crate) struct ImportArgs {
     /// Text to put before each key.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
+    /// Allow keys below rivven/. Wrong ones can move the offsets of groups, and delete records.
+    #[arg(long)]
+    own_keys: bool,
     /// List the keys that are new or differ, and change nothing.
     #[arg(long)]
     plan: bool,
@@ -68,6 +71,17 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
         );
         Failure::usage("bad-import", message)
     })?;
+    if let Some(key) = dump
+        .keys
+        .keys()
+        .find(|key| !args.own_keys && key.starts_with(OWN_KEYS))
+    {
+        let message = format!(
+            "the key {key} is below {OWN_KEYS}, where the cluster keeps its own, so nothing was imported; choose another \
+             --prefix, or give --own-keys if they come from this cluster"
+        );
+        return Err(Failure::usage("bad-import", message));
+    }
     args.connection.announce();
     let changes = block_on(with_kv(&args.connection, async |kv| {
         let changes = compare(&kv, &dump).await?;
@@ -97,6 +111,9 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
             "keys with a lease, which are left out: {}",
             dump.leased
         ));
+    }
+    if !dump.keys.is_empty() && dump.keys.values().all(Bytes::is_empty) {
+        out.line("all values are empty; if they should not be, export them again without --keys-only");
     }
     if dump.flagged > 0 {
         out.line(format_args!("keys whose flags are left out: {}", dump.flagged));

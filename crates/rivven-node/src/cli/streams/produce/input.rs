@@ -17,6 +17,17 @@ const MAX_LINE_BYTES: usize = 7 * MAX_RECORD_BYTES;
 /// Byte-order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
+/// Checks that [`read_file`] can take `path`. A pipe is not opened, because that would end its writer.
+pub(super) fn check_file(path: &Path) -> io::Result<()> {
+    let advised = |error: io::Error| io::Error::other(format!("{error}; name files that you can read"));
+    match path.metadata().map_err(advised)? {
+        found if found.is_dir() => Err(advised(io::ErrorKind::IsADirectory.into())),
+        found if found.len() > MAX_RECORD_BYTES as u64 => Err(too_long()),
+        found if found.is_file() => File::open(path).map(drop).map_err(advised),
+        _ => Ok(()),
+    }
+}
+
 /// Content of a file that is one record.
 pub(super) fn read_file(path: &Path) -> io::Result<Bytes> {
     let mut content = Vec::new();

@@ -5,12 +5,13 @@
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use data_encoding::BASE64URL_NOPAD;
+use serde::{Deserialize, Serialize};
 
 /// Point in an input: the number of records before it, and their checksum.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Point {
     pub(super) records: u64,
-    checksum: u32,
+    pub(super) checksum: u32,
 }
 
 impl Point {

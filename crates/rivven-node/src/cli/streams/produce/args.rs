@@ -1,0 +1,191 @@
+//! [`ProduceArgs`]: the options of `produce`, and the records that they make of its input.
+
+use std::{io, path::PathBuf};
+
+use bytes::Bytes;
+use clap::Args;
+use rivven_admin::RecordBody;
+use rivven_log::NewRecord;
+use tokio::sync::mpsc;
+
+use super::{
+    input::{Lines, check_file, read_file},
+    resume::Resume,
+};
+use crate::cli::{failure::Failure, kv::connection::ConnectArgs};
+
+/// Most lines that are read ahead.
+const MAX_LINES: usize = 64;
+
+/// Lines, parts or files of the input. An error is the last.
+pub(super) type Texts = mpsc::Receiver<io::Result<Bytes>>;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ProduceArgs {
+    /// Topic to append to.
+    pub(super) topic: String,
+    /// Append each of these files as one record, unchanged. Default: each line of standard input.
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["key_separator", "json", "delimiter", "raw"])]
+    files: Vec<PathBuf>,
+    /// Text that ends a record instead of a line end. It knows `\n`, `\r`, `\t` and `\0`.
+    #[arg(short = 'D', long, value_name = "TEXT", value_parser = delimiter, allow_hyphen_values = true)]
+    delimiter: Option<String>,
+    /// Keep a byte-order mark, and do not convert UTF-16.
+    #[arg(long)]
+    raw: bool,
+    /// Skip the records that a failed run has stored. Its error has the token. Give the same input from its beginning.
+    #[arg(long, value_name = "TOKEN")]
+    pub(super) resume: Option<Resume>,
+    /// Note the progress in this file. After a failure or a kill, the same command with the same input then stores exactly
+    /// the records that are missing.
+    #[arg(long, value_name = "FILE", conflicts_with = "resume")]
+    pub(super) progress: Option<PathBuf>,
+    /// Partition of all records. Default: that of the key; without a key, each in turn.
+    #[arg(short, long, value_name = "NUMBER")]
+    partition: Option<u32>,
+    /// Key of all records.
+    #[arg(short, long, conflicts_with_all = ["key_separator", "json"])]
+    key: Option<String>,
+    /// Text that ends the key at the beginning of each line; `\t` is a tab. A line without it has no key.
+    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "json")]
+    #[arg(value_parser = separator)]
+    key_separator: Option<String>,
+    /// Header of all records. May be repeated.
+    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<(String, String)>,
+    /// Read each line as JSON with `value`, and optionally `key`, `headers`, `producer_time_ms` and `partition`, as
+    /// `consume -o json` prints it.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    pub(super) connection: ConnectArgs,
+}
+
+impl ProduceArgs {
+    /// Finds a wrong name among the files before the first is stored.
+    pub(super) fn check_files(&self) -> Result<(), Failure> {
+        self.files.iter().try_for_each(|path| {
+            check_file(path).map_err(|error| {
+                Failure::usage("bad-record", error).after(&format!(
+                    "nothing was stored, because of file {}: ",
+                    path.display()
+                ))
+            })
+        })
+    }
+
+    /// Starts the thread that reads the input.
+    pub(super) fn texts(&self) -> io::Result<Texts> {
+        let (sender, texts) = mpsc::channel(MAX_LINES);
+        let args = self.clone();
+        std::thread::Builder::new().spawn(move || {
+            if let Err(error) = args.read_input(&sender) {
+                let _ = sender.blocking_send(Err(error));
+            }
+        })?;
+        Ok(texts)
+    }
+
+    /// Whether `text` is an empty line, which makes no record.
+    pub(super) fn is_blank(&self, text: &[u8]) -> bool {
+        let content = if self.json { text.trim_ascii() } else { text };
+        content.is_empty() && self.files.is_empty()
+    }
+
+    /// Name of text number `line`, which counts from 1.
+    pub(super) fn place_of(&self, line: u64) -> String {
+        let file = usize::try_from(line - 1)
+            .ok()
+            .and_then(|index| self.files.get(index));
+        match (file, &self.delimiter) {
+            (Some(file), _) => format!("file {}", file.display()),
+            (None, Some(_)) => format!("record {line}"),
+            (None, None) => format!("line {line}"),
+        }
+    }
+
+    /// Text of all options that decide on the record of a line and on its partition.
+    pub(super) fn fingerprint(&self) -> String {
+        serde_json::json!([
+            self.topic,
+            self.partition,
+            self.key,
+            self.key_separator,
+            self.header,
+            self.json
+        ])
+        .to_string()
+    }
+
+    /// Record of a text, and its partition if the user has chosen one.
+    pub(super) fn record_of(&self, mut line: Bytes) -> Result<(Option<u32>, NewRecord), String> {
+        let (partition, mut record) = if self.json {
+            let json = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);
+            let body: RecordBody = serde_json::from_slice(json).map_err(|error| {
+                format!("it is no record: {error}; write {{\"key\":\"ann\",\"value\":\"pizza\"}}")
+            })?;
+            (body.partition, body.into_record()?)
+        } else {
+            let key = self.key_separator.as_ref().and_then(|separator| {
+                let at = line
+                    .windows(separator.len())
+                    .position(|part| part == separator.as_bytes())?;
+                Some(line.split_to(at + separator.len()).slice(..at))
+            });
+            let mut record = NewRecord::new(line);
+            record.key = key.or_else(|| self.key.clone().map(Bytes::from));
+            (None, record)
+        };
+        record.headers.extend(
+            self.header
+                .iter()
+                .map(|(name, value)| (name.clone(), value.clone().into())),
+        );
+        Ok((self.partition.or(partition), record))
+    }
+
+    /// Sends the text of each record, until the input ends or fails, or the command does.
+    fn read_input(&self, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+        let texts: Box<dyn Iterator<Item = _>> = match self.files.is_empty() {
+            true => Box::new(Lines::new(
+                io::stdin().lock(),
+                self.delimiter.as_deref(),
+                self.raw,
+            )?),
+            false => Box::new(self.files.iter().map(|path| read_file(path))),
+        };
+        for text in texts {
+            if sender.blocking_send(Ok(text?)).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn separator(text: &str) -> Result<String, &'static str> {
+    Some(text.replace("\\t", "\t"))
+        .filter(|text| !text.is_empty())
+        .ok_or("a separator must not be empty")
+}
+
+fn delimiter(text: &str) -> Result<String, &'static str> {
+    let escapes = [("\\n", "\n"), ("\\r", "\r"), ("\\0", "\0")];
+    let unescaped = escapes.iter().fold(separator(text)?, |text, (escape, meant)| {
+        text.replace(escape, meant)
+    });
+    // An unknown escape would never match, and make one record of the whole input.
+    match unescaped.contains('\\') {
+        true => {
+            Err("it knows only \\n, \\r, \\t and \\0; let the shell write other characters, as in $'\\x1e'")
+        }
+        false => Ok(unescaped),
+    }
+}
+
+fn header(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or_else(|| format!("`{text}` is not NAME=VALUE"))?;
+    Ok((name.to_owned(), value.to_owned()))
+}

@@ -1,0 +1,115 @@
+//! [`ProgressFile`]: the file of `produce --progress`.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    fs::TryLockError,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use rivven_cluster::{TopicId, disk};
+use rivven_log::Sequence;
+use serde::{Deserialize, Serialize};
+
+use super::resume::Point;
+use crate::cli::failure::Failure;
+
+/// Largest file. A topic has up to 16,384 partitions, and each takes up to 80 bytes.
+const MAX_BYTES: u64 = 2 << 20;
+
+const MODE: u32 = 0o644;
+
+/// Last round of an import. All records before it are stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) topic_id: TopicId,
+    /// Number of partitions over which the round is spread.
+    pub(super) partitions: u32,
+    pub(super) start: Point,
+    pub(super) end: Point,
+    /// Batches of the round that are not known to be stored, by partition.
+    pub(super) pending: BTreeMap<u32, Sequence>,
+}
+
+/// Content of the file, in JSON. Another way to spread records over partitions needs another variant.
+#[derive(Serialize, Deserialize)]
+enum Versioned {
+    #[serde(rename = "rivven-produce-1")]
+    First(Progress),
+}
+
+pub(super) struct ProgressFile {
+    path: PathBuf,
+    /// A file beside it, because each write replaces the file itself.
+    _lock: disk::File,
+}
+
+impl ProgressFile {
+    /// Keeps other runs away, which would store the same records under other numbers.
+    pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
+        // A write would replace a device or a link with a file.
+        if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+            return Err(failure(path, "is no regular file; name one, or a new one"));
+        }
+        let mut lock_path = path.as_os_str().to_owned();
+        lock_path.push(".lock");
+        let lock = disk::File::update(lock_path.as_ref(), MODE).map_err(|error| unusable(path, error))?;
+        match lock.try_lock(false) {
+            Ok(()) => Ok(Self {
+                path: path.to_owned(),
+                _lock: lock,
+            }),
+            Err(TryLockError::WouldBlock) => Err(failure(
+                path,
+                "is in use by another `produce`; wait until that has ended",
+            )),
+            Err(TryLockError::Error(error)) => Err(unusable(path, error)),
+        }
+    }
+
+    /// `None` for a new import. Its file may exist and be empty, as one from `mktemp` is.
+    pub(super) fn read(&self) -> Result<Option<Progress>, Failure> {
+        let bytes = match disk::read(&self.path, MAX_BYTES) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| unusable(&self.path, error))?,
+        };
+        match serde_json::from_slice(&bytes) {
+            Ok(Versioned::First(progress)) if progress.partitions > 0 => Ok(Some(progress)),
+            _ if bytes.is_empty() => Ok(None),
+            _ => Err(failure(
+                &self.path,
+                "has no progress of `produce` in it; name a new file for a new import",
+            )),
+        }
+    }
+
+    /// Returns once `progress` outlasts a power cut.
+    pub(super) fn write(&self, progress: &Progress) -> Result<(), Failure> {
+        let json = serde_json::to_vec(&Versioned::First(progress.clone()));
+        let json = json.map_err(|error| unusable(&self.path, error))?;
+        disk::replace(&self.path, &json, MODE).map_err(|error| unusable(&self.path, error))
+    }
+
+    pub(super) fn of_other_import(&self) -> Failure {
+        failure(
+            &self.path,
+            "is of another input, other options or another topic, so nothing was stored; repeat the first command with \
+             its whole input, or name a new file for a new import",
+        )
+    }
+}
+
+fn unusable(path: &Path, error: impl Display) -> Failure {
+    failure(
+        path,
+        &format!("cannot be used: {error}; it needs a directory that you can write, with free space"),
+    )
+}
+
+fn failure(path: &Path, text: &str) -> Failure {
+    Failure::runtime(
+        "bad-progress-file",
+        format!("the file {} of --progress {text}", path.display()),
+    )
+}

@@ -1,0 +1,356 @@
+//! `produce --progress`: an import that stores each record once, however often it is interrupted.
+//!
+//! The input is sent in *rounds*, with one numbered batch for each partition. The bounds of a round and its numbers are
+//! in the file before it is sent, and its batches follow from these and the input alone. So the next run sends the very
+//! same batches, and a partition that has one already only confirms it.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Write as _},
+    path::Path,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rivven_cluster::{Outcome, hashring::key_partition, transport::random_bytes};
+use rivven_log::{LogError, MAX_RECORD_BYTES, NewRecord, Producer, Sequence};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    args::{ProduceArgs, Texts},
+    progress::{Progress, ProgressFile},
+    resume::Point,
+};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, counted},
+};
+
+/// Time for which a round takes further records after its first.
+const LINGER: Duration = Duration::from_millis(50);
+
+/// Bytes of a round after which records without a key go to the next partition.
+const STICKY_BYTES: usize = 16 << 10;
+
+/// Most bytes that a record takes in a batch besides its content, and the same for a header.
+const RECORD_OVERHEAD: usize = 24;
+const HEADER_OVERHEAD: usize = 6;
+
+/// Returns the number of records that the partitions have confirmed to this run.
+pub(super) async fn produce(
+    producer: &Producer,
+    args: &ProduceArgs,
+    path: &Path,
+    out: &mut Output,
+) -> Result<u64, Failure> {
+    let mut import = Import {
+        producer,
+        args,
+        out,
+        file: ProgressFile::lock(path)?,
+        texts: args.texts()?,
+        put_back: None,
+        line: 0,
+        point: Point::first(&args.fingerprint()),
+        sequences: BTreeMap::new(),
+        stored: 0,
+    };
+    if let Some(progress) = import.file.read()? {
+        import.resume(progress).await?;
+    }
+    while let Some(first) = import.next_text().await? {
+        let mut round = import.new_round().await?;
+        // The records before a bad line are stored.
+        let filled = import.fill(&mut round, first).await;
+        import.store(round).await?;
+        filled?;
+    }
+    Ok(import.stored)
+}
+
+struct Import<'a> {
+    producer: &'a Producer,
+    args: &'a ProduceArgs,
+    out: &'a mut Output,
+    file: ProgressFile,
+    texts: Texts,
+    /// Text for which the last round had no room.
+    put_back: Option<Bytes>,
+    /// Number of the last line that was read, empty ones included.
+    line: u64,
+    /// Point after the last record that is in a round.
+    point: Point,
+    /// Number of the next batch of each partition.
+    sequences: BTreeMap<u32, Sequence>,
+    stored: u64,
+}
+
+/// Records that together fit one batch, or a single record.
+struct Round {
+    progress: Progress,
+    first_line: u64,
+    batches: BTreeMap<u32, Vec<NewRecord>>,
+    /// Partition of each record, in the order of the input.
+    order: Vec<u32>,
+    bytes: usize,
+}
+
+impl Import<'_> {
+    /// Reads the input up to the end of the last round of an earlier run, and completes that round.
+    async fn resume(&mut self, progress: Progress) -> Result<(), Failure> {
+        let Progress {
+            topic_id, start, end, ..
+        } = progress;
+        let mut round = Round::new(progress);
+        while self.point.records < end.records
+            && let Some(text) = self.next_text().await?
+        {
+            if self.point.records >= start.records {
+                let (partition, record) = self
+                    .args
+                    .record_of(text.clone())
+                    .map_err(|_| self.file.of_other_import())?;
+                round.add(self.line, partition, record);
+            }
+            self.point = self.point.after(&text);
+        }
+        if self.point != end || self.producer.partition(0).await?.topic_id() != topic_id {
+            return Err(self.file.of_other_import());
+        }
+        let errors = self.send(&mut round).await;
+        self.file.write(&round.progress)?;
+        if let Some((partition, _)) = errors.iter().find(|(_, error)| is_forgotten(error)) {
+            let message = format!(
+                "partition {partition} no longer knows whether it has its records from {} to {}; look for them with \
+                 `consume`, and import what is missing with a new file for --progress",
+                self.args.place_of(round.first_line),
+                self.args.place_of(self.line)
+            );
+            return Err(Failure::runtime("unknown-outcome", message));
+        }
+        self.require_stored(&round, errors)?;
+        let _ = writeln!(
+            io::stderr(),
+            "going on after {}",
+            counted(end.records, "stored record")
+        );
+        Ok(())
+    }
+
+    async fn new_round(&self) -> Result<Round, LogError> {
+        Ok(Round::new(Progress {
+            topic_id: self.producer.partition(0).await?.topic_id(),
+            partitions: self.producer.partition_count().await?,
+            start: self.point,
+            end: self.point,
+            pending: BTreeMap::new(),
+        }))
+    }
+
+    /// Adds the record of the `first` text, and those that follow soon.
+    async fn fill(&mut self, round: &mut Round, first: Bytes) -> Result<(), Failure> {
+        let deadline = Instant::now() + LINGER;
+        let mut next = Some(first);
+        while let Some(text) = next {
+            let parsed = self.args.record_of(text.clone());
+            let (partition, record) =
+                parsed.map_err(|cause| self.at_line(Failure::usage("bad-record", cause)))?;
+            if let Some(partition) = partition.filter(|chosen| *chosen >= round.progress.partitions) {
+                let found = self.producer.partition(partition).await;
+                found.map_err(|error| self.at_line(error.into()))?;
+            }
+            if round.bytes > 0 && round.bytes + size(&record) > MAX_RECORD_BYTES {
+                self.put_back = Some(text);
+                break;
+            }
+            self.point = self.point.after(&text);
+            round.progress.end = self.point;
+            round.add(self.line, partition, record);
+            next = timeout_at(deadline, self.next_text()).await.unwrap_or(Ok(None))?;
+        }
+        Ok(())
+    }
+
+    /// Notes a new round in the file, and sends it.
+    async fn store(&mut self, mut round: Round) -> Result<(), Failure> {
+        for partition in round.batches.keys() {
+            let sequence = self.sequences.remove(partition).map_or_else(new_producer, Ok)?;
+            round.progress.pending.insert(*partition, sequence);
+        }
+        self.file.write(&round.progress)?;
+        let mut errors = self.send_first(&mut round).await?;
+        if !errors.is_empty() && errors.values().all(is_forgotten) {
+            errors = self.send_first(&mut round).await?;
+        }
+        let refused = errors
+            .values()
+            .filter(|error| error.outcome() == Outcome::NotDone);
+        // No record of the round is stored, so the user may change its lines, as to shorten one that is too long.
+        if refused.count() == round.batches.len() {
+            round.progress.end = round.progress.start;
+            round.progress.pending.clear();
+            self.file.write(&round.progress)?;
+        }
+        self.require_stored(&round, errors)
+    }
+
+    /// Sends batches whose numbers were never used, and notes the results. One that is refused is then certainly not
+    /// stored. It gets a new producer, because its partition may forget the old one.
+    async fn send_first(&mut self, round: &mut Round) -> Result<BTreeMap<u32, LogError>, Failure> {
+        let errors = self.send(round).await;
+        for (partition, error) in &errors {
+            if error.outcome() == Outcome::NotDone {
+                round.progress.pending.insert(*partition, new_producer()?);
+            }
+        }
+        self.file.write(&round.progress)?;
+        Ok(errors)
+    }
+
+    /// Sends the pending batches, and returns the errors of those that stay pending.
+    async fn send(&mut self, round: &mut Round) -> BTreeMap<u32, LogError> {
+        let producer = self.producer;
+        let appends = round.batches.iter().filter_map(|(&partition, records)| {
+            let sequence = *round.progress.pending.get(&partition)?;
+            let append = async move {
+                producer
+                    .partition(partition)
+                    .await?
+                    .append_numbered(sequence, records.clone())
+                    .await
+            };
+            Some(async move { (partition, records.len() as u64, Box::pin(append).await) })
+        });
+        let results = join_all(appends).await;
+        let mut errors = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
+        for (partition, count, result) in results {
+            match result {
+                Ok(first) => {
+                    offsets.insert(partition, first..);
+                    self.stored += count;
+                    if let Some(mut sequence) = round.progress.pending.remove(&partition) {
+                        sequence.number += count;
+                        self.sequences.insert(partition, sequence);
+                    }
+                }
+                Err(error) => drop(errors.insert(partition, error)),
+            }
+        }
+        for partition in &round.order {
+            if self.out.is_json()
+                && let Some(offset) = offsets.get_mut(partition).and_then(Iterator::next)
+            {
+                self.out
+                    .json_line(&serde_json::json!({ "partition": partition, "offset": offset }));
+            }
+        }
+        errors
+    }
+
+    /// Next text that makes a record. Cancel safe.
+    async fn next_text(&mut self) -> Result<Option<Bytes>, Failure> {
+        if let Some(text) = self.put_back.take() {
+            return Ok(Some(text));
+        }
+        while let Some(text) = self.texts.recv().await {
+            self.line += 1;
+            let text = text.map_err(|error| self.at_line(Failure::usage("bad-record", error)))?;
+            if !self.args.is_blank(&text) {
+                return Ok(Some(text));
+            }
+        }
+        Ok(None)
+    }
+
+    fn require_stored(&self, round: &Round, errors: BTreeMap<u32, LogError>) -> Result<(), Failure> {
+        let failure = match errors.into_values().next() {
+            None => return Ok(()),
+            // Its own text advises to accept duplicates.
+            Some(LogError::Unknown { cause }) => Failure::runtime("unknown-outcome", cause),
+            Some(error) => error.into(),
+        };
+        Err(self.stopped_at(round.first_line, failure))
+    }
+
+    fn at_line(&self, failure: Failure) -> Failure {
+        self.stopped_at(self.line, failure)
+    }
+
+    fn stopped_at(&self, line: u64, failure: Failure) -> Failure {
+        let place = self.args.place_of(line);
+        failure.after(&format!(
+            "the import has stopped at {place} (to go on, repeat the command with the whole input): "
+        ))
+    }
+}
+
+impl Round {
+    const fn new(progress: Progress) -> Self {
+        Self {
+            progress,
+            first_line: 1,
+            batches: BTreeMap::new(),
+            order: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The choice of the partition is part of the format of the file: a later run must make the same.
+    fn add(&mut self, line: u64, chosen: Option<u32>, record: NewRecord) {
+        let Progress {
+            partitions, start, ..
+        } = self.progress;
+        let steps = u32::try_from(self.bytes / STICKY_BYTES).unwrap_or_default();
+        let partition = chosen.unwrap_or_else(|| match &record.key {
+            Some(key) => key_partition(key, partitions),
+            None => start.checksum.wrapping_add(steps) % partitions,
+        });
+        if self.order.is_empty() {
+            self.first_line = line;
+        }
+        self.bytes += size(&record);
+        self.order.push(partition);
+        self.batches.entry(partition).or_default().push(record);
+    }
+}
+
+/// Upper bound of the size in a batch.
+fn size(record: &NewRecord) -> usize {
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| HEADER_OVERHEAD + name.len() + value.len());
+    RECORD_OVERHEAD + record.value.len() + record.key.as_ref().map_or(0, Bytes::len) + headers.sum::<usize>()
+}
+
+/// Whether the partition has forgotten the producer, or has lost batches of it.
+const fn is_forgotten(error: &LogError) -> bool {
+    matches!(error, LogError::OutOfSequence { .. })
+}
+
+/// The id is neither 0 nor that of a handle, which a partition forgets after two days even if it has its records.
+fn new_producer() -> io::Result<Sequence> {
+    let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
+    Ok(Sequence {
+        producer: (random >> 1).max(1),
+        number: 0,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_round_is_spread_in_the_same_way_for_ever() {
+        let json = r#"{"topic_id":1,"partitions":3,"start":{"records":0,"checksum":4},"end":{"records":4,"checksum":9},
+            "pending":{"1":{"producer":7,"number":0}}}"#;
+        let mut round = Round::new(serde_json::from_str(json).unwrap());
+        for bytes in [16_351, 16_353, 0, 0] {
+            round.add(1, None, NewRecord::new(vec![0; bytes]).header("h", "v"));
+        }
+        assert_eq!(round.order, [1, 1, 0, 0]);
+    }
+}
