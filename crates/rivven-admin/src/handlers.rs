@@ -31,6 +31,8 @@ pub(crate) mod snapshot;
 pub(crate) mod state_json;
 pub(crate) mod states;
 pub(crate) mod tokens;
+#[cfg(feature = "streams")]
+pub(crate) mod topic_offsets;
 pub(crate) mod txn;
 pub(crate) mod watch;
 #[cfg(feature = "streams")]

@@ -43,9 +43,11 @@ pub use server::{
 pub use service::{AdminOptions, AdminService, MAX_BODY_BYTES};
 pub use startup::Startup;
 
-/// Declarations of the endpoints, for the client in `rivven-node` of the same version. They may change in any release.
+/// Endpoints and their dates, for the client in `rivven-node` of the same version. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "streams")]
+    pub use crate::query::date::{checked_ms, date_ms};
     pub use crate::{
         handlers::Raw,
         routing::{endpoint::Endpoint, endpoints},

@@ -1,5 +1,8 @@
 //! Percent-decoding and query parameters. Invalid or unknown parameters are refused by name.
 
+#[cfg(feature = "streams")]
+pub(crate) mod date;
+
 use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
 use crate::error::ApiError;

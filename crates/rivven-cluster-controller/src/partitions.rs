@@ -2,6 +2,7 @@
 
 pub(super) mod rebalance;
 mod sizes;
+mod topic_sizes;
 
 use std::{
     sync::{Arc, Weak},

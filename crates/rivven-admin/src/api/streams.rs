@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use data_encoding::BASE64;
+use rivven_cluster::NodeId;
 use rivven_log::{NewRecord, Record};
 use serde::{Deserialize, Serialize};
 
@@ -195,6 +196,65 @@ pub struct DeletedRecordsBody {
     pub start: u64,
 }
 
+/// Answer of `GET /v1/offsets/{topic}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicOffsetsBody {
+    /// Name of the topic.
+    pub topic: String,
+    /// Whether the nodes store data in their partitions, and do not only assign them.
+    pub is_stored: bool,
+    /// Number of records; `None` if a partition has no `end`.
+    pub records: Option<u64>,
+    /// Sum of the sizes of the partitions; `None` if one is unknown.
+    pub bytes: Option<u64>,
+    /// All partitions, in order.
+    pub partitions: Vec<PartitionOffsetsBody>,
+    /// Up to 100 groups that read the topic: first those with members, then by lag. `None` if they cannot be read in
+    /// time, as without a quorum.
+    pub groups: Option<Vec<TopicGroupBody>>,
+    /// Number of further groups.
+    pub more_groups: u64,
+}
+
+/// Records of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PartitionOffsetsBody {
+    /// Number of the partition.
+    pub partition: u32,
+    /// Node that leads it.
+    pub leader: Option<NodeId>,
+    /// Nodes with a replica.
+    pub replicas: Vec<NodeId>,
+    /// Nodes whose replicas are in sync.
+    pub isr: Vec<NodeId>,
+    /// Offset of the oldest record; `None` if no leader answers within two seconds.
+    pub start: Option<u64>,
+    /// Offset after the newest record; `None` likewise.
+    pub end: Option<u64>,
+    /// Without an `end`, that of the best running replica. It may lack records, or have some that are not committed.
+    pub replica_end: Option<u64>,
+    /// Size of the largest running replica.
+    pub bytes: Option<u64>,
+    /// Records that `slowest_group` has not committed.
+    pub lag: Option<u64>,
+    /// Group with the most lag in this partition.
+    pub slowest_group: Option<String>,
+}
+
+/// Progress of a consumer group in one topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TopicGroupBody {
+    /// Name of the group.
+    pub name: String,
+    /// Number of its members.
+    pub members: u64,
+    /// Records that it has not committed; `None` if a partition has no `end`, or an offset is beyond it.
+    pub lag: Option<u64>,
+}
+
 /// Answer of `GET /v1/groups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -235,6 +295,35 @@ pub struct GroupBody {
     /// Topics of `partitions` to which none of its members subscribes. They do not count in `lag`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_topics: Vec<String>,
+    /// Origin of each of the `members`. Empty from a release up to 0.1.3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub member_details: Vec<GroupMemberBody>,
+}
+
+/// Member of a consumer group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupMemberBody {
+    /// Name of the member.
+    pub name: String,
+    /// Address and port from which it has joined, or `node N` for a worker in a node.
+    pub host: Option<String>,
+    /// Holder of its certificate, such as `client/billing`; `None` for a worker in a node.
+    pub certificate: Option<String>,
+    /// Number of partitions or shards that it owns.
+    pub partitions: u64,
+    /// `false` if it has stopped, and its share waits for a successor of the same name.
+    pub is_running: bool,
+}
+
+/// Answer of `DELETE /v1/group-members/{name}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EvictedBody {
+    /// Name of the member.
+    pub member: String,
+    /// `false` if it still has its partitions, until its session ends.
+    pub has_left: bool,
 }
 
 /// Progress of a group in one partition or shard.

@@ -12,7 +12,7 @@ use std::{
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
 use rivven_cluster::{PartitionMap, TopicId};
-use rivven_group::{Group, GroupError, GroupInfo, Groups, PartitionId};
+use rivven_group::{Group, GroupError, GroupInfo, Groups, MemberInfo, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use tokio::{
     sync::oneshot,
@@ -24,22 +24,22 @@ use super::{Api, Params, Prepared, answer, records};
 use crate::{
     access::check::check_keys,
     api::{
-        DeletedGroupBody, GroupBody, GroupPartitionBody, GroupSummaryBody, GroupsBody, ResetBody,
-        ResetPartitionBody,
+        DeletedGroupBody, EvictedBody, GroupBody, GroupMemberBody, GroupPartitionBody, GroupSummaryBody,
+        GroupsBody, ResetBody, ResetPartitionBody,
     },
     error::ApiError,
     query::bad_parameter,
 };
 
 /// Number of partitions that are asked at a time.
-const AT_ONCE: usize = 64;
+pub(super) const AT_ONCE: usize = 64;
 
 /// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
-const OFFSETS_TIME: Duration = Duration::from_secs(2);
+pub(super) const OFFSETS_TIME: Duration = Duration::from_secs(2);
 
 /// Runs a read as this node, for a caller who may see the cluster, but not its keys and topics. Nothing that writes may
 /// run like this, since it would escape the quotas of the caller. The work ends if the caller goes away.
-async fn view_as_node<T: Send + 'static>(
+pub(super) async fn view_as_node<T: Send + 'static>(
     api: &Api,
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -92,7 +92,7 @@ async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
 }
 
 /// Existing topics that `group` subscribes to, or has offsets in.
-fn topics_of(group: &GroupInfo, map: &PartitionMap) -> BTreeSet<String> {
+pub(super) fn topics_of(group: &GroupInfo, map: &PartitionMap) -> BTreeSet<String> {
     let ids: BTreeSet<_> = group.offsets.keys().filter_map(|id| id.topic).collect();
     let with_offsets = ids.into_iter().filter_map(|id| map.topic_of(id));
     let subscribed = group.topics.iter().filter_map(|name| map.topic(name));
@@ -131,7 +131,7 @@ fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummar
 }
 
 /// Records of `range` after `offset`, deleted ones too. `None` if the offset is beyond the end.
-fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
+pub(super) fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
     range.end.checked_sub(offset.unwrap_or(range.start))
 }
 
@@ -196,11 +196,22 @@ async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> 
     });
     Ok(GroupBody {
         name: group.name().to_owned(),
+        member_details: members.iter().map(member_body).collect(),
         members: members.into_iter().map(|member| member.name).collect(),
         lag: None,
         partitions: partitions.collect(),
         former_topics,
     })
+}
+
+fn member_body(member: &MemberInfo) -> GroupMemberBody {
+    GroupMemberBody {
+        name: member.name.clone(),
+        host: member.host.clone(),
+        certificate: member.client.clone(),
+        partitions: (member.assignment.partitions.len() + member.revoking.len()) as u64,
+        is_running: member.id.is_some(),
+    }
 }
 
 fn name_of(api: &Api, topic: TopicId) -> Option<String> {
@@ -234,9 +245,9 @@ async fn add_lag(api: &Api, group: &mut GroupBody) {
 }
 
 /// Offsets of the records by topic and partition; `None` if the leader has not answered.
-type Ranges = BTreeMap<(String, u32), Option<Range<u64>>>;
+pub(super) type Ranges = BTreeMap<(String, u32), Option<Range<u64>>>;
 
-async fn ask_leaders(api: &Api, partitions: Vec<(String, u32)>) -> Ranges {
+pub(super) async fn ask_leaders(api: &Api, partitions: Vec<(String, u32)>) -> Ranges {
     let client = records::client(api);
     let deadline = Instant::now() + OFFSETS_TIME;
     let asks = stream::iter(partitions).map(move |key| offsets_of(client.clone(), key, deadline));
@@ -281,15 +292,16 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
             &[("earliest", Target::Earliest), ("latest", Target::Latest)],
         )?,
         query.take_number("offset")?.map(Target::Offset),
-        query.take_number("time_ms")?.map(Target::TimeMs),
     ];
+    let moment = records::Moment::take(query)?;
     let topic = query.take("topic");
     let partition = query.take_number("partition")?;
     let is_plan = query.take_flag("plan")?;
     answer(async move |api| {
-        let [target] = Vec::from_iter(targets.into_iter().flatten())[..] else {
+        let at_time = moment.time_ms()?.map(Target::TimeMs);
+        let [target] = Vec::from_iter(targets.into_iter().flatten().chain(at_time))[..] else {
             return Err(bad_parameter(
-                "exactly one of `to`, `offset` and `time_ms` is needed",
+                "exactly one of `to`, `offset`, `time` and `time_ms` is needed",
             ));
         };
         let group = Groups::from(&api.cluster).group(name)?;
@@ -390,6 +402,30 @@ pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupBody> {
         require_existing(&group).await?;
         group.delete().await?;
         Ok(DeletedGroupBody { name })
+    })
+}
+
+pub(crate) fn evict(params: &mut Params<'_>) -> Prepared<EvictedBody> {
+    let name = changed_group(params)?;
+    let member = params.query.require("member")?;
+    answer(async move |api| {
+        let group = Groups::from(&api.cluster).group(&name)?;
+        require_existing(&group).await?;
+        match group.evict(&member).await {
+            Ok(has_left) => Ok(EvictedBody { member, has_left }),
+            Err(error @ GroupError::UnknownMember) => Err(ApiError::not_found(
+                error.code(),
+                format!("group {name} has no member {member}"),
+                format!("`rivven-node group describe {name}` shows which there are"),
+            )),
+            Err(ref error @ GroupError::NoCoordinator { ref cause }) => Err(ApiError::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                error.code(),
+                format!("no coordinator of groups has confirmed the eviction: {cause}"),
+                "check that the cluster has a quorum and that no node runs release 0.1.3 or earlier, and repeat it",
+            )),
+            Err(error) => Err(error.into()),
+        }
     })
 }
 

@@ -16,7 +16,10 @@ use super::{
 use crate::{
     api::{AppendBody, AppendedBody, DeletedRecordsBody, PlaceBody, RecordsBody},
     error::{ApiError, ok},
-    query::bad_parameter,
+    query::{
+        Query, bad_parameter,
+        date::{checked_ms, date_ms},
+    },
 };
 
 /// Time for which a request is repeated while no leader serves it.
@@ -34,6 +37,35 @@ fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
     let topic = params.name()?;
     params.rules.keys = format!("{prefix}{topic}/");
     Ok(topic)
+}
+
+/// Point in time of a request: the parameter `time_ms`, or a date in `time`.
+pub(super) struct Moment {
+    number: Option<u64>,
+    date: Option<String>,
+}
+
+impl Moment {
+    pub(super) fn take(query: &mut Query) -> Result<Self, ApiError> {
+        Ok(Self {
+            number: query.take_number("time_ms")?,
+            date: query.take("time"),
+        })
+    }
+
+    /// Milliseconds since 1970; `None` if the request has no time.
+    pub(super) fn time_ms(self) -> Result<Option<u64>, ApiError> {
+        let no_date = "`time` is no date; write 2026-12-24, 2026-12-24T18:00Z, or a zone as in 2026-12-24T18:00%2B01:00";
+        let time_ms = match (self.number, self.date) {
+            (None, None) => return Ok(None),
+            (Some(number), None) => checked_ms("time_ms=", number).map_err(|text| text + " as `time`"),
+            (None, Some(date)) => date_ms(&date).ok_or_else(|| no_date.to_owned()),
+            (Some(_), Some(_)) => Err("`time` and `time_ms` exclude each other".to_owned()),
+        };
+        let refusal =
+            |text: String| ApiError::explained(StatusCode::BAD_REQUEST, "bad-parameter", &text, "give one");
+        time_ms.map(Some).map_err(refusal)
+    }
 }
 
 pub(crate) fn append(params: &mut Params<'_>) -> Prepared<AppendedBody, AppendBody> {
@@ -117,7 +149,7 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
     let query = &mut params.query;
     let partition = query.require_number("partition")?;
     let offset = query.take_number("offset")?;
-    let time_ms = query.take_number("time_ms")?;
+    let moment = Moment::take(query)?;
     let epoch = LeaderEpoch(query.take_number("epoch")?.unwrap_or(0));
     let limit = query
         .take_number("limit")?
@@ -125,11 +157,11 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
     let wait = Wait::of(params)?;
     respond(async move |api, _| {
         let log = client(&api).partition(&topic, partition).await?;
-        let from = match (offset, time_ms) {
+        let from = match (offset, moment.time_ms()?) {
             (Some(offset), None) => Position::new(epoch, offset),
             (None, Some(time_ms)) => Position::new(Position::EMPTY.epoch, log.offset_at_time(time_ms).await?),
             (None, None) => Position::new(Position::EMPTY.epoch, log.offsets().await?.start),
-            (Some(_), Some(_)) => return Err(bad_parameter("`offset` and `time_ms` exclude each other")),
+            (Some(_), Some(_)) => return Err(bad_parameter("`offset` and a time exclude each other")),
         };
         let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {

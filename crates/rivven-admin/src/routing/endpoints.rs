@@ -9,7 +9,7 @@ use super::{costs, endpoint::Endpoint, route::Route, schema::Described as _};
 #[cfg(feature = "states")]
 use crate::handlers::state_json;
 #[cfg(feature = "streams")]
-use crate::handlers::{groups, records};
+use crate::handlers::{groups, records, topic_offsets};
 use crate::{
     access::permission::Permission,
     api::*,
@@ -259,6 +259,9 @@ endpoints! {
     #[cfg(feature = "streams")]
     DELETE_RECORDS: DELETE "/v1/records/{*topic}", ChangeKeys, SERVICE_WRITE, () => DeletedRecordsBody,
         records::delete, "records.delete";
+    /// Read the offsets, the size, the leader and the lag of each partition of a topic.
+    #[cfg(feature = "streams")]
+    TOPIC_OFFSETS: GET "/v1/offsets/{*topic}", View, GROUP_READ, () => TopicOffsetsBody, topic_offsets::describe;
     /// List the consumer groups, with their members and lag.
     #[cfg(feature = "streams")]
     GROUPS: GET "/v1/groups", View, GROUP_READ, () => GroupsBody, groups::list;
@@ -272,6 +275,10 @@ endpoints! {
     #[cfg(feature = "streams")]
     DELETE_GROUP: DELETE "/v1/groups/{*name}", ChangeKeys, SERVICE_WRITE,
         () => DeletedGroupBody, groups::delete, "group.delete";
+    /// Stop a member of a consumer group, so that its partitions move to the others.
+    #[cfg(feature = "streams")]
+    EVICT_MEMBER: DELETE "/v1/group-members/{*name}", ChangeKeys, SERVICE_WRITE,
+        () => EvictedBody, groups::evict, "group.evict";
     /// Delete many consumer groups without members, or their offsets in one topic.
     #[cfg(feature = "streams")]
     DELETE_GROUPS: DELETE "/v1/groups", ChangeKeys, GROUPS_DELETE,

@@ -124,6 +124,7 @@ fn every_endpoint_is_served_by_its_own_row_with_its_permission() {
             ("GET", "/v1/records/7") => "partition=0",
             ("DELETE", "/v1/records/7") => "partition=0&before=1",
             ("POST", "/v1/groups/7") => "to=earliest",
+            ("DELETE", "/v1/group-members/7") => "member=a",
             ("GET", "/v1/changes") => "from_revision=1",
             ("DELETE", "/v1/kv") => "prefix=a",
             ("POST" | "DELETE", "/v1/locks/7" | "/v1/elections/7") => "lease=1",

@@ -28,7 +28,9 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            if question.after.is_none() {
+            // A question for one topic begins after the highest number of the topic before it.
+            let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
+            if is_first_page {
                 reader.refresh().await;
             }
             Ok(reader

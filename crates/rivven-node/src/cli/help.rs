@@ -42,7 +42,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         "produce",
         &[
             "produce orders --key-separator : --header source=shop",
-            "produce orders --json",
+            "produce orders --json --progress orders.progress",
             "produce images --files front.png back.png",
         ],
     ),
@@ -56,6 +56,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("group list", &["group list"]),
     ("group describe", &["group describe billing"]),
+    ("group evict", &["group evict billing worker-2"]),
     (
         "group reset",
         &[
@@ -162,6 +163,7 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("feature finalize", &["feature finalize rivven 2"]),
     ("gossip-keys rotate", &["gossip-keys rotate"]),
     ("topic list", &["topic list", "topic list orders"]),
+    ("topic describe", &["topic describe orders"]),
     (
         "topic create",
         &["topic create orders payments --partitions 12 --replication-factor 3"],

@@ -1,7 +1,6 @@
 //! Commands for records and consumer groups.
 
 pub(crate) mod consume;
-mod date;
 pub(crate) mod group;
 mod place;
 pub(crate) mod produce;

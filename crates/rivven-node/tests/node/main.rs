@@ -49,4 +49,6 @@ mod support;
 mod systemd;
 mod tcp;
 mod tokens;
+#[cfg(target_os = "linux")]
+mod topics;
 mod typed;

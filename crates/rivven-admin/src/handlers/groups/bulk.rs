@@ -1,9 +1,8 @@
 //! `DELETE /v1/groups`: deletes many groups, or their offsets in one topic.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{LeaderError, TopicId};
+use rivven_cluster::TopicId;
 use rivven_group::{GroupError, GroupInfo, Groups};
-use rivven_log::LogError;
 
 use crate::{
     api::DeletedGroupsBody,
@@ -104,7 +103,12 @@ fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
         .map(|topic| topic.id);
     match id {
         Some(id) => Ok(Topic { name, id }),
-        None => Err(LogError::from(LeaderError::UnknownTopic { topic: name }).into()),
+        None => Err(ApiError::not_found(
+            "unknown-topic",
+            format!("there is no topic {name}"),
+            "check the name with `rivven-node topic list`. The offsets in a deleted topic go by themselves within three \
+             minutes",
+        )),
     }
 }
 

@@ -1,5 +1,7 @@
 //! `rivven-node topic`: lists, creates, changes and deletes topics.
 
+mod delete;
+mod describe;
 mod elect;
 
 use std::{collections::BTreeMap, fmt::Display};
@@ -32,6 +34,13 @@ pub(crate) enum TopicCommand {
         #[command(flatten)]
         ask: AskArgs,
     },
+    /// Show the first and last offset, the size, the leader and the lag of each partition of a topic.
+    Describe {
+        /// Name of the topic.
+        name: String,
+        #[command(flatten)]
+        ask: AskArgs,
+    },
     /// Create one or more topics.
     Create(CreateArgs),
     /// Change a topic. Partitions can only be added, and most record keys then map to other partitions.
@@ -53,14 +62,8 @@ pub(crate) enum TopicCommand {
     Elect(elect::ElectArgs),
     /// Delete the old records of a topic for all readers. Needs a certificate, as `produce` does.
     Trim(trim::TrimArgs),
-    /// Delete topics and their partitions.
-    Delete {
-        /// Names of the topics.
-        #[arg(required = true, value_name = "NAME")]
-        names: Vec<String>,
-        #[command(flatten)]
-        change: ChangeArgs,
-    },
+    /// Delete topics and their records. Typed at a terminal, it asks first if there are records.
+    Delete(delete::DeleteArgs),
 }
 
 #[derive(Debug, Args)]
@@ -126,6 +129,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
             None => list(&page, &ask, out)?,
             Some(name) => show(&name, &page, &ask, out)?,
         },
+        TopicCommand::Describe { name, ask } => describe::run(&name, &ask, out)?,
         TopicCommand::Create(args) => create(&args, out)?,
         TopicCommand::Change {
             name,
@@ -144,23 +148,7 @@ pub(crate) fn run(command: TopicCommand, out: &mut Output) -> Result<(), Failure
         }
         TopicCommand::Elect(args) => elect::run(&args, out)?,
         TopicCommand::Trim(args) => trim::run(&args, out)?,
-        TopicCommand::Delete { names, change } => {
-            let mut deleted = Vec::new();
-            let result = change.ask(async |client| {
-                for name in &names {
-                    client.delete_topic(name).await?;
-                    deleted.push(name);
-                }
-                Ok(())
-            });
-            // Those before a failure are deleted.
-            if !out.json(&BTreeMap::from([("deleted", &deleted)])) {
-                deleted
-                    .iter()
-                    .for_each(|name| out.line(format_args!("deleted {name}")));
-            }
-            result?;
-        }
+        TopicCommand::Delete(args) => delete::run(&args, out)?,
     }
     Ok(())
 }

@@ -31,6 +31,9 @@ use crate::{
 /// Interval at which a member with `--exit` compares the offsets of its group with the ends.
 const END_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Lowest number that may be meant as a time: the seconds from 1970 to 2001.
+const LOWEST_TIME: u64 = 1_000_000_000;
+
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConsumeArgs {
     /// Topics to read.
@@ -108,6 +111,7 @@ struct Printer<'a> {
 }
 
 pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
+    print_warnings();
     block_on(async {
         let client = connect_or_dev(&args.connection).await?;
         let mut stop = Stop::listen_with_deadline()?;
@@ -118,6 +122,7 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
         };
         let consumed = async {
             let (sources, unavailable) = sources(&client, args).await?;
+            refuse_time_as_offset(args.until, &sources)?;
             let read = match &args.group {
                 _ if sources.is_empty() => Ok(()),
                 Some(group) => Box::pin(in_group((&client, group), &sources, &mut printer, &mut stop)).await,
@@ -133,6 +138,34 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
         client.shutdown().await;
         consumed
     })
+}
+
+/// Shows what a consumer only logs: that it has skipped records, or could not leave its group.
+fn print_warnings() {
+    let logger = tracing_subscriber::fmt()
+        .with_env_filter("off,rivven_consumer=warn")
+        .with_writer(std::io::stderr)
+        .with_ansi(false)
+        .with_target(false)
+        .log_internal_errors(false)
+        .without_time();
+    // A program that embeds the commands may have a subscriber of its own.
+    let _ = logger.try_init();
+}
+
+/// A time without its `@` would count as an offset beyond all ends, so every record would be printed.
+fn refuse_time_as_offset(until: Option<Place>, sources: &Sources) -> Result<(), Failure> {
+    let highest_end = sources.values().map(|source| source.end).max();
+    match until.zip(highest_end) {
+        Some((Place::Offset(offset @ LOWEST_TIME..), end)) if end < offset => {
+            let message = format!(
+                "--until {offset} is an offset, and the highest one is {end}; for a time, write a date, or @ and \
+                 milliseconds since 1970"
+            );
+            Err(Failure::usage("bad-parameter", message))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 async fn partitions<'a>(

@@ -12,7 +12,7 @@ use crate::{
     cli::{
         args::{AskArgs, ChangeArgs},
         failure::Failure,
-        output::{Output, printable, table},
+        output::{Output, counted, or_dash, printable, table},
     },
     client::percent_encoded,
 };
@@ -21,12 +21,21 @@ use crate::{
 pub(crate) enum GroupCommand {
     /// List the groups, with their members and the records that they have not committed.
     List(AskArgs),
-    /// Show the offset, the lag and the owner of each partition of a group.
+    /// Show the members of a group, and the offset, the lag and the owner of each partition.
     Describe {
         /// Name of the group.
         name: String,
         #[command(flatten)]
         ask: AskArgs,
+    },
+    /// Stop a member of a group, so that its partitions move to the others.
+    Evict {
+        /// Name of the group.
+        name: String,
+        /// Name of the member, from `group describe`.
+        member: String,
+        #[command(flatten)]
+        change: ChangeArgs,
     },
     /// Set the offsets of a group without members.
     Reset(ResetArgs),
@@ -65,6 +74,7 @@ pub(crate) fn run(command: GroupCommand, out: &mut Output) -> Result<(), Failure
             let endpoint = endpoints::GROUP.at(percent_encoded(&name));
             describe(&ask.ask(async |client| client.call(endpoint).await)?, out);
         }
+        GroupCommand::Evict { name, member, change } => evict(&name, &member, &change, out)?,
         GroupCommand::Reset(args) => {
             let endpoint = endpoints::RESET_GROUP
                 .at(percent_encoded(&args.name))
@@ -102,8 +112,21 @@ fn query(args: &ResetArgs) -> Result<String, Failure> {
     ))
 }
 
-fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| printable(&value.to_string()))
+fn evict(name: &str, member: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failure> {
+    let query = format!("member={}", percent_encoded(member));
+    let endpoint = endpoints::EVICT_MEMBER.at(percent_encoded(name)).query(query);
+    let evicted = change.ask(async |client| client.call(endpoint).await)?;
+    let partitions = match evicted.has_left {
+        true => "its partitions are free for the other members".to_owned(),
+        false => format!(
+            "its partitions move when its session ends; check that with `rivven-node group describe {name}`"
+        ),
+    };
+    out.done(
+        &evicted,
+        format_args!("evicted {member} from {name}: {partitions}"),
+    );
+    Ok(())
 }
 
 fn list(body: &GroupsBody, out: &mut Output) {
@@ -135,11 +158,10 @@ fn describe(group: &GroupBody, out: &mut Output) {
     if out.json(group) {
         return;
     }
-    let count = group.members.len();
     let name = &group.name;
-    let members = if count == 1 { "member" } else { "members" };
+    let members = counted(group.members.len() as u64, "member");
     out.line(format_args!(
-        "group {name} · {count} {members} · lag {}\n",
+        "group {name} · {members} · lag {}\n",
         or_dash(group.lag)
     ));
     let mut rows = table(["TOPIC", "PARTITION", "START", "OFFSET", "END", "LAG", "OWNER"]);
@@ -150,6 +172,10 @@ fn describe(group: &GroupBody, out: &mut Output) {
         rows.add_row([topic, of.partition.to_string(), start, offset, end, lag, owner]);
     }
     out.table(rows);
+    if !group.member_details.is_empty() {
+        out.line("");
+        out.table(members_table(group));
+    }
     for topic in &group.former_topics {
         out.line(format_args!(
             "\nno member reads {topic}, so it does not count as lag; to delete its offsets: \
@@ -164,6 +190,20 @@ fn describe(group: &GroupBody, out: &mut Output) {
              `rivven-node group reset {name}`"
         ));
     }
+}
+
+fn members_table(group: &GroupBody) -> comfy_table::Table {
+    let mut rows = table(["MEMBER", "HOST", "CERTIFICATE", "PARTITIONS"]);
+    for member in &group.member_details {
+        let mark = if member.is_running { "" } else { " (stopped)" };
+        rows.add_row([
+            printable(&member.name),
+            or_dash(member.host.as_ref()) + mark,
+            or_dash(member.certificate.as_ref()),
+            member.partitions.to_string(),
+        ]);
+    }
+    rows
 }
 
 fn reset(body: &ResetBody, out: &mut Output) {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use rivven_admin::internal::{checked_ms, date_ms};
 use rivven_cluster::unix_ms;
 use rivven_consumer::{ConsumeError, StartAt};
 use rivven_log::{LogError, PartitionLog};
 
-use super::date::{checked_ms, date_ms};
 use crate::cli::{args::duration, failure::Failure};
 
 /// Number of partitions that a command asks at a time.
@@ -26,7 +26,9 @@ impl Place {
         let ago =
             |age: Duration| unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let number_after = |sign| text.strip_prefix(sign)?.parse().ok();
-        let time_ms = number_after("@").map(checked_ms).transpose()?;
+        let time_ms = number_after("@")
+            .map(|number| checked_ms("@", number))
+            .transpose()?;
         let time_ms = time_ms.or_else(|| date_ms(text.strip_prefix('@').unwrap_or(text)));
         let place = match text {
             "earliest" | "beginning" | "start" => Some(Self::At(StartAt::Earliest)),

@@ -8,7 +8,7 @@ use crate::{
     cli::{
         args::{ChangeArgs, confirm::is_confirmed},
         failure::Failure,
-        output::{Output, joined},
+        output::{Output, counted, joined},
     },
     client::percent_encoded,
 };
@@ -59,12 +59,12 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
         return Ok(());
     }
     // The plan finds a wrong name before anything is deleted.
-    let mut outcome = args.request(true)?;
+    let mut outcome = args.request(args.choices(), true)?;
     if !args.plan {
         args.require_named_unused(&outcome)?;
         if !outcome.deleted.is_empty() {
             args.require_confirmation(&outcome)?;
-            outcome = args.request(false)?;
+            outcome = args.carry_out(outcome)?;
             args.require_named_unused(&outcome)?;
         }
     }
@@ -88,14 +88,30 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 impl DeleteArgs {
-    /// Sends a request for each name, or for each page of the chosen groups.
-    fn request(&self, is_plan: bool) -> Result<Outcome, Failure> {
-        let parameter = |name: &str, value: &String| format!("&{name}={}", percent_encoded(value));
+    /// A user who was asked has agreed to the groups of the `plan`, and not to others that match by now. `--confirm`
+    /// agrees to all that match, which takes far fewer requests.
+    fn carry_out(&self, plan: Outcome) -> Result<Outcome, Failure> {
+        if self.confirm.is_some() {
+            return self.request(self.choices(), false);
+        }
+        let names = plan.deleted.iter().map(|name| parameter("name", name));
+        let mut outcome = self.request(names.collect(), false)?;
+        outcome.in_use.extend(plan.in_use);
+        Ok(outcome)
+    }
+
+    /// Parameters that select the groups of the command line.
+    fn choices(&self) -> Vec<String> {
         let mut choices: Vec<_> = self.names.iter().map(|name| parameter("name", name)).collect();
         choices.extend(self.prefix.iter().map(|prefix| parameter("prefix", prefix)));
         choices.extend(self.all.then(|| "&all=true".to_owned()));
         choices.sort();
         choices.dedup();
+        choices
+    }
+
+    /// Sends a request for each page of each choice.
+    fn request(&self, choices: Vec<String>, is_plan: bool) -> Result<Outcome, Failure> {
         let topic: String = self.topic.iter().map(|topic| parameter("topic", topic)).collect();
         let mut outcome = Outcome::default();
         let asked = self.change.ask(async |client| {
@@ -103,7 +119,11 @@ impl DeleteArgs {
                 let mut next = Some(String::new());
                 while let Some(start) = next {
                     let query = format!("plan={is_plan}{choice}{topic}{start}");
-                    let page = client.call(endpoints::DELETE_GROUPS.query(query)).await?;
+                    let page = match client.call(endpoints::DELETE_GROUPS.query(query)).await {
+                        // The group has gone since the plan.
+                        Err(error) if !is_plan && error.code() == "unknown-group" => break,
+                        page => page?,
+                    };
                     next = page.next.map(|last| parameter("start_after", &last));
                     outcome.deleted.extend(page.deleted);
                     outcome.offsets += page.offsets;
@@ -152,7 +172,6 @@ impl DeleteArgs {
     }
 
     fn extent(&self, outcome: &Outcome) -> String {
-        let counted = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         let groups = counted(outcome.deleted.len() as u64, "group");
         let offsets = counted(outcome.offsets, "offset");
         match &self.topic {
@@ -160,6 +179,10 @@ impl DeleteArgs {
             None => format!("{groups} with {offsets}"),
         }
     }
+}
+
+fn parameter(name: &str, value: &str) -> String {
+    format!("&{name}={}", percent_encoded(value))
 }
 
 fn some_of(names: &[String]) -> String {

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use time::{Date, Month, Time, UtcOffset};
 
 /// Milliseconds since 1970 of a date of RFC 3339. It may end after the day or the minute, and without a zone it is UTC.
-pub(super) fn date_ms(text: &str) -> Option<u64> {
+#[must_use]
+pub fn date_ms(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
     let [year, month, day] = Vec::from_iter(date.split('-'))[..] else {
         return None;
@@ -20,7 +21,10 @@ pub(super) fn date_ms(text: &str) -> Option<u64> {
 }
 
 /// Checks that `number` is in milliseconds. Seconds would mean 1970, and finer units a time after all records.
-pub(super) fn checked_ms(number: u64) -> Result<u64, String> {
+///
+/// # Errors
+/// Text with the right number. It puts `prefix` before each number, as the user has to.
+pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
     // In milliseconds, the years from 1973 to 5138 have 12 to 14 digits.
     let (unit, time_ms) = match number.checked_ilog10().map_or(1, |log| log + 1) {
         9..=11 => ("seconds", number * 1_000),
@@ -29,7 +33,7 @@ pub(super) fn checked_ms(number: u64) -> Result<u64, String> {
         _ => return Ok(number),
     };
     Err(format!(
-        "@{number} seems to be in {unit}; write milliseconds, as in @{time_ms}, or a date"
+        "{prefix}{number} seems to be in {unit}; write milliseconds, as in {prefix}{time_ms}, or a date"
     ))
 }
 
@@ -99,13 +103,13 @@ mod tests {
     fn a_number_in_another_unit_is_refused_with_its_milliseconds() {
         for factor in [1, 1_000_000, 1_000_000_000] {
             assert!(
-                checked_ms(1_767_225_600 * factor)
+                checked_ms("@", 1_767_225_600 * factor)
                     .unwrap_err()
                     .contains("@1767225600000,")
             );
         }
         assert_eq!(
-            [0, 1_767_225_600_000].map(checked_ms),
+            [0, 1_767_225_600_000].map(|number| checked_ms("@", number)),
             [Ok(0), Ok(1_767_225_600_000)]
         );
     }

@@ -1,0 +1,138 @@
+//! `GET /v1/offsets/{topic}`: offsets, sizes and lag of the partitions of a topic.
+//!
+//! Leaders, replicas and groups are asked apart, each with a time limit. So an outage leaves only its own figures out.
+
+use std::{cmp::Reverse, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use rivven_cluster::{TopicId, partition::InSyncRule};
+use rivven_group::{GroupError, GroupInfo, Groups, PartitionId};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{
+    Api, Params, Prepared, answer,
+    groups::{AT_ONCE, OFFSETS_TIME, ask_leaders, lag_of, topics_of, view_as_node},
+    records,
+};
+use crate::{
+    api::{PartitionOffsetsBody, TopicGroupBody, TopicOffsetsBody},
+    error::ApiError,
+};
+
+/// Most groups that are named.
+const MAX_GROUPS: usize = 100;
+
+/// Time limit for reading all groups.
+const GROUPS_TIME: Duration = Duration::from_secs(3);
+
+pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
+    let topic = params.name()?;
+    answer(async move |api| view_as_node(&api, Box::pin(gather(Arc::clone(&api), topic))).await)
+}
+
+async fn gather(api: Arc<Api>, topic: String) -> Result<TopicOffsetsBody, ApiError> {
+    let manager = api.cluster.partitions();
+    let known = manager.assignments().topic(&topic).map(|topic| topic.id);
+    let id = match known {
+        Some(id) => id,
+        // This finds a topic that was created a moment ago, but waits for a quorum.
+        None => records::client(&api).partition(&topic, 0).await?.topic_id(),
+    };
+    let mut partitions = assignments(&api, id);
+    let is_stored = manager.assignments().effective().in_sync() != InSyncRule::LiveReplica;
+    let led = partitions.iter().filter(|of| is_stored && of.leader.is_some());
+    let led = led.map(|of| (topic.clone(), of.partition)).collect();
+    let (mut ranges, sizes) = tokio::join!(ask_leaders(&api, led), manager.sizes(id));
+    for of in &mut partitions {
+        of.bytes = sizes.get(&of.partition).copied();
+        if let Some(range) = ranges.remove(&(topic.clone(), of.partition)).flatten() {
+            of.start = Some(range.start);
+            of.end = Some(range.end);
+        }
+    }
+    add_replica_ends(&api, &topic, &mut partitions).await;
+    let body = TopicOffsetsBody {
+        topic,
+        is_stored,
+        records: partitions.iter().map(|of| of.end?.checked_sub(of.start?)).sum(),
+        bytes: partitions.iter().map(|of| of.bytes).sum(),
+        partitions,
+        groups: None,
+        more_groups: 0,
+    };
+    let complete = timeout(GROUPS_TIME, with_groups(&api, id, body.clone())).await;
+    Ok(complete.ok().and_then(Result::ok).unwrap_or(body))
+}
+
+fn assignments(api: &Api, id: TopicId) -> Vec<PartitionOffsetsBody> {
+    let map = api.cluster.partitions().assignments();
+    let partitions = map.topic_of(id).into_iter().flat_map(|topic| topic.partitions());
+    let bodies = (0..).zip(partitions).map(|(partition, of)| PartitionOffsetsBody {
+        partition,
+        leader: of.leader(),
+        replicas: of.replicas().collect(),
+        isr: of.in_sync().collect(),
+        ..PartitionOffsetsBody::default()
+    });
+    bodies.collect()
+}
+
+/// Asks the replicas of the partitions whose leaders have not answered.
+async fn add_replica_ends(api: &Api, topic: &str, partitions: &mut [PartitionOffsetsBody]) {
+    // A silent replica delays the answers of the others by `OFFSETS_TIME`.
+    let deadline = Instant::now() + OFFSETS_TIME * 5 / 4;
+    let unknown = partitions.iter_mut().filter(|of| of.end.is_none());
+    let asks: Vec<_> = unknown.map(|of| add_replica_end(api, topic, of)).collect();
+    let _ = timeout_at(deadline, stream::iter(asks).buffer_unordered(AT_ONCE).count()).await;
+}
+
+async fn add_replica_end(api: &Api, topic: &str, of: &mut PartitionOffsetsBody) {
+    let positions = Box::pin(api.cluster.partitions().positions(topic, of.partition)).await;
+    of.replica_end = positions
+        .unwrap_or_default()
+        .into_values()
+        .max()
+        .map(|best| best.offset);
+}
+
+async fn with_groups(
+    api: &Api,
+    id: TopicId,
+    mut body: TopicOffsetsBody,
+) -> Result<TopicOffsetsBody, GroupError> {
+    let map = api.cluster.partitions().assignments();
+    let rank = |group: &TopicGroupBody| Reverse((group.members > 0, group.lag));
+    let mut named = Vec::new();
+    let mut scan = Groups::from(&api.cluster).scan("");
+    while let Some(group) = scan.next().await? {
+        if group.has_left(&body.topic) || !topics_of(&group, &map).contains(&body.topic) {
+            continue;
+        }
+        let row = add_lag(group, id, &mut body.partitions);
+        named.insert(named.partition_point(|other| rank(other) <= rank(&row)), row);
+        body.more_groups += u64::from(named.len() > MAX_GROUPS);
+        named.truncate(MAX_GROUPS);
+    }
+    body.groups = Some(named);
+    Ok(body)
+}
+
+/// Notes `group` in the partitions in which it is the slowest so far, and returns its sum.
+fn add_lag(group: GroupInfo, id: TopicId, partitions: &mut [PartitionOffsetsBody]) -> TopicGroupBody {
+    let mut sum = Some(0);
+    for of in partitions {
+        let offset = group.offsets.get(&PartitionId::of(id, of.partition)).copied();
+        let range = of.start.zip(of.end).filter(|_| group.unreadable.is_none());
+        let lag = range.and_then(|(start, end)| lag_of(&(start..end), offset));
+        sum = sum.zip(lag).map(|(sum, lag)| sum + lag);
+        if lag > of.lag {
+            of.lag = lag;
+            of.slowest_group = Some(group.name.clone());
+        }
+    }
+    TopicGroupBody {
+        name: group.name,
+        members: group.members,
+        lag: sum,
+    }
+}

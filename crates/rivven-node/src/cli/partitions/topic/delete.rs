@@ -1,0 +1,88 @@
+//! `rivven-node topic delete`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use rivven_admin::{TopicOffsetsBody, internal::endpoints};
+
+use crate::{
+    cli::{
+        args::{
+            ChangeArgs,
+            confirm::{is_confirmed, is_typed},
+        },
+        failure::Failure,
+        output::{Output, counted},
+    },
+    client::percent_encoded,
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteArgs {
+    /// Names of the topics.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Do not ask, even at a terminal.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
+    if !args.yes && !out.is_json() && is_typed() {
+        for name in &args.names {
+            require_confirmation(name, &args.change)?;
+        }
+    }
+    let mut deleted = Vec::new();
+    let result = args.change.ask(async |client| {
+        for name in &args.names {
+            client.delete_topic(name).await?;
+            deleted.push(name);
+        }
+        Ok(())
+    });
+    // Those before a failure are deleted.
+    if !out.json(&BTreeMap::from([("deleted", &deleted)])) {
+        for name in &deleted {
+            out.line(format_args!("deleted {name}"));
+        }
+    }
+    result
+}
+
+fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> {
+    let endpoint = endpoints::TOPIC_OFFSETS.at(percent_encoded(name));
+    let content = change.ask(async |client| match client.call(endpoint).await {
+        Ok(topic) => Ok(content(&topic)),
+        // The deletion reports this.
+        Err(error) if error.code() == "unknown-topic" => Ok(None),
+        Err(error) if error.code() == "unknown-path" => Ok(Some("may have records".to_owned())),
+        Err(error) => Err(error),
+    })?;
+    let Some(content) = content else {
+        return Ok(());
+    };
+    let question = format!("topic {name} {content}\nType `{name}` to delete it for good: ");
+    if is_confirmed(name, None, &question)? {
+        return Ok(());
+    }
+    let message = format!("topic {name} {content}, and nothing was deleted; type its name, or give --yes");
+    Err(Failure::usage("not-confirmed", message))
+}
+
+/// Words about the records that would be lost; `None` if there are certainly none.
+fn content(topic: &TopicOffsetsBody) -> Option<String> {
+    let records = match topic.records {
+        _ if !topic.is_stored => return None,
+        Some(0) => return None,
+        Some(count) => format!("has {}", counted(count, "record")),
+        None => "may have records".to_owned(),
+    };
+    let running = topic.groups.iter().flatten().filter(|group| group.members > 0);
+    Some(match running.count() {
+        0 => records,
+        count => format!("{records} and {}", counted(count as u64, "running group")),
+    })
+}
