@@ -73,6 +73,8 @@ pub(super) enum Scenario {
     States,
     /// the same with records in `rivven-node`: each partition takes some, and none is lost, doubled or skipped by a group
     Records,
+    /// the same while the example `sales` counts the records in a state, with consumers that crash: each counts once
+    ExactlyOnce,
     /// an operator makes two mistakes, and follows the advice of `status`: no data is mixed, destroyed or lost in
     /// silence
     Mistakes,
@@ -128,6 +130,7 @@ impl Scenario {
                 Self::Nemesis
                     | Self::States
                     | Self::Records
+                    | Self::ExactlyOnce
                     | Self::Mistakes
                     | Self::AllMistakes
                     | Self::Exhaustion
@@ -147,6 +150,7 @@ impl Scenario {
             Self::Nemesis
                 | Self::States
                 | Self::Records
+                | Self::ExactlyOnce
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
@@ -183,6 +187,7 @@ impl Scenario {
                 | Self::Nemesis
                 | Self::States
                 | Self::Records
+                | Self::ExactlyOnce
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::Exhaustion
@@ -243,6 +248,7 @@ impl Scenario {
             Self::Nemesis => nemesis::random::run(context, Extra::Nothing).await,
             Self::States => nemesis::random::run(context, Extra::States).await,
             Self::Records => nemesis::random::run(context, Extra::Records).await,
+            Self::ExactlyOnce => nemesis::random::run(context, Extra::CountedRecords).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::Exhaustion => nemesis::mistakes::exhaustion(context).await,

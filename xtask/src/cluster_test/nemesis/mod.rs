@@ -6,6 +6,7 @@
 mod checker;
 pub(super) mod comparison;
 pub(super) mod etcd;
+mod exactly_once;
 mod fault;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;

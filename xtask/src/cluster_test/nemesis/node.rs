@@ -1,4 +1,4 @@
-//! Node program with the admin API, and with records and groups or with the states of a [`Release`].
+//! Node program with the admin API, and with records and groups, the states of a [`Release`], or the example `sales`.
 
 use std::{
     future::pending,
@@ -18,7 +18,7 @@ use tokio::{
 };
 use tracing_subscriber::EnvFilter;
 
-use super::states::releases::Release;
+use super::{exactly_once, states::releases::Release};
 
 /// Name of the directory of the records, which is beside the data directory.
 pub(super) const STORE: &str = "store";
@@ -98,11 +98,15 @@ async fn run(
 }
 
 async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
-    let Some(release) = Release::of_process() else {
+    let release = Release::of_process();
+    if release.is_none() && !exactly_once::is_this_program() {
         return with_records(config, dir).await;
-    };
+    }
     let listener = TcpListener::bind(config.admin.health_address).await?;
-    let cluster = release.start(config).await?;
+    let cluster = match release {
+        Some(release) => release.start(config).await?,
+        None => exactly_once::start(config).await?,
+    };
     cluster
         .tasks()
         .spawn(HealthService::new(cluster.clone()).serve(listener, pending()));

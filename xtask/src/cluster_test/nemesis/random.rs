@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     checker::Checker,
+    exactly_once,
     fault::{Fault, Injected},
     healed,
     history::{Operation, Record, TxnAnswer},
@@ -56,14 +57,16 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
     match extra {
         Extra::States => states::install(context)?,
         Extra::Records => records::enable(context)?,
+        Extra::CountedRecords => exactly_once::install(context)?,
         Extra::Nothing => {}
     }
+    let has_records = matches!(extra, Extra::Records | Extra::CountedRecords);
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
     super::start(context, lease_reads).await?;
     let duration = context.duration.unwrap_or(DEFAULT_DURATION);
     let mut schedule = Schedule::new(context.choose(u64::MAX), context.harness.ids());
-    if extra == Extra::Records {
+    if has_records {
         records::require_majority(context).await?;
     }
     let mut leader = healed(context).await?;
@@ -105,7 +108,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
     if extra == Extra::States {
         histories.extend(jobs.finish(context)?);
     }
-    if extra == Extra::Records {
+    if has_records {
         context.floor("records", stored, usize::try_from(began.elapsed().as_secs())?)?;
     }
     checker.check(&histories)?;

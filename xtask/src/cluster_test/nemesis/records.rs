@@ -22,6 +22,9 @@ const AT_ONCE: usize = 3;
 /// Time limit of an append.
 const LIMIT: Duration = Duration::from_secs(3);
 
+/// Key of all records.
+pub(super) const KEY: &str = "key";
+
 /// Partition and offset.
 type Place = (u32, u64);
 
@@ -115,7 +118,7 @@ async fn produce(log: &PartitionLog, stopped: &AtomicBool, count: &AtomicU64) ->
         let mut receipts = Vec::new();
         for number in numbers.by_ref().take(AT_ONCE) {
             let record = NewRecord::new(number.to_string())
-                .key("key")
+                .key(KEY)
                 .producer_time_ms(number);
             receipts.extend(log.submit(record).await.map(|receipt| (number, receipt)));
             tokio::task::yield_now().await;
@@ -155,7 +158,7 @@ async fn consume(
     Ok(())
 }
 
-fn number_of(record: &Record) -> Result<u64> {
+pub(super) fn number_of(record: &Record) -> Result<u64> {
     let number = std::str::from_utf8(&record.value)?.parse()?;
     ensure!(
         record.producer_time_ms == Some(number) && record.key.is_some(),

@@ -21,6 +21,7 @@ use rivven_node::client::{AdminClient, ReadLevel};
 use tokio::time::{Instant, sleep};
 
 use super::{
+    exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
     records,
     states::{self, Accounts, STATES, jobs::Jobs},
@@ -50,6 +51,8 @@ pub(in crate::cluster_test) enum Extra {
     /// The bank, the ledger and the job queue of `rivven-state`.
     States,
     Records,
+    /// Records, which the example `sales` counts in a state.
+    CountedRecords,
 }
 
 /// Running clients. They stop when this is dropped.
@@ -84,7 +87,7 @@ impl Workload {
         let counters = match extra {
             Extra::Nothing => 0,
             Extra::States => STATES,
-            Extra::Records => usize::try_from(PARTITIONS)?,
+            Extra::Records | Extra::CountedRecords => usize::try_from(PARTITIONS)?,
         };
         let shared = Arc::new(Shared {
             began: Instant::now(),
@@ -176,6 +179,9 @@ impl Shared {
         let records = async {
             match (self.extra, self.commands.last()) {
                 (Extra::Records, _) => Box::pin(records::run(&client, &self.stopped, &self.commands)).await,
+                (Extra::CountedRecords, _) => {
+                    Box::pin(exactly_once::run(&client, &self.stopped, &self.commands)).await
+                }
                 (Extra::States, Some(puts)) => Box::pin(self.jobs.run(&client, &self.stopped, puts))
                     .await
                     .map(|()| 0),
