@@ -254,7 +254,9 @@ async fn a_front_serves_consumers_step_by_step() {
     let (first, offsets) = join(&group, &ann, 200).await;
     let (waiting, _) = join(&group, &bob, 200).await;
     let kept = poll(&group, &ann, first, 100).await;
-    assert_eq!(group.describe().await.unwrap()[1].revoking.len(), 100);
+    let described = group.describe().await.unwrap().remove(1);
+    assert_eq!(described.revoking.len(), 100);
+    assert_eq!(described.host, Some(format!("node {}", node.node_id())));
     group.commit(&ann, first, &offsets).await.unwrap();
     assert_eq!(group.offsets().await.unwrap().len(), 200);
     assert_eq!(

@@ -35,7 +35,7 @@ use crate::{
 pub(super) const AT_ONCE: usize = 64;
 
 /// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
-pub(super) const OFFSETS_TIME: Duration = Duration::from_secs(2);
+const OFFSETS_TIME: Duration = Duration::from_secs(2);
 
 /// Runs a read as this node, for a caller who may see the cluster, but not its keys and topics. Nothing that writes may
 /// run like this, since it would escape the quotas of the caller. The work ends if the caller goes away.

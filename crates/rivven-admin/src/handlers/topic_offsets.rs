@@ -2,16 +2,16 @@
 //!
 //! Leaders, replicas and groups are asked apart, each with a time limit. So an outage leaves only its own figures out.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use rivven_cluster::{TopicId, partition::InSyncRule};
 use rivven_group::{GroupError, GroupInfo, Groups, PartitionId};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::{
     Api, Params, Prepared, answer,
-    groups::{AT_ONCE, OFFSETS_TIME, ask_leaders, lag_of, topics_of, view_as_node},
+    groups::{AT_ONCE, ask_leaders, lag_of, topics_of, view_as_node},
     records,
 };
 use crate::{
@@ -22,8 +22,8 @@ use crate::{
 /// Most groups that are named.
 const MAX_GROUPS: usize = 100;
 
-/// Time limit for reading all groups.
-const GROUPS_TIME: Duration = Duration::from_secs(3);
+/// Time limit for the groups and the replicas, which are asked after the leaders. A silent replica takes 2 s of it.
+const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
     let topic = params.name()?;
@@ -32,12 +32,7 @@ pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
 
 async fn gather(api: Arc<Api>, topic: String) -> Result<TopicOffsetsBody, ApiError> {
     let manager = api.cluster.partitions();
-    let known = manager.assignments().topic(&topic).map(|topic| topic.id);
-    let id = match known {
-        Some(id) => id,
-        // This finds a topic that was created a moment ago, but waits for a quorum.
-        None => records::client(&api).partition(&topic, 0).await?.topic_id(),
-    };
+    let id = records::client(&api).partition(&topic, 0).await?.topic_id();
     let mut partitions = assignments(&api, id);
     let is_stored = manager.assignments().effective().in_sync() != InSyncRule::LiveReplica;
     let led = partitions.iter().filter(|of| is_stored && of.leader.is_some());
@@ -50,7 +45,6 @@ async fn gather(api: Arc<Api>, topic: String) -> Result<TopicOffsetsBody, ApiErr
             of.end = Some(range.end);
         }
     }
-    add_replica_ends(&api, &topic, &mut partitions).await;
     let body = TopicOffsetsBody {
         topic,
         is_stored,
@@ -60,8 +54,13 @@ async fn gather(api: Arc<Api>, topic: String) -> Result<TopicOffsetsBody, ApiErr
         groups: None,
         more_groups: 0,
     };
-    let complete = timeout(GROUPS_TIME, with_groups(&api, id, body.clone())).await;
-    Ok(complete.ok().and_then(Result::ok).unwrap_or(body))
+    let complete = timeout(SECOND_STEP_TIME, with_groups(&api, id, body.clone()));
+    let (complete, mut ends) = tokio::join!(complete, replica_ends(&api, &body));
+    let mut body = complete.ok().and_then(Result::ok).unwrap_or(body);
+    for of in &mut body.partitions {
+        of.replica_end = ends.remove(&of.partition).flatten();
+    }
+    Ok(body)
 }
 
 fn assignments(api: &Api, id: TopicId) -> Vec<PartitionOffsetsBody> {
@@ -77,22 +76,22 @@ fn assignments(api: &Api, id: TopicId) -> Vec<PartitionOffsetsBody> {
     bodies.collect()
 }
 
-/// Asks the replicas of the partitions whose leaders have not answered.
-async fn add_replica_ends(api: &Api, topic: &str, partitions: &mut [PartitionOffsetsBody]) {
-    // A silent replica delays the answers of the others by `OFFSETS_TIME`.
-    let deadline = Instant::now() + OFFSETS_TIME * 5 / 4;
-    let unknown = partitions.iter_mut().filter(|of| of.end.is_none());
-    let asks: Vec<_> = unknown.map(|of| add_replica_end(api, topic, of)).collect();
-    let _ = timeout_at(deadline, stream::iter(asks).buffer_unordered(AT_ONCE).count()).await;
-}
-
-async fn add_replica_end(api: &Api, topic: &str, of: &mut PartitionOffsetsBody) {
-    let positions = Box::pin(api.cluster.partitions().positions(topic, of.partition)).await;
-    of.replica_end = positions
-        .unwrap_or_default()
-        .into_values()
-        .max()
-        .map(|best| best.offset);
+/// End of the best replica of each partition whose leader has not answered.
+async fn replica_ends(api: &Api, body: &TopicOffsetsBody) -> BTreeMap<u32, Option<u64>> {
+    let unknown = body
+        .partitions
+        .iter()
+        .filter(|of| body.is_stored && of.end.is_none());
+    let numbers: Vec<u32> = unknown.map(|of| of.partition).collect();
+    let asks = stream::iter(numbers).map(|number| async move {
+        let positions = api.cluster.partitions().positions(&body.topic, number).await;
+        let best = positions.unwrap_or_default().into_values().max();
+        (number, best.map(|best| best.offset))
+    });
+    asks.buffer_unordered(AT_ONCE)
+        .take_until(sleep(SECOND_STEP_TIME))
+        .collect()
+        .await
 }
 
 async fn with_groups(
