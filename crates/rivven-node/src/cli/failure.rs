@@ -212,7 +212,13 @@ impl From<ConnectError> for Failure {
         } else {
             FailureKind::Runtime
         };
-        Self::new(kind, error.code(), error)
+        let tunnel = match error {
+            ConnectError::Connect(_) if error.code() == "no-node-answered" => {
+                ". A TCP tunnel or load balancer needs --carrier tcp"
+            }
+            _ => "",
+        };
+        Self::new(kind, error.code(), format!("{error}{tunnel}"))
     }
 }
 

@@ -52,13 +52,23 @@ struct Nemesis {
     further_failures: usize,
 }
 
+/// Gives the workload a client over TCP too.
+fn enable_tcp(context: &Context<'_>) -> anyhow::Result<()> {
+    context.harness.ids().into_iter().try_for_each(|node| {
+        context.harness.configure(node, |config| {
+            config.tcp_clients = Some(true);
+            Ok(())
+        })
+    })
+}
+
 /// With states, the nodes are upgraded at the end.
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra) -> anyhow::Result<()> {
     match extra {
         Extra::States => states::install(context)?,
         Extra::Records => records::enable(context)?,
         Extra::CountedRecords => exactly_once::install(context)?,
-        Extra::Nothing => {}
+        Extra::Nothing => enable_tcp(context)?,
     }
     let has_records = matches!(extra, Extra::Records | Extra::CountedRecords);
     let checker = Checker::build(context.root)?;

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rivven_admin::CreateTokenBody;
 use rivven_cluster::{
-    Client, ClientConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome, WriteError,
+    Client, ClientConfig, ClusterConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome,
+    WriteError, transport::Carrier,
 };
 use rivven_node::client::{AdminClient, ReadLevel};
 use tokio::time::{Instant, sleep};
@@ -120,13 +121,15 @@ impl Workload {
             http.push(client.with_token(&token).with_timeout(LIMIT));
         }
         let config = ClientConfig::new(&shell.tls_dir, addresses);
+        let has_tcp =
+            ClusterConfig::from_yaml_file(&context.harness.node(1)?.spec().config)?.tcp_clients == Some(true);
         let workers = Arc::clone(&shared);
         let thread = thread::Builder::new().name("workload".into()).spawn(move || {
             shell.host.inside(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread()
                     .enable_all()
                     .build()?;
-                Ok(runtime.block_on(workers.run(config, http)))
+                Ok(runtime.block_on(workers.run(config, has_tcp, http)))
             })?
         });
         let thread = Some(thread?);
@@ -166,9 +169,20 @@ impl Drop for Workload {
 }
 
 impl Shared {
-    async fn run(&self, config: ClientConfig, http: Vec<AdminClient>) -> anyhow::Result<usize> {
-        let client = Client::connect(config).await?;
-        let remote = (0..REMOTE_WORKERS).map(|_| Access::Remote(client.kv().with_timeout(LIMIT)));
+    async fn run(
+        &self,
+        mut config: ClientConfig,
+        has_tcp: bool,
+        http: Vec<AdminClient>,
+    ) -> anyhow::Result<usize> {
+        let client = Client::connect(config.clone()).await?;
+        config.carrier = Carrier::Tcp;
+        let over_tcp = match has_tcp {
+            true => Some(Client::connect(config).await?),
+            false => None,
+        };
+        let clients = (0..REMOTE_WORKERS).map(|_| &client).chain(&over_tcp);
+        let remote = clients.map(|client| Access::Remote(client.kv().with_timeout(LIMIT)));
         let http = http.into_iter().map(|client| Access::Http(Box::new(client)));
         let states = Accounts::both(&client, LIMIT)?;
         let of_states = (1..)
@@ -197,6 +211,11 @@ impl Shared {
                 commands
             )))
         );
+        if let Some(client) = &over_tcp {
+            let put = client.kv().put("after the faults", "").await;
+            put.context("the client over TCP has not recovered")?;
+            client.shutdown().await;
+        }
         // These reads find writes that were lost long after their pair was last used.
         let pairs: Vec<u64> = self.histories().keys().copied().collect();
         for (pair, key) in pairs.into_iter().flat_map(|pair| [(pair, 0), (pair, 1)]) {
