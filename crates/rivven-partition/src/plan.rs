@@ -4,6 +4,7 @@ mod amounts;
 mod draft;
 mod layout;
 mod leaders;
+mod options;
 pub(super) mod progress;
 mod quota;
 mod relief;
@@ -33,7 +34,7 @@ use crate::{
     settings::policy::Liveness,
 };
 
-pub use self::layout::PlanOptions;
+pub use self::options::PlanOptions;
 
 /// Planned partition moves, with their cost and effect. Computing a plan changes nothing.
 ///

@@ -1,6 +1,6 @@
 //! Quotas of preferred leaders.
 
-use super::layout::{Layout, Role};
+use super::{layout::Layout, options::Role};
 use crate::place::apportion::{Part, apportion};
 
 /// Leader quota per slot, limited by the number of partitions that each node could lead.

@@ -1,0 +1,57 @@
+//! [`PlanOptions`], and what they mean for a node and a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivven_types::NodeId;
+
+use crate::{
+    Effective, Node, NodeStatus, PartitionMap, Topic, TopicId, ZoneRule, settings::policy::Liveness,
+};
+
+/// Options of a rebalance plan: nodes to drain, and partitions to leave unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlanOptions {
+    /// Nodes to drain. Removed nodes and those of weight 0 are always drained.
+    pub exclude: BTreeSet<NodeId>,
+    /// Whether to drain nodes that are down too. Otherwise they keep their replicas.
+    pub replace_down: bool,
+    /// Partitions to leave unchanged.
+    pub pins: BTreeSet<(TopicId, u32)>,
+    /// Topics to leave unchanged.
+    pub pinned_topics: BTreeSet<TopicId>,
+    /// Zone rule that overrides the settings of cluster and topics.
+    pub zones: Option<ZoneRule>,
+}
+
+/// Role of a node in a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Gets its share of replicas.
+    Recipient,
+    /// Keeps its replicas and gets no new ones.
+    Frozen,
+    /// Loses all replicas.
+    Drained,
+}
+
+pub(super) fn zone_rule(map: &PartitionMap, topic: &Topic, options: &PlanOptions) -> ZoneRule {
+    let effective = Effective {
+        topic: Some(&topic.settings),
+        cluster: map.settings(),
+    };
+    options.zones.unwrap_or_else(|| effective.zones())
+}
+
+pub(super) fn role(node: &Node, members: &BTreeMap<NodeId, Liveness>, options: &PlanOptions) -> Role {
+    let life = members.get(&node.id()).copied().unwrap_or(Liveness::Unknown);
+    if node.status == NodeStatus::Removed || node.weight() == 0 || options.exclude.contains(&node.id()) {
+        return Role::Drained;
+    }
+    match (life, node.status) {
+        (Liveness::Alive, NodeStatus::Joining | NodeStatus::Active | NodeStatus::Down) => Role::Recipient,
+        (Liveness::Dead | Liveness::Left, _) if options.replace_down => Role::Drained,
+        (Liveness::Alive | Liveness::Suspect | Liveness::Unknown | Liveness::Dead | Liveness::Left, _) => {
+            Role::Frozen
+        }
+    }
+}
