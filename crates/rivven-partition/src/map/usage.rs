@@ -116,6 +116,17 @@ impl Usage {
         self.topics.get(&topic).map_or(&[], Vec::as_slice)
     }
 
+    /// Like [`Self::topic`], but faster for many topics, which must be asked for in ascending order.
+    pub(crate) fn topics_in_order<'a>(&'a self) -> impl FnMut(TopicId) -> &'a [ReplicaLoad] {
+        let mut reported = self.topics.iter().peekable();
+        move |topic| {
+            while reported.next_if(|(id, _)| **id < topic).is_some() {}
+            reported
+                .next_if(|(id, _)| **id == topic)
+                .map_or(&[], |(_, loads)| loads)
+        }
+    }
+
     pub(crate) fn bytes(&self, topic: TopicId, number: u32) -> u64 {
         self.topic(topic)
             .get(number as usize)

@@ -1,5 +1,7 @@
 //! [`Draft`]: a plan in the making, with the bytes, the traffic and the room that it leaves to each node.
 
+use std::hint::black_box;
+
 use rivven_types::NodeId;
 
 use super::{
@@ -44,17 +46,11 @@ pub(super) struct Topic<'a> {
 impl<'a> Topic<'a> {
     /// Topics of `spans`, which are ascending.
     pub(super) fn all(spans: &'a [Span], usage: &'a Usage) -> Vec<Self> {
-        let mut reported = usage.topics.iter().peekable();
-        let with_loads = |span: &'a Span| {
-            while reported.next_if(|(id, _)| **id < span.id).is_some() {}
-            Self::new(
-                span,
-                reported
-                    .next_if(|(id, _)| **id == span.id)
-                    .map_or(&[], |(_, loads)| loads),
-            )
-        };
-        spans.iter().map(with_loads).collect()
+        let mut loads_of = usage.topics_in_order();
+        spans
+            .iter()
+            .map(|span| Self::new(span, loads_of(span.id)))
+            .collect()
     }
 
     fn new(span: &'a Span, loads: &'a [ReplicaLoad]) -> Self {
@@ -266,6 +262,7 @@ impl Draft {
             .add(slot, sign * load.bytes_per_second as f64);
     }
 
+    #[inline]
     pub(super) fn load(&self, topic: &Topic<'_>, at: usize) -> ReplicaLoad {
         if topic.loads.is_empty() {
             return ReplicaLoad::default();
@@ -280,6 +277,7 @@ impl Draft {
         topic.load(self.layout.number(at))
     }
 
+    #[inline]
     pub(super) fn holder(&self, place: Place) -> Slot {
         self.layout
             .set(place.at)
@@ -289,8 +287,25 @@ impl Draft {
     }
 
     /// Whether a node needs a copy to hold a place.
+    #[inline]
     pub(super) fn is_copy(&self, place: Place, slot: Slot) -> bool {
         !self.layout.before(place.at).contains(&slot)
+    }
+
+    /// Loads the sizes and replicas of small `topics` into the cache. Topics in the order of their sizes are scattered in
+    /// memory, and only in a loop this short does the processor wait for several at once.
+    pub(super) fn prefetch(&self, topics: &[&Topic<'_>]) {
+        for topic in topics {
+            for number in [0, topic.loads.len() / 2, topic.loads.len().saturating_sub(1)] {
+                black_box(topic.loads.get(number).copied());
+            }
+        }
+        for topic in topics {
+            for at in [topic.span.free.start, topic.span.free.end.saturating_sub(1)] {
+                black_box(self.layout.set(at).first().copied());
+                black_box(self.layout.before(at).first().copied());
+            }
+        }
     }
 
     pub(super) fn has_room(&self, slot: Slot) -> bool {
@@ -298,6 +313,7 @@ impl Draft {
     }
 
     /// Whether the zone rule and its room let the recipient `to` take a place.
+    #[inline]
     pub(super) fn fits(&self, topic: &Topic<'_>, place: Place, to: Slot) -> bool {
         self.layout.fits(place.at, place.position, to)
             && (self.room.of(to) > self.load(topic, place.at).bytes as f64 || !self.is_copy(place, to))

@@ -47,6 +47,9 @@ pub(super) struct Span {
     pub(super) spares: f64,
 }
 
+/// Number of topics that are loaded into the cache together.
+pub(super) const PREFETCHED_TOPICS: usize = 64;
+
 /// Marker for a vacant replica position.
 pub(super) const VACANT: Slot = Slot::MAX;
 
@@ -74,6 +77,7 @@ pub(super) struct Layout {
     pub(super) fixed_leaders: Vec<u64>,
     /// Replicas per slot, without those removed from overfull zones.
     held: Vec<u64>,
+    loads: Loads,
     /// [`Span::spares`] of the topic that is being added.
     spares: usize,
     /// Nodes that can take replicas.
@@ -83,12 +87,14 @@ pub(super) struct Layout {
 }
 
 /// Replicas and preferred leaders per slot.
+#[derive(Clone, Default)]
 pub(super) struct Loads {
     pub(super) replicas: Vec<u64>,
     pub(super) leaders: Vec<u64>,
 }
 
 impl Layout {
+    #[inline]
     pub(super) fn host(&self, slot: Slot) -> Host {
         const NOBODY: Host = Host {
             role: Role::Frozen,
@@ -99,6 +105,7 @@ impl Layout {
         self.hosts.get(usize::from(slot)).copied().unwrap_or(NOBODY)
     }
 
+    #[inline]
     pub(super) fn is_recipient(&self, slot: Slot) -> bool {
         self.host(slot).role == Role::Recipient
     }
@@ -111,6 +118,7 @@ impl Layout {
         self.keys.len()
     }
 
+    #[inline]
     fn range(ends: &[u32], at: usize) -> Range<usize> {
         let end = |at: usize| ends.get(at).map_or(0, |end| *end as usize);
         let start = if at == 0 { 0 } else { end(at - 1) };
@@ -118,42 +126,57 @@ impl Layout {
     }
 
     /// Planned replicas of partition `at`.
+    #[inline]
     pub(super) fn set(&self, at: usize) -> &[Slot] {
         self.is.get(Self::range(&self.is_ends, at)).unwrap_or_default()
     }
 
-    pub(super) fn set_mut(&mut self, at: usize) -> &mut [Slot] {
+    fn set_mut(&mut self, at: usize) -> &mut [Slot] {
         let range = Self::range(&self.is_ends, at);
         self.is.get_mut(range).unwrap_or_default()
     }
 
     /// Current replicas of partition `at`.
+    #[inline]
     pub(super) fn before(&self, at: usize) -> &[Slot] {
         self.was.get(Self::range(&self.was_ends, at)).unwrap_or_default()
     }
 
-    /// Whether `slot` can take `position` in partition `at`.
+    /// Whether `slot` can take `position` in partition `at`: it has no replica of it, and its zone has room.
+    #[inline]
     pub(super) fn fits(&self, at: usize, position: usize, slot: Slot) -> bool {
-        let set = self.set(at);
-        self.zone_fits(at, position, self.host(slot).zone) && !set.contains(&slot)
-    }
-
-    /// Whether the zone rule permits a node of `zone` at `position` in partition `at`.
-    fn zone_fits(&self, at: usize, position: usize, zone: u16) -> bool {
-        let level = self.levels.get(at).copied().unwrap_or(1);
-        let others = self
-            .set(at)
-            .iter()
-            .enumerate()
-            .filter(|(other, _)| *other != position);
-        let crowd = others.filter(|(_, slot)| self.in_zone(**slot, zone)).count();
-        crowd < usize::from(level)
+        let zone = self.host(slot).zone;
+        let mut crowd = 0;
+        for (other, holder) in self.set(at).iter().enumerate() {
+            if *holder == slot {
+                return false;
+            }
+            crowd += u8::from(other != position && self.in_zone(*holder, zone));
+        }
+        crowd == 0 || crowd < self.levels.get(at).copied().unwrap_or(1)
     }
 
     /// Assigns `position` in partition `at` to `slot`; returns the previous node.
     pub(super) fn put(&mut self, at: usize, position: usize, slot: Slot) -> Slot {
         let there = self.set_mut(at).get_mut(position);
-        there.map_or(VACANT, |there| std::mem::replace(there, slot))
+        let Some(previous) = there.map(|there| std::mem::replace(there, slot)) else {
+            return VACANT;
+        };
+        transfer(&mut self.loads.replicas, previous, slot);
+        if position == 0 {
+            transfer(&mut self.loads.leaders, previous, slot);
+        }
+        previous
+    }
+
+    /// Makes the replica at `position` the preferred leader of partition `at`.
+    pub(super) fn prefer(&mut self, at: usize, position: usize) {
+        if let Ok([leader, next]) = self.set_mut(at).get_disjoint_mut([0, position]) {
+            let from = *leader;
+            let to = *next;
+            std::mem::swap(leader, next);
+            transfer(&mut self.loads.leaders, from, to);
+        }
     }
 
     /// Planned replicas of all partitions, in order.
@@ -163,6 +186,10 @@ impl Layout {
 
     /// Planned loads of all nodes, including partitions that the plan must not change.
     pub(super) fn loads(&self) -> Loads {
+        self.loads.clone()
+    }
+
+    fn count_loads(&mut self) {
         let mut loads = Loads {
             replicas: self.fixed.clone(),
             leaders: self.fixed_leaders.clone(),
@@ -172,7 +199,7 @@ impl Layout {
         self.sets()
             .filter_map(<[Slot]>::first)
             .for_each(|leader| add(&mut loads.leaders, *leader));
-        loads
+        self.loads = loads;
     }
 
     /// Whether any node is frozen.
@@ -228,6 +255,7 @@ impl Layout {
     pub(super) fn keep_all(&mut self) {
         self.is.clone_from(&self.was);
         self.is_ends.clone_from(&self.was_ends);
+        self.count_loads();
     }
 
     /// Removes the positions that no node can take. The state refuses a target with a removed node, so a partition that
@@ -249,6 +277,7 @@ impl Layout {
         }
         self.is = is;
         self.is_ends = ends;
+        self.count_loads();
     }
 
     pub(super) fn has_removed(&self, set: &[Slot]) -> bool {
@@ -283,15 +312,21 @@ impl Layout {
         }
     }
 
-    /// Indexes of all partitions, ordered so that consecutive ones belong to different topics.
+    /// Indexes of all partitions, ordered so that the first ones are spread over the topics. A layout that exceeds the
+    /// cache is read in short runs of neighbours.
     pub(super) fn strided(&self) -> impl Iterator<Item = usize> + use<> {
         let count = self.len();
-        (0..STRIDE).flat_map(move |first| (first..count).step_by(STRIDE))
+        let run = 1 + count / CACHED_PARTITIONS;
+        let starts = (0..STRIDE).flat_map(move |first| (first * run..count).step_by(STRIDE * run));
+        starts.flat_map(move |start| start..count.min(start + run))
     }
 }
 
 /// Step width of [`Layout::strided`]. Prime, so that it visits all partition numbers of topics with round sizes.
 const STRIDE: usize = 61;
+
+/// Number of partitions whose replicas fit into the cache of a core.
+const CACHED_PARTITIONS: usize = 1 << 16;
 
 /// Parts of a list that belong to `partitions`.
 fn slices<'a>(
@@ -311,4 +346,11 @@ pub(super) fn add(counts: &mut [u64], slot: Slot) {
     if let Some(count) = counts.get_mut(usize::from(slot)) {
         *count += 1;
     }
+}
+
+fn transfer(counts: &mut [u64], from: Slot, to: Slot) {
+    if let Some(count) = counts.get_mut(usize::from(from)) {
+        *count -= 1;
+    }
+    add(counts, to);
 }

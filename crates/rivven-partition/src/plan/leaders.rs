@@ -78,8 +78,7 @@ impl LeaderShares {
             return;
         }
         for at in layout.strided() {
-            let set = layout.set_mut(at);
-            let Some((leader, others)) = set.split_first_mut() else {
+            let Some((leader, others)) = layout.set(at).split_first() else {
                 continue;
             };
             let Some(more) = self
@@ -90,7 +89,7 @@ impl LeaderShares {
                 continue;
             };
             let lack = |slot: &Slot| self.lacks.get(usize::from(*slot)).copied().unwrap_or(0);
-            let Some(next) = others.iter_mut().max_by_key(|slot| lack(slot)) else {
+            let Some((position, next)) = (1..).zip(others).max_by_key(|(_, slot)| lack(slot)) else {
                 continue;
             };
             let Some(lack) = self.lacks.get_mut(usize::from(*next)).filter(|lack| **lack > 0) else {
@@ -99,7 +98,7 @@ impl LeaderShares {
             *lack -= 1;
             *more -= 1;
             self.lacking -= 1;
-            std::mem::swap(leader, next);
+            layout.prefer(at, position);
             if self.lacking == 0 {
                 return;
             }
@@ -215,9 +214,9 @@ impl LeaderShares {
         path: &[(usize, Slot)],
     ) {
         for (at, recipient) in path {
-            let set = layout.set_mut(*at);
+            let set = layout.set(*at);
             if let Some(position) = set.iter().position(|slot| slot == recipient) {
-                set.swap(0, position);
+                layout.prefer(*at, position);
             }
             if let Some(led) = led.get_mut(usize::from(*recipient)) {
                 led.push(u32::try_from(*at).unwrap_or(u32::MAX));
@@ -256,7 +255,7 @@ fn prefer_recipients(layout: &mut Layout) -> (Vec<u64>, u64) {
         };
         total += 1;
         set.iter().for_each(|slot| add(&mut could, *slot));
-        layout.set_mut(at).swap(0, recipient);
+        layout.prefer(at, recipient);
     }
     (could, total)
 }

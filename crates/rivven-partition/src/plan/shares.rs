@@ -129,6 +129,11 @@ impl Shares {
             .map_or(0.0, |class| class.fractions.of(slot) * span.replicas)
     }
 
+    /// Fraction of a topic that each slot should hold.
+    pub(super) fn fractions(&self, span: &Span) -> &[f64] {
+        self.0.get(span.shape).map_or(&[], |class| &class.fractions.0)
+    }
+
     /// Whether some node must hold a replica of the topic. Otherwise only its holders can have an uneven count.
     pub(super) fn is_wide(&self, span: &Span) -> bool {
         let class = self.0.get(span.shape);

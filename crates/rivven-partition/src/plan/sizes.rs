@@ -68,10 +68,11 @@ pub(super) struct Copies {
 pub(super) fn of(draft: &Draft, map: &PartitionMap, usage: &Usage, copies: &[Copies]) -> PlanSizes {
     let mut sizes = PlanSizes::default();
     let mut sent = PerNode::zeros(&draft.layout);
+    let mut loads_of = usage.topics_in_order();
     for of_topic in copies.chunk_by(|one, next| one.key.topic() == next.key.topic()) {
         let loads = of_topic
             .first()
-            .map_or(&[][..], |copy| usage.topic(copy.key.topic()));
+            .map_or(&[][..], |copy| loads_of(copy.key.topic()));
         for copy in of_topic {
             let load = loads.get(copy.key.partition() as usize);
             let bytes = load.map_or(0, |load| load.bytes.saturating_mul(copy.count.into()));

@@ -4,18 +4,19 @@
 //! leaves a choice, the gaps over all topics decide, so that the later stages have little to move.
 
 mod chain;
+mod forecast;
 mod ranking;
 
 use std::collections::VecDeque;
 
-use self::{chain::Search, ranking::Ranking};
+use self::{chain::Search, forecast::Forecast, ranking::Ranking};
 use super::{
     draft::{Draft, Effort, Place, Topic},
-    layout::VACANT,
+    layout::{PREFETCHED_TOPICS, VACANT},
     shares::{
-        EPSILON, PerNode,
+        EPSILON,
         Urgency::{self, May, Must},
-        excess, whole,
+        whole,
     },
     tally::Tally,
 };
@@ -52,8 +53,8 @@ pub(super) struct Outcome {
 }
 
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], unit: Unit) -> Outcome {
-    let mut tally = Tally::new(&draft.layout);
-    let forecast = Forecast::new(draft, &mut tally, topics, unit);
+    let tally = Tally::new(&draft.layout);
+    let forecast = Forecast::new(draft, topics, unit);
     let mut spreader = Spreader {
         ranking: Ranking::new(forecast.gaps, &draft.layout.recipients),
         direct_effort: Effort::new(&draft.layout, DIRECT_STEPS),
@@ -63,73 +64,14 @@ pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], unit: Unit) -> Outcom
         tally,
         unit,
     };
+    let mut stuck = 0;
+    for topics in forecast.uneven.chunks(PREFETCHED_TOPICS) {
+        spreader.draft.prefetch(topics);
+        stuck += topics.iter().map(|topic| spreader.spread(topic)).sum::<u64>();
+    }
     Outcome {
         lower_bound: whole(forecast.copies),
-        stuck: forecast
-            .uneven
-            .into_iter()
-            .map(|topic| spreader.spread(topic))
-            .sum(),
-    }
-}
-
-/// Effect of the moves that the topics leave no choice about.
-struct Forecast<'a> {
-    uneven: Vec<&'a Topic<'a>>,
-    /// Gaps over all topics once each node has given and taken what it must.
-    gaps: PerNode,
-    copies: f64,
-}
-
-impl<'a> Forecast<'a> {
-    fn new(draft: &Draft, tally: &mut Tally, topics: &'a [Topic<'a>], unit: Unit) -> Self {
-        let shares = topics
-            .iter()
-            .map(|topic| (topic.span.shape, -unit.of(topic) * topic.span.replicas));
-        let mut gaps = draft.shares.distribute(&draft.layout, shares);
-        let mut uneven = Vec::new();
-        let mut copies = 0.0;
-        let mut all_given = 0.0;
-        let mut all_taken = 0.0;
-        for topic in topics {
-            tally.count(draft, topic);
-            let vacancies = f64::from(tally.vacancies);
-            let mut given = vacancies;
-            let mut taken = 0.0;
-            for slot in tally.nodes() {
-                let is_pinned = topic.span.free.is_empty();
-                let gap = if is_pinned {
-                    0.0
-                } else {
-                    tally.gap(draft, topic, *slot)
-                };
-                if !Must.gives(gap.abs()) {
-                    gaps.add(*slot, tally.held(*slot) * unit.of(topic));
-                    continue;
-                }
-                given += excess(gap);
-                taken += excess(-gap);
-                gaps.add(
-                    *slot,
-                    (tally.held(*slot) - excess(gap) + excess(-gap)) * unit.of(topic),
-                );
-            }
-            if given + taken > 0.0 {
-                uneven.push(topic);
-            }
-            // A recipient takes a spare replica back without a copy.
-            copies += vacancies.max(given.max(taken) - topic.span.spares);
-            all_given += given - topic.span.spares;
-            all_taken += taken - topic.span.spares;
-        }
-        if unit == Unit::Replicas {
-            for slot in &draft.layout.recipients {
-                all_given += excess(gaps.of(*slot));
-                all_taken += excess(-gaps.of(*slot));
-            }
-        }
-        let copies = all_given.max(all_taken).max(copies);
-        Self { uneven, gaps, copies }
+        stuck,
     }
 }
 
@@ -152,12 +94,7 @@ impl Spreader<'_> {
         if topic.span.spares > 0.0 {
             self.choose_spares(topic);
         }
-        let nodes = || [VACANT].iter().chain(self.tally.nodes()).copied();
-        let mut crowded: Vec<Slot> = nodes()
-            .filter(|slot| Must.gives(self.gap(topic, *slot)))
-            .collect();
-        let lacking = nodes().filter(|slot| Must.takes(self.gap(topic, *slot)) && self.draft.has_room(*slot));
-        self.lacking = lacking.collect();
+        let mut crowded = self.find_uneven(topic);
         for (giver, taker) in [(Must, Must), (Must, May), (May, Must)] {
             if self.has_work(topic, &mut crowded, giver, taker) {
                 match giver {
@@ -193,6 +130,21 @@ impl Spreader<'_> {
         } else {
             self.fill_anyhow(topic)
         }
+    }
+
+    /// Lists the nodes that must take replicas, and returns those that must give some.
+    fn find_uneven(&mut self, topic: &Topic<'_>) -> Vec<Slot> {
+        let mut crowded = Vec::from_iter((self.tally.vacancies > 0).then_some(VACANT));
+        self.lacking.clear();
+        for slot in self.tally.nodes().iter().copied() {
+            let gap = self.tally.gap(self.draft, topic, slot);
+            if Must.gives(gap) {
+                crowded.push(slot);
+            } else if Must.takes(gap) && self.draft.has_room(slot) {
+                self.lacking.push_back(slot);
+            }
+        }
+        crowded
     }
 
     /// Where a partition or a zone has a replica too many, lets the node with the most of the topic lose it.

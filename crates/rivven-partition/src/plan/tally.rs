@@ -94,6 +94,7 @@ impl Tally {
         self.places.get(usize::from(slot)).unwrap_or(&self.vacant_places)
     }
 
+    #[inline]
     pub(super) fn held(&self, slot: Slot) -> f64 {
         self.counts
             .get(usize::from(slot))
@@ -103,6 +104,7 @@ impl Tally {
     }
 
     /// Gap of a recipient. The vacancies count as a node without a share, and all other nodes as even.
+    #[inline]
     pub(super) fn gap(&self, draft: &Draft, topic: &Topic<'_>, slot: Slot) -> f64 {
         if slot != VACANT && !draft.layout.is_recipient(slot) {
             return 0.0;

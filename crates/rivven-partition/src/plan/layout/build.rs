@@ -1,18 +1,21 @@
 //! Reads a [`Layout`] from the map. A replica that cannot stay where it is becomes a vacancy.
 
-use std::{cmp::Ordering, collections::BTreeMap, rc::Rc};
+use std::{cmp::Ordering, collections::BTreeMap, hint::black_box, rc::Rc};
 
 use rivven_types::NodeId;
 
-use super::{Fixed, Host, Layout, Shape, Span, VACANT, add};
+use super::{Fixed, Host, Layout, Loads, PREFETCHED_TOPICS, Shape, Span, VACANT, add};
 use crate::{
-    MAX_REPLICATION_FACTOR, NodeStatus, PartitionError, PartitionMap, ZoneRule,
+    MAX_REPLICATION_FACTOR, NodeStatus, PartitionError, PartitionMap, Topic, ZoneRule,
     cell::{Cell, Replica, Slot},
     ids::PartitionKey,
     place::quota::spread_level,
     plan::options::{PlanOptions, Role, role, zone_rule},
     settings::policy::Liveness,
 };
+
+/// Number of partitions of a topic that are loaded into the cache ahead. The processor foresees the others.
+const PREFETCHED_PARTITIONS: u32 = 8;
 
 impl Layout {
     pub(in crate::plan) fn new(
@@ -53,6 +56,7 @@ impl Layout {
             recipients: zones.concat(),
             shapes: Vec::new(),
             spares: 0,
+            loads: Loads::default(),
             spans: Rc::default(),
             hosts,
             zones,
@@ -66,6 +70,7 @@ impl Layout {
             changed: Vec::new(),
         };
         layout.fill(map, options, available);
+        layout.count_loads();
         Ok(layout)
     }
 
@@ -76,7 +81,8 @@ impl Layout {
         let preferred: Vec<usize> = factors.map(|factor| spread_level(&sizes, factor)).collect();
         let mut spans = Vec::with_capacity(map.topic_count());
         let has_frozen = self.has_frozen();
-        for topic in map.topics.iter() {
+        let topics: Vec<&Topic> = map.topics.iter().collect();
+        for topic in topics.chunks(PREFETCHED_TOPICS).flat_map(prefetched) {
             let factor = usize::from(topic.replication_factor);
             let (level, room) = match zone_rule(map, topic, options) {
                 ZoneRule::Preferred => (preferred.get(factor).copied().unwrap_or(factor), available),
@@ -95,6 +101,8 @@ impl Layout {
                     _ => self.leave(cell, number, &mut fixed),
                 }
             }
+            self.levels
+                .resize(self.len(), u8::try_from(level).unwrap_or(u8::MAX));
             let mut span = Span {
                 id: topic.id,
                 shape: self.index_of(Shape { factor, level }),
@@ -156,15 +164,18 @@ impl Layout {
     /// Adds a partition with the replicas that it keeps, and vacancies for missing ones.
     fn push(&mut self, key: PartitionKey, cell: &Cell, (factor, room): (usize, usize), level: usize) {
         let replicas = cell.replicas();
-        self.was.extend(replicas.iter().map(|replica| replica.slot));
+        for replica in replicas {
+            self.was.push(replica.slot);
+        }
         self.was_ends
             .push(u32::try_from(self.was.len()).unwrap_or(u32::MAX));
-        self.levels.push(u8::try_from(level).unwrap_or(u8::MAX));
         self.keys.push(key);
         self.leaders
             .push(cell.leader().map_or(VACANT, |leader| leader.slot));
         if replicas.len() == factor.min(room) && self.all_stay(replicas, level) {
-            self.is.extend(replicas.iter().map(|replica| replica.slot));
+            for replica in replicas {
+                self.is.push(replica.slot);
+            }
             self.is_ends
                 .push(u32::try_from(self.is.len()).unwrap_or(u32::MAX));
             return;
@@ -264,4 +275,18 @@ impl Layout {
         let at = vacancy.unwrap_or(here.len().saturating_sub(1));
         self.is.remove(start + at);
     }
+}
+
+/// Loads the first partitions of `topics` into the cache. Four pointers lead to those of each topic, and only in loops
+/// this short does the processor follow the pointers of several topics at once.
+fn prefetched<'a>(topics: &'a [&'a Topic]) -> &'a [&'a Topic] {
+    for topic in topics {
+        black_box(topic.cells.len());
+    }
+    for partition in 0..PREFETCHED_PARTITIONS {
+        for topic in topics {
+            black_box(topic.cells.get(partition).map(|cell| cell.in_sync));
+        }
+    }
+    topics
 }

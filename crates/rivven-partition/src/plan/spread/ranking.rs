@@ -1,32 +1,51 @@
 //! [`Ranking`]: the recipients in the order of their gaps over many topics.
 
-use std::collections::BTreeSet;
-
 use crate::{cell::Slot, plan::shares::PerNode};
 
 pub(super) struct Ranking {
     gaps: PerNode,
-    order: BTreeSet<(u64, Slot)>,
+    /// Ascending. It is read far more often than it changes, and short.
+    order: Vec<Rank>,
+}
+
+struct Rank {
+    key: u64,
+    slot: Slot,
+}
+
+impl Rank {
+    fn of(gaps: &PerNode, slot: Slot) -> Self {
+        let key = sort_key(gaps.of(slot));
+        Self { key, slot }
+    }
+
+    /// Orders by key and then by slot. A search compares single numbers without branches.
+    fn number(&self) -> u128 {
+        u128::from(self.key) << Slot::BITS | u128::from(self.slot)
+    }
 }
 
 impl Ranking {
     pub(super) fn new(gaps: PerNode, recipients: &[Slot]) -> Self {
-        let order = recipients
-            .iter()
-            .map(|slot| (sort_key(gaps.of(*slot)), *slot))
-            .collect();
+        let mut order: Vec<Rank> = recipients.iter().map(|slot| Rank::of(&gaps, *slot)).collect();
+        order.sort_unstable_by_key(Rank::number);
         Self { gaps, order }
     }
 
     pub(super) fn add(&mut self, slot: Slot, amount: f64) {
-        if self.order.remove(&(sort_key(self.gaps.of(slot)), slot)) {
+        if let Some(index) = self.order.iter().position(|rank| rank.slot == slot) {
+            self.order.remove(index);
             self.gaps.add(slot, amount);
-            self.order.insert((sort_key(self.gaps.of(slot)), slot));
+            let rank = Rank::of(&self.gaps, slot);
+            self.order.insert(
+                self.order.partition_point(|other| other.number() < rank.number()),
+                rank,
+            );
         }
     }
 
     pub(super) fn emptiest_first(&self) -> impl DoubleEndedIterator<Item = Slot> {
-        self.order.iter().map(|(_, slot)| *slot)
+        self.order.iter().map(|rank| rank.slot)
     }
 }
 

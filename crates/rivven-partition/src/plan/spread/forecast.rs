@@ -1,0 +1,110 @@
+//! [`Forecast`]: finds the topics that are not spread, and what spreading them must move.
+
+use super::Unit;
+use crate::{
+    cell::Slot,
+    plan::{
+        draft::{Draft, Topic},
+        shares::{PerNode, Urgency::Must, excess},
+    },
+};
+
+/// Effect of the moves that the topics leave no choice about.
+pub(super) struct Forecast<'a> {
+    pub(super) uneven: Vec<&'a Topic<'a>>,
+    /// Gaps over all topics once each node has given and taken what it must.
+    pub(super) gaps: PerNode,
+    pub(super) copies: f64,
+}
+
+impl<'a> Forecast<'a> {
+    pub(super) fn new(draft: &Draft, topics: &'a [Topic<'a>], unit: Unit) -> Self {
+        let shares = topics
+            .iter()
+            .map(|topic| (topic.span.shape, -unit.of(topic) * topic.span.replicas));
+        let mut gaps = draft.shares.distribute(&draft.layout, shares);
+        let mut counter = Counter::new(draft);
+        let mut uneven = Vec::new();
+        let mut copies = 0.0;
+        let mut all_given = 0.0;
+        let mut all_taken = 0.0;
+        for topic in topics {
+            let Obligations {
+                vacancies,
+                given,
+                taken,
+            } = counter.count(draft, topic, unit.of(topic), &mut gaps);
+            if given + taken > 0.0 {
+                uneven.push(topic);
+            }
+            // A recipient takes a spare replica back without a copy.
+            copies += vacancies.max(given.max(taken) - topic.span.spares);
+            all_given += given - topic.span.spares;
+            all_taken += taken - topic.span.spares;
+        }
+        if unit == Unit::Replicas {
+            for slot in &draft.layout.recipients {
+                all_given += excess(gaps.of(*slot));
+                all_taken += excess(-gaps.of(*slot));
+            }
+        }
+        let copies = all_given.max(all_taken).max(copies);
+        Self { uneven, gaps, copies }
+    }
+}
+
+/// Replicas of one topic that must move.
+#[derive(Default)]
+struct Obligations {
+    vacancies: f64,
+    /// Replicas that nodes must give, with the vacancies.
+    given: f64,
+    taken: f64,
+}
+
+/// Replicas of one topic by slot; all 0 between two topics. It sees every replica of the cluster, so it keeps none of
+/// the lists of a tally.
+struct Counter(Vec<f64>);
+
+impl Counter {
+    fn new(draft: &Draft) -> Self {
+        Self(vec![0.0; draft.layout.hosts.len()])
+    }
+
+    /// Also adds `amount` to `gaps` for each replica that a node has once it has given and taken what it must.
+    fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
+        let span = topic.span;
+        let layout = &draft.layout;
+        let counts = self.0.as_mut_slice();
+        let mut found = Obligations::default();
+        layout
+            .holders(span)
+            .for_each(|slot| match counts.get_mut(usize::from(slot)) {
+                Some(count) => *count += 1.0,
+                None => found.vacancies += 1.0,
+            });
+        found.given = found.vacancies;
+        let fractions = draft.shares.fractions(span);
+        let settle = |slot: Slot| {
+            let index = usize::from(slot);
+            let Some((count, fraction)) = counts.get_mut(index).zip(fractions.get(index)) else {
+                return;
+            };
+            let mut held = std::mem::take(count);
+            let gap = held - fraction * span.replicas;
+            if Must.gives(gap.abs()) && !span.free.is_empty() && layout.is_recipient(slot) {
+                found.given += excess(gap);
+                found.taken += excess(-gap);
+                held += excess(-gap) - excess(gap);
+            }
+            gaps.add(slot, held * amount);
+        };
+        if draft.shares.is_wide(span) {
+            (0..).take(layout.hosts.len()).for_each(settle);
+        } else {
+            // A second visit of a node finds no replica, which is even for such a topic.
+            layout.holders(span).for_each(settle);
+        }
+        found
+    }
+}
