@@ -131,6 +131,10 @@ impl History {
         self.oldest
     }
 
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Keys of `revision`, if it is the newest one and was too large to be kept.
     pub(super) fn oversized(&self, revision: u64) -> Option<&[Arc<str>]> {
         let (at, keys) = self.oversized.as_ref()?;

@@ -270,6 +270,12 @@ impl KvStore {
         self.history.oldest()
     }
 
+    /// Size of the history, as [`MAX_HISTORY_BYTES`](crate::MAX_HISTORY_BYTES) limits it.
+    #[must_use]
+    pub const fn history_bytes(&self) -> usize {
+        self.history.bytes()
+    }
+
     /// Number of keys.
     #[must_use]
     pub const fn len(&self) -> usize {

@@ -2,6 +2,9 @@
 //!
 //! The *surplus* is the space that two new snapshots would free: the log since the older one, and twice what the state has
 //! lost. A busy log would fill that space again at once, so it is reclaimed only when the log is quiet.
+//!
+//! A quiet log also gets a single snapshot long before its space matters, because a node holds the entries in memory and
+//! applies them again at each start.
 
 use std::time::Duration;
 
@@ -35,6 +38,10 @@ const RECLAIM_SNAPSHOTS: u8 = 2;
 /// Smallest surplus that is reclaimed, in bytes. It must also be half the size of a snapshot, to be worth two of them.
 const MIN_SURPLUS_BYTES: u64 = 2 << 20;
 
+/// Smallest growth of a quiet log between two snapshots, in bytes: about a thousand small entries. It must also be half
+/// the size of a snapshot.
+const MIN_QUIET_GROWTH_BYTES: u64 = 128 << 10;
+
 /// A log is quiet if it has grown by at most so many bytes within this time.
 const QUIET_BYTES: u64 = 256 << 10;
 const QUIET_TIME: Duration = Duration::from_secs(20);
@@ -64,7 +71,7 @@ pub(crate) enum SnapshotRule {
 #[derive(Debug)]
 pub(crate) struct LogGrowth {
     rule: SnapshotRule,
-    /// Receivers are notified when a snapshot becomes due, or a surplus arises.
+    /// Receivers are notified when a snapshot becomes due, or would be due in a quiet log.
     counts: watch::Sender<Counts>,
     freed: Notify,
 }
@@ -88,6 +95,13 @@ struct Counts {
     peak: u64,
     /// Largest size of the state since its snapshots were last replaced.
     stored_peak: u64,
+    /// Size of the history of keys, and its largest since the snapshots were last replaced.
+    history: u64,
+    stored_history_peak: u64,
+    /// Position at which the log was last found quiet and worth a snapshot.
+    quiet_at: AppliedBytes,
+    /// Whether the state has data outside the snapshots. A follower that misses purged entries copies all of that.
+    has_outside_data: bool,
     /// Largest size of the state since memory was last reported as freed, and the time of that.
     memory_peak: u64,
     freed_at: Option<Instant>,
@@ -110,20 +124,42 @@ impl Counts {
         match rule {
             SnapshotRule::Entries(_) => false,
             SnapshotRule::Growth { most } => {
-                self.applied.0.saturating_sub(self.covered.0) >= bound(self.last, most)
+                self.uncovered() >= bound(self.last, most) || self.quiet_at > self.covered
             }
         }
     }
 
-    fn has_surplus(&self, rule: SnapshotRule) -> bool {
-        let log = self
-            .applied
-            .0
-            .saturating_sub(self.covered.0)
-            .saturating_add(self.between);
-        let lost = self.stored_peak.saturating_sub(self.size);
+    /// Bytes of log since the newest snapshot.
+    const fn uncovered(&self) -> u64 {
+        self.applied.0.saturating_sub(self.covered.0)
+    }
+
+    /// Whether a snapshot is due once the log is quiet.
+    fn awaits_quiet(&self, rule: SnapshotRule) -> bool {
+        matches!(rule, SnapshotRule::Growth { .. }) && (self.has_surplus() || self.has_long_replay())
+    }
+
+    fn has_long_replay(&self) -> bool {
+        !self.has_outside_data && self.uncovered() >= MIN_QUIET_GROWTH_BYTES.max(self.last / 2)
+    }
+
+    fn has_surplus(&self) -> bool {
+        let log = self.uncovered().saturating_add(self.between);
+        let lost_history = self.stored_history_peak.saturating_sub(self.history);
+        let lost = self
+            .stored_peak
+            .saturating_sub(self.size)
+            .saturating_add(lost_history);
         let surplus = log.saturating_add(lost.saturating_mul(RECLAIM_SNAPSHOTS.into()));
-        matches!(rule, SnapshotRule::Growth { .. }) && surplus >= MIN_SURPLUS_BYTES.max(self.last / 2)
+        surplus >= MIN_SURPLUS_BYTES.max(self.last / 2)
+    }
+
+    fn found_quiet(&mut self) {
+        if self.has_surplus() {
+            self.start_reclaim();
+        } else if self.has_long_replay() {
+            self.quiet_at = self.applied;
+        }
     }
 
     fn kept(&mut self, upto: AppliedBytes, bytes: u64) {
@@ -168,6 +204,7 @@ impl Counts {
 
     fn start_reclaim(&mut self) {
         self.stored_peak = self.size;
+        self.stored_history_peak = self.history;
         // Tells later snapshots from those that are being written.
         self.applied.0 = self.applied.0.saturating_add(1);
         self.reclaim = Some(Reclaim {
@@ -191,6 +228,11 @@ impl LogGrowth {
         }
     }
 
+    /// Declares that the state has data outside the snapshots, so that a short log is worth keeping.
+    pub(crate) fn keep_short_log(&self) {
+        self.counts.send_modify(|counts| counts.has_outside_data = true);
+    }
+
     /// Counts applied entries and the bytes of their commands.
     pub(crate) fn add(&self, entries: usize, bytes: usize) {
         let entries = u64::try_from(entries).unwrap_or(u64::MAX);
@@ -198,9 +240,9 @@ impl LogGrowth {
         let added = bytes.saturating_add(entries.saturating_mul(ENTRY_OVERHEAD_BYTES));
         self.counts.send_if_modified(|counts| {
             let before = counts.due(self.rule);
-            let had_surplus = counts.has_surplus(self.rule);
+            let awaited_quiet = counts.awaits_quiet(self.rule);
             counts.applied.0 = counts.applied.0.saturating_add(added);
-            !before && counts.due(self.rule) || !had_surplus && counts.has_surplus(self.rule)
+            !before && counts.due(self.rule) || !awaited_quiet && counts.awaits_quiet(self.rule)
         });
     }
 
@@ -210,12 +252,22 @@ impl LogGrowth {
             return;
         }
         self.counts.send_if_modified(|counts| {
-            let had_surplus = counts.has_surplus(self.rule);
+            let awaited_quiet = counts.awaits_quiet(self.rule);
             let has_shrunk = counts.resized(size);
             if counts.take_small_loss() || has_shrunk {
                 self.freed.notify_one();
             }
-            has_shrunk || !had_surplus && counts.has_surplus(self.rule)
+            has_shrunk || !awaited_quiet && counts.awaits_quiet(self.rule)
+        });
+    }
+
+    /// Records the size of the history of keys, which snapshots contain beside the state.
+    pub(crate) fn history_resized(&self, bytes: u64) {
+        self.counts.send_if_modified(|counts| {
+            let awaited_quiet = counts.awaits_quiet(self.rule);
+            counts.history = bytes;
+            counts.stored_history_peak = counts.stored_history_peak.max(bytes);
+            !awaited_quiet && counts.awaits_quiet(self.rule)
         });
     }
 
@@ -276,11 +328,11 @@ impl LogGrowth {
     pub(crate) async fn due(&self) {
         let mut counts = self.counts.subscribe();
         loop {
-            let (is_due, has_surplus, reclaim) = {
+            let (is_due, awaits_quiet, reclaim) = {
                 let counts = counts.borrow_and_update();
                 (
                     counts.due(self.rule),
-                    counts.has_surplus(self.rule),
+                    counts.awaits_quiet(self.rule),
                     counts.reclaim,
                 )
             };
@@ -289,11 +341,11 @@ impl LogGrowth {
                 _ if is_due => return,
                 Some(reclaim) if reclaim.at <= Instant::now() => return,
                 Some(reclaim) => drop(timeout_at(reclaim.at, counts.changed()).await),
-                None if has_surplus => {
+                None if awaits_quiet => {
                     let before = self.reach();
                     let has_waited = timeout(QUIET_TIME, counts.changed()).await.is_err();
                     if has_waited && self.reach().0 - before.0 <= QUIET_BYTES {
-                        self.counts.send_modify(Counts::start_reclaim);
+                        self.counts.send_modify(Counts::found_quiet);
                     }
                 }
                 None => drop(counts.changed().await),
@@ -313,186 +365,4 @@ fn bound(last: u64, most: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    fn is_due(growth: &LogGrowth) -> bool {
-        growth.due().now_or_never().is_some()
-    }
-
-    #[test]
-    fn a_snapshot_is_due_when_the_log_has_grown_by_as_much_as_the_last_one_has() {
-        let most = 100 << 20;
-        for (last, growth) in [
-            (0, 8 << 20),
-            (9 << 20, 9 << 20),
-            (1 << 30, most),
-            (u64::MAX, most),
-        ] {
-            assert_eq!(bound(last, most), growth, "{last}");
-        }
-        assert_eq!(bound(1 << 30, 1), MIN_GROWTH_BYTES);
-    }
-
-    fn by_growth() -> LogGrowth {
-        LogGrowth::new(SnapshotRule::Growth {
-            most: DEFAULT_MAX_GROWTH_BYTES,
-        })
-    }
-
-    #[tokio::test]
-    async fn the_count_begins_anew_with_what_a_snapshot_that_was_kept_covers() {
-        let growth = by_growth();
-        growth.add(1, (8 << 20) - 65);
-        assert!(!is_due(&growth));
-        growth.add(0, 1);
-        assert!(is_due(&growth));
-        let first = growth.reach();
-        // The log continues to grow while the snapshot is written.
-        growth.add(0, 15 << 20);
-        growth.kept(first, 20 << 20);
-        assert!(!is_due(&growth));
-        growth.add(0, 5 << 20);
-        assert!(is_due(&growth));
-        growth.restored(8 << 20);
-        growth.add(0, 8 << 20);
-        assert!(is_due(&growth));
-        growth.kept(first, 1);
-        assert!(
-            is_due(&growth),
-            "an older one, which took longer, covers nothing more"
-        );
-    }
-
-    #[tokio::test]
-    async fn what_is_due_stays_due_for_the_next_core_until_a_snapshot_is_kept() {
-        let growth = by_growth();
-        growth.add(0, 8 << 20);
-        assert!(is_due(&growth));
-        assert!(is_due(&growth), "the core that was asked has ended");
-        let taken = growth.reach();
-        assert!(is_due(&growth), "the next one has ended while it wrote");
-        growth.kept(taken, 1);
-        assert!(!is_due(&growth));
-    }
-
-    #[tokio::test]
-    async fn due_resolves_when_the_log_has_grown_enough() {
-        let growth = by_growth();
-        let mut waits = pin!(growth.due());
-        growth.add(0, (8 << 20) - 1);
-        assert!(waits.as_mut().now_or_never().is_none());
-        growth.add(0, 1);
-        waits.await;
-    }
-
-    #[test]
-    fn a_state_has_shrunk_when_it_has_lost_a_quarter_and_16_mib() {
-        for (peak, size, has_shrunk) in [(400, 301, false), (400, 300, true), (15, 0, false), (16, 0, true)] {
-            let growth = by_growth();
-            growth.resized(peak << 20);
-            growth.resized(size << 20);
-            assert_eq!(growth.is_reclaiming(), has_shrunk, "{peak} to {size}");
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn two_snapshots_follow_a_shrink_and_one_from_before_does_not_count() {
-        let growth = by_growth();
-        let began = Instant::now();
-        growth.resized(100 << 20);
-        let before = growth.reach();
-        growth.resized(0);
-        growth.kept(before, 100 << 20);
-        for snapshot in 1..=2 {
-            growth.due().await;
-            assert_eq!(began.elapsed(), RECLAIM_DELAY * snapshot);
-            growth.kept(growth.reach(), 1);
-        }
-        assert!(!growth.is_reclaiming() && !is_due(&growth));
-    }
-
-    /// Number of snapshots of `size` bytes that are due within an hour.
-    async fn snapshots(growth: &LogGrowth, size: u64) -> usize {
-        let mut count = 0;
-        while count < 9 && timeout(Duration::from_secs(3_600), growth.due()).await.is_ok() {
-            growth.kept(growth.reach(), size);
-            count += 1;
-        }
-        count
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_quiet_log_reclaims_a_surplus_that_is_worth_two_snapshots() {
-        for (state, log, lost, expected) in [
-            (1, 1, 0, 0),
-            (1, 2, 0, 2),
-            (40, 19, 0, 0),
-            (40, 20, 0, 2),
-            (9, 0, 3, 2),
-        ] {
-            let growth = by_growth();
-            growth.restored(state << 20);
-            growth.resized(state << 20);
-            let change = async {
-                tokio::task::yield_now().await;
-                growth.resized((state - lost) << 20);
-                growth.add(0, log << 20);
-            };
-            let (count, ()) = tokio::join!(snapshots(&growth, (state - lost) << 20), change);
-            assert_eq!(count, expected, "{state}, {log}, {lost}");
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_busy_log_takes_no_further_snapshot() {
-        let growth = by_growth();
-        let mut due = pin!(growth.due());
-        for _ in 0..400 {
-            growth.add(0, 20_000);
-            timeout(Duration::from_secs(1), &mut due).await.unwrap_err();
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_small_state_that_has_lost_a_quarter_frees_memory_but_not_all_the_time() {
-        let growth = by_growth();
-        let frees_at = |kib: u64| {
-            growth.resized(kib << 10);
-            growth.memory_freed().now_or_never().is_some()
-        };
-        assert_eq!(
-            [15, 0, 400, 301, 300, 0].map(frees_at),
-            [false, false, false, false, true, false]
-        );
-        tokio::time::sleep(FREED_INTERVAL).await;
-        assert!(frees_at(0) && !growth.is_reclaiming());
-    }
-
-    #[test]
-    fn files_of_a_much_larger_state_are_replaced_after_a_start() {
-        for (log, newest, older, is_replaced) in [
-            (0, 300, 400, true),
-            (0, 301, 400, false),
-            (0, 400, 100, false),
-            (32, 15, 15, true),
-            (31, 1, 1, false),
-            (200, 100, 100, false),
-        ] {
-            let growth = by_growth();
-            growth.opened(log << 20, &[newest << 20, older << 20]);
-            assert_eq!(growth.is_reclaiming(), is_replaced, "{log}, {newest}, {older}");
-        }
-    }
-
-    #[test]
-    fn a_rule_by_entries_is_left_to_the_core() {
-        let growth = LogGrowth::new(SnapshotRule::Entries(1));
-        growth.add(usize::MAX, usize::MAX);
-        assert!(!is_due(&growth));
-    }
-}
+mod tests;

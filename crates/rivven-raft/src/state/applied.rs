@@ -130,6 +130,9 @@ impl Shared {
     /// Sets the consumer of an attached group.
     pub(crate) fn feeding(mut self, consumer: Option<Arc<dyn Consumer>>) -> Self {
         self.state.get_mut().is_attached = consumer.is_some();
+        if consumer.is_some() {
+            self.growth.keep_short_log();
+        }
         Self { consumer, ..self }
     }
 
@@ -242,7 +245,7 @@ impl Shared {
             contain(|| state.machine.batch_applied(last)).map_err(io::Error::other)?;
         }
         self.published.set(&state.system, state.machine.client_limits());
-        self.growth.resized(state.machine.size_hint());
+        self.record_size(&*state.machine);
         drop(state);
         self.growth.add(entries, bytes);
         self.announce(last);
@@ -270,6 +273,13 @@ impl Shared {
                 return;
             }
         }
+    }
+
+    fn record_size(&self, machine: &dyn ErasedMachine) {
+        if let Some(store) = self.readers.store(machine) {
+            self.growth.history_resized(store.history_bytes() as u64);
+        }
+        self.growth.resized(machine.size_hint());
     }
 
     fn announce(&self, last: Option<u64>) {
@@ -313,7 +323,7 @@ impl Shared {
             contain(|| state.machine.batch_applied(last)).map_err(io::Error::other)?;
         }
         self.published.set(&state.system, state.machine.client_limits());
-        self.growth.resized(state.machine.size_hint());
+        self.record_size(&*state.machine);
         drop(state);
         self.announce(last);
         drop(replaced); // Takes long for a large state, so the lock is released before.

@@ -37,11 +37,16 @@ pub(crate) struct Readers {
 impl Readers {
     /// Must be called after each change of `machine`, before it can be read.
     pub(crate) fn observe(&self, machine: &dyn ErasedMachine) {
-        let local = || Some(self.local_store.get()?(machine));
-        if let Some(store) = machine.queried_store().or_else(local) {
+        if let Some(store) = self.store(machine) {
             self.feed.observe(store);
             self.listings.observe(store);
         }
+    }
+
+    /// Keys of `machine`, if clients or local watches can read them.
+    pub(crate) fn store<'a>(&self, machine: &'a dyn ErasedMachine) -> Option<&'a KvStore> {
+        let local = || Some(self.local_store.get()?(machine));
+        machine.queried_store().or_else(local)
     }
 
     /// Store that answers `query`, if it continues a listing whose revision `machine` has dropped.

@@ -87,3 +87,22 @@ async fn the_log_of_overwritten_keys_is_freed_beside_a_trickle_of_writes_and_aft
         assert!(log_bytes() < 2 << 20, "{} bytes", log_bytes());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_snapshots_shrink_after_the_history_is_compacted() {
+    let root = TempDir::new().unwrap();
+    let fabric = Fabric::new();
+    let node = start_durable(&fabric, root.path(), 1, 1).await;
+    let value = bytes::Bytes::from(vec![7; 200_000]);
+    for _ in 0..20 {
+        node.propose(KvCommand::put("key", value.clone())).await.unwrap();
+    }
+    let bytes_at_rest = async || {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        DiskUsage::of(&root.path().join("1")).unwrap().snapshots
+    };
+    assert!(bytes_at_rest().await > 8_000_000);
+    node.propose(KvCommand::Compact { revision: 20 }).await.unwrap();
+    let bytes = bytes_at_rest().await;
+    assert!(bytes < 500_000, "{bytes} bytes");
+}
