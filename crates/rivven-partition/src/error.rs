@@ -8,6 +8,7 @@ use crate::{
     MAX_BOOT_EPOCH, MAX_CHANGES_PER_COMMAND, MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_INSTANCES_PER_NODE,
     MAX_NODES, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REASON_LEN, MAX_REPLICATION_FACTOR,
     MAX_TOPIC_NAME_LEN, MAX_TOPICS, MAX_WEIGHT, MAX_ZONE_LEN, RebalanceStatus, SettingError, TopicId,
+    settings::units::rounded_size,
 };
 
 /// Reason for refusing a command.
@@ -302,8 +303,10 @@ pub enum PartitionError {
     },
     /// A move would fill a node beyond 85 % of its capacity.
     #[error(
-        "node {node} has no room for {bytes} more bytes: moves fill it up to {limit} bytes, which is 85 % of its \
-         capacity; choose another node, or make room"
+        "node {node} has no room for a replica of {}: moves fill it up to {}, which is 85 % of its capacity; choose \
+         another node, or make room",
+        rounded_size(*.bytes),
+        rounded_size(*.limit)
     )]
     NoRoom {
         /// Node that was to take the replica.

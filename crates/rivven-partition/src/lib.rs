@@ -66,4 +66,5 @@ pub type Spread = Imbalance;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::map::{Routing, leader_history::LeaderChanges};
+    pub use crate::{plan::progress::awaited_nodes, settings::units::rounded_size};
 }

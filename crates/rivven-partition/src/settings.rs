@@ -3,7 +3,7 @@
 pub(crate) mod keys;
 pub(super) mod policy;
 pub(crate) mod quotas;
-mod units;
+pub(crate) mod units;
 
 use std::{collections::BTreeMap, sync::Arc};
 

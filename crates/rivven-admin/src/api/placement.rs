@@ -2,7 +2,10 @@
 //!
 //! The bodies with sizes extend two that can get no new fields, and keep their names in the OpenAPI document.
 
-use rivven_cluster::partition::{NodeProgress, PlanSizes};
+use rivven_cluster::{
+    NodeId,
+    partition::{NodeProgress, PlanSizes},
+};
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/rebalance`.
@@ -31,32 +34,6 @@ pub struct RebalanceStateBody {
     pub dropped: u32,
 }
 
-/// Answer of `GET /v1/rebalance/plan`, and of `POST /v1/rebalance` with the plan that was started.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PlanBody {
-    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<u64>,
-    /// Generation of the assignments that the plan is based on.
-    pub against: u64,
-    /// Partitions that get other replicas or another preferred leader.
-    pub partitions: u64,
-    /// Number of replicas that are copied.
-    pub replica_moves: u64,
-    /// Lowest number of copies that reaches the same distribution.
-    pub lower_bound: u64,
-    /// Planned copies divided by that lowest number.
-    pub ratio: f64,
-    /// Partitions whose preferred leader changes.
-    pub leader_moves: u64,
-    /// Replicas that should move, but cannot.
-    pub stuck: u64,
-    /// Replicas of the fullest node divided by the mean, before and after.
-    pub replicas_max_over_mean: (f64, f64),
-    /// Preferred leaders of the fullest node divided by the mean, before and after.
-    pub leaders_max_over_mean: (f64, f64),
-}
-
 /// Answer of `GET /v1/rebalance`: a [`RebalanceBody`] with the bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "RebalanceBody")]
@@ -67,35 +44,70 @@ pub struct ProgressBody {
     /// Nodes that report sizes, with all copies to them, also those outside a rebalance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeProgress>,
+    /// Nodes that the running rebalance waits for, also those that do not answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<AwaitedNodeBody>,
 }
 
-/// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`] with the bytes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename = "PlanBody")]
+/// Node that moves of a rebalance wait for: it must receive a replica, or has the last one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct SizedPlanBody {
-    /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<u64>,
-    /// Generation of the assignments that the plan is based on.
-    pub against: u64,
-    /// Partitions that get other replicas or another preferred leader.
-    pub partitions: u64,
-    /// Number of replicas that are copied.
-    pub replica_moves: u64,
-    /// Lowest number of copies that reaches the same distribution.
-    pub lower_bound: u64,
-    /// Planned copies divided by that lowest number.
-    pub ratio: f64,
-    /// Partitions whose preferred leader changes.
-    pub leader_moves: u64,
-    /// Replicas that should move, but cannot.
-    pub stuck: u64,
-    /// Replicas of the fullest node divided by the mean, before and after.
-    pub replicas_max_over_mean: (f64, f64),
-    /// Preferred leaders of the fullest node divided by the mean, before and after.
-    pub leaders_max_over_mean: (f64, f64),
-    /// Bytes and time; missing if no node reports sizes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sizes: Option<PlanSizes>,
+pub struct AwaitedNodeBody {
+    /// Id of the node.
+    pub node: NodeId,
+    /// Its status as in `GET /v1/nodes`.
+    pub status: String,
+    /// Number of moves that wait for it.
+    pub moves: u64,
+}
+
+/// Defines a body with the counts of a plan, and further fields. The OpenAPI document cannot describe a flattened field.
+macro_rules! plan_body {
+    ($(#[$attribute:meta])* pub struct $name:ident { $($further:tt)* }) => {
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+        #[serde(rename = "PlanBody")]
+        $(#[$attribute])*
+        pub struct $name {
+            /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub id: Option<u64>,
+            /// Generation of the assignments that the plan is based on.
+            pub against: u64,
+            /// Partitions that get other replicas or another preferred leader.
+            pub partitions: u64,
+            /// Number of replicas that are copied.
+            pub replica_moves: u64,
+            /// Lowest number of copies that reaches the same distribution.
+            pub lower_bound: u64,
+            /// Planned copies divided by that lowest number.
+            pub ratio: f64,
+            /// Partitions whose preferred leader changes.
+            pub leader_moves: u64,
+            /// Replicas that should move, but cannot.
+            pub stuck: u64,
+            /// Replicas of the fullest node divided by the mean, before and after.
+            pub replicas_max_over_mean: (f64, f64),
+            /// Preferred leaders of the fullest node divided by the mean, before and after.
+            pub leaders_max_over_mean: (f64, f64),
+            $($further)*
+        }
+    };
+}
+
+plan_body! {
+    /// Answer of `GET /v1/rebalance/plan`, and of `POST /v1/rebalance` with the plan that was started.
+    pub struct PlanBody {}
+}
+
+plan_body! {
+    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`] with the bytes.
+    #[non_exhaustive]
+    pub struct SizedPlanBody {
+        /// Bytes and time; missing if no node reports sizes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub sizes: Option<PlanSizes>,
+        /// Id of an earlier rebalance that is under way. The plan counts its moves as done.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub under_way: Option<u64>,
+    }
 }

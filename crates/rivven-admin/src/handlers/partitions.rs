@@ -9,7 +9,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, NodeId, PartitionMap, Plan, PlanOptions, RebalanceAction, TopicChange, TopicRef, TopicSpec,
-    ZoneRule,
+    WriteError, ZoneRule, partition::PartitionError,
 };
 use serde::Serialize;
 use tokio::task::yield_now;
@@ -17,9 +17,9 @@ use tokio::task::yield_now;
 use super::{Params, Prepared, answer, answer_to, listing::listing, paging::PageQuery};
 use crate::{
     api::{
-        AssignmentsBody, ChangeTopicBody, ChangedBody, CreatedTopicBody, NewTopicBody, PartitionBody,
-        PositionBody, PositionsBody, ProgressBody, RebalanceStateBody, SizedPlanBody, TopicBody, TopicsBody,
-        UncleanElectionBody, UncleanElectionsBody,
+        AssignmentsBody, AwaitedNodeBody, ChangeTopicBody, ChangedBody, CreatedTopicBody, NewTopicBody,
+        PartitionBody, PositionBody, PositionsBody, ProgressBody, RebalanceStateBody, SizedPlanBody,
+        TopicBody, TopicsBody, UncleanElectionBody, UncleanElectionsBody,
     },
     error::ApiError,
     query::Query,
@@ -231,9 +231,8 @@ pub(crate) fn elect_unclean(params: &mut Params<'_>) -> Prepared<ChangedBody> {
     };
     answer(async move |api| {
         let partitions = api.cluster.partitions();
-        Ok(changed(
-            partitions.elect_unclean(&topic, partition, node, &reason).await?,
-        ))
+        let elected = partitions.elect_unclean(&topic, partition, node, &reason).await;
+        elected.map(changed).map_err(|error| of_topic(&topic, error))
     })
 }
 
@@ -247,7 +246,8 @@ pub(crate) fn positions(params: &mut Params<'_>) -> Prepared<PositionsBody> {
         ));
     };
     answer(async move |api| {
-        let positions = api.cluster.partitions().positions(&topic, partition).await?;
+        let positions = api.cluster.partitions().positions(&topic, partition).await;
+        let positions = positions.map_err(|error| of_topic(&topic, error))?;
         let replicas = positions.into_iter().map(|(node, position)| PositionBody {
             node,
             epoch: position.epoch.0,
@@ -275,12 +275,22 @@ async fn progress(cluster: &Cluster) -> ProgressBody {
         done: running.done,
         dropped: running.dropped(),
     });
-    ProgressBody { rebalance, nodes }
+    let awaited = cluster.partitions().awaited_nodes().await;
+    let map = cluster.partitions().assignments();
+    let waits_for = awaited.into_iter().filter_map(|(node, moves)| {
+        let status = map.node(node)?.status.as_str().to_owned();
+        Some(AwaitedNodeBody { node, status, moves })
+    });
+    ProgressBody {
+        rebalance,
+        nodes,
+        waits_for: waits_for.collect(),
+    }
 }
 
 pub(crate) fn plan_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
     let options = PlanQuery::take(&mut params.query)?;
-    answer(async move |api| Ok(plan_body(&options.plan(&api.cluster).await?, None)))
+    answer(async move |api| Ok(plan_body(&api.cluster, &options.plan(&api.cluster).await?, None)))
 }
 
 pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody> {
@@ -288,7 +298,7 @@ pub(crate) fn start_rebalance(params: &mut Params<'_>) -> Prepared<SizedPlanBody
     answer(async move |api| {
         let plan = options.plan(&api.cluster).await?;
         let id = api.cluster.partitions().start_rebalance(&plan).await?;
-        Ok(plan_body(&plan, id))
+        Ok(plan_body(&api.cluster, &plan, id))
     })
 }
 
@@ -370,9 +380,10 @@ impl PlanQuery {
         } = self;
         if let Some(SingleMove { partition, from, to }) = single {
             let partitions = cluster.partitions();
-            return Ok(partitions
+            let planned = partitions
                 .plan_move(&partition.topic, partition.number, from, to)
-                .await?);
+                .await;
+            return planned.map_err(|error| of_topic(&partition.topic, error));
         }
         let map = cluster.partitions().assignments();
         for (name, partition) in pins {
@@ -382,13 +393,7 @@ impl PlanQuery {
                 Some(partition) if partition < topic.partition_count() => {
                     options.pins.insert((topic.id, partition));
                 }
-                Some(partition) => {
-                    return Err(ApiError::not_found(
-                        "unknown-partition",
-                        format!("topic `{}` has no partition {partition}", name.escape_default()),
-                        "partition numbers start at 0; GET /v1/topics has the number of partitions of each topic",
-                    ));
-                }
+                Some(partition) => return Err(unknown_partition(&name, partition)),
             }
         }
         Ok(cluster.partitions().plan(&options).await?)
@@ -403,16 +408,36 @@ fn pin(word: String) -> Option<(String, Option<u32>)> {
     }
 }
 
+/// Puts the name of a topic into the errors that have only its id, or nothing.
+fn of_topic(name: &str, error: WriteError) -> ApiError {
+    match error {
+        WriteError::Partition(PartitionError::UnknownTopic) => unknown_topic(name),
+        WriteError::Partition(PartitionError::UnknownPartition { partition, .. }) => {
+            unknown_partition(name, partition)
+        }
+        error => error.into(),
+    }
+}
+
+fn unknown_partition(name: &str, partition: u32) -> ApiError {
+    ApiError::not_found(
+        "unknown-partition",
+        format!("topic `{}` has no partition {partition}", name.escape_default()),
+        "partition numbers start at 0; `rivven-node topic list` and GET /v1/topics show how many each topic has",
+    )
+}
+
 fn unknown_topic(name: &str) -> ApiError {
     ApiError::not_found(
         "unknown-topic",
         format!("there is no topic `{}` here", name.escape_default()),
-        "create it, or wait until this node has heard of it",
+        "check the name, create the topic, or wait until this node has heard of it",
     )
 }
 
-fn plan_body(plan: &Plan, id: Option<u64>) -> SizedPlanBody {
+fn plan_body(cluster: &Cluster, plan: &Plan, id: Option<u64>) -> SizedPlanBody {
     let summary = plan.summary();
+    let earlier = cluster.partitions().rebalance().filter(|_| id.is_none());
     SizedPlanBody {
         id,
         against: plan.against(),
@@ -426,5 +451,6 @@ fn plan_body(plan: &Plan, id: Option<u64>) -> SizedPlanBody {
         replicas_max_over_mean: (summary.replicas.before, summary.replicas.after),
         leaders_max_over_mean: (summary.leaders.before, summary.leaders.after),
         sizes: summary.sizes.clone(),
+        under_way: earlier.map(|running| running.id),
     }
 }

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster_client::WriteError;
 use rivven_partition::{
-    Liveness, NodeProgress, PartitionError, PartitionState, Plan, PlanOptions, PlanSizes, Usage, plan_move,
-    plan_with, progress,
+    Liveness, NodeProgress, PartitionError, PartitionState, Plan, PlanOptions, PlanSizes, Usage,
+    internal::awaited_nodes, plan_move, plan_with, progress,
 };
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout};
@@ -65,6 +65,19 @@ impl PartitionManager {
             Ok(source) => source.progress().await,
             Err(_) => Vec::new(),
         }
+    }
+
+    /// Number of moves of the running rebalance that wait for each node, as known to this node. A move waits for the
+    /// nodes that must fill a replica, or for those with its last replicas if the partition has no leader.
+    pub async fn awaited_nodes(&self) -> BTreeMap<NodeId, u64> {
+        let Ok(source) = self.source() else {
+            return BTreeMap::new();
+        };
+        let map = source.published.read(|state| state.map().clone());
+        source
+            .context
+            .scan(&source.published, move || awaited_nodes(&map))
+            .await
     }
 
     pub(super) async fn plan_by(&self, planner: Planner) -> Result<Plan, WriteError> {

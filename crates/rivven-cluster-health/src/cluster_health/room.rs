@@ -1,7 +1,7 @@
 //! Nodes that fill up, and the rebalance that relieves them.
 
 use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
-use rivven_partition::NodeProgress;
+use rivven_partition::{NodeProgress, internal::rounded_size};
 use rivven_types::NodeId;
 
 use super::{HealthFinding, finding::command_of, survey::Survey};
@@ -38,8 +38,8 @@ pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
         }
         let message = format!(
             "its replicas take {} of {}. Enlarge its storage, or keep less data",
-            size(row.bytes),
-            size(row.capacity_bytes.unwrap_or(0))
+            rounded_size(row.bytes),
+            rounded_size(row.capacity_bytes.unwrap_or(0))
         );
         let title = format!("node {}: its storage is nearly full", row.node);
         findings.push(survey.finding(kind, &[row.node]).title(title).message(message));
@@ -68,7 +68,7 @@ fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
         "rivven-node rebalance status".clone_into(&mut finding.command);
         format!(
             "But first wait for the {} that are moving to other nodes",
-            size(row.leaving_bytes)
+            rounded_size(row.leaving_bytes)
         )
     } else if let Some(planned) = planned.find(|planned| planned.node == node && planned.is_relieved()) {
         let action = Action::new(ActionKind::Rebalance);
@@ -77,17 +77,11 @@ fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
         format!(
             "But first use the room of other nodes: a rebalance takes {} off this one, and deletes nothing. \
              `rivven-node rebalance plan` shows it",
-            size(planned.bytes_before - planned.bytes_after)
+            rounded_size(planned.bytes_before - planned.bytes_after)
         )
     } else {
         return;
     };
     finding.run_on = None;
     finding.message = format!("{}. {advice}", finding.message.trim_end_matches('.'));
-}
-
-fn size(bytes: u64) -> String {
-    let mut units = [("GiB", 30), ("MiB", 20)].into_iter();
-    let (unit, bits) = units.find(|(_, bits)| bytes >> bits >= 10).unwrap_or(("KiB", 10));
-    format!("{} {unit}", bytes >> bits)
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use clap::{Args, Subcommand};
 use comfy_table::Table;
-use rivven_admin::{SizedPlanBody, internal::endpoints};
+use rivven_admin::{ProgressBody, SizedPlanBody, internal::endpoints};
 use rivven_cluster::{NodeId, sizes::NodeProgress};
 
 use self::drain::{DrainArgs, ResumeArgs};
@@ -59,8 +59,8 @@ pub(crate) enum RebalanceCommand {
     /// This is the setting `copy-bytes-per-second`. It stays after the rebalance. A replica catches up only if the rate
     /// exceeds that of its appends.
     Rate {
-        /// Size per second, such as 20MiB; `unlimited`; or `auto` for the default of 100MiB.
-        #[arg(value_parser = trimmed::<String>)]
+        /// Size per second, such as 20MiB or 1500kB; `unlimited`; or `auto` for the default of 100MiB.
+        #[arg(value_parser = whole_size)]
         size: String,
         #[command(flatten)]
         change: ChangeArgs,
@@ -82,7 +82,7 @@ pub(crate) enum RebalanceCommand {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct MoveArgs {
     /// Partition, such as `orders/3`.
-    #[arg(value_name = "TOPIC/N", value_parser = trimmed::<String>)]
+    #[arg(value_name = "TOPIC/N", value_parser = partition_name)]
     partition: String,
     /// Node that has the replica.
     #[arg(long, value_name = "ID", value_parser = trimmed::<NodeId>)]
@@ -165,39 +165,7 @@ pub(crate) fn rebalance(command: RebalanceCommand, out: &mut Output) -> Result<(
         }
         RebalanceCommand::Status { ask } => {
             let status = ask.ask(async |client| client.call(endpoints::REBALANCE).await)?;
-            if out.json(&status) {
-                return Ok(());
-            }
-            let Some(running) = status.rebalance else {
-                out.line("no rebalance is under way");
-                show_copies(&status.nodes, out);
-                return Ok(());
-            };
-            let mut table = table([
-                "REBALANCE",
-                "STATUS",
-                "MOVES",
-                "QUEUED",
-                "ACTIVE",
-                "DONE",
-                "DROPPED",
-            ]);
-            let counts = [
-                running.moves,
-                running.queued,
-                running.active,
-                running.done,
-                running.dropped,
-            ];
-            let is_copying = status.nodes.iter().any(|node| node.bytes_per_second > 0);
-            let is_waiting = !is_copying && running.status != "paused";
-            let row = [running.id.to_string(), running.status];
-            table.add_row(row.into_iter().chain(counts.map(|count| count.to_string())));
-            out.table(table);
-            show_copies(&status.nodes, out);
-            if is_waiting {
-                out.line("\nno node reports progress; if that lasts, `rivven-node status` names the one that is down or full");
-            }
+            show_progress(&status, out);
         }
         RebalanceCommand::Pause(args) => control(&args, "pause", out)?,
         RebalanceCommand::Resume(args) => control(&args, "resume", out)?,
@@ -212,6 +180,7 @@ fn start(query: &str, change: &ChangeArgs, out: &mut Output) -> Result<(), Failu
     match plan.id {
         _ if out.is_json() => {}
         Some(id) => out.line(format_args!("started rebalance {id}")),
+        None if plan.under_way.is_some() => out.line("nothing further is to be moved"),
         None => out.line("nothing is to be moved"),
     }
     Ok(())
@@ -227,6 +196,70 @@ fn show_plan(plan: &SizedPlanBody, out: &mut Output) {
         out.table(sizes::planned_nodes(planned));
         out.line(format_args!("\n{}", sizes::cost(planned)));
     }
+    if let Some(id) = plan.under_way {
+        out.line(format_args!(
+            "\nrebalance {id} is under way, and this plan counts its moves as done. No other can start before it \
+             ends: see `rivven-node rebalance status`"
+        ));
+    }
+}
+
+fn show_progress(status: &ProgressBody, out: &mut Output) {
+    if out.json(status) {
+        return;
+    }
+    let Some(running) = &status.rebalance else {
+        out.line("no rebalance is under way");
+        show_copies(&status.nodes, out);
+        return;
+    };
+    let mut table = table([
+        "REBALANCE",
+        "STATUS",
+        "MOVES",
+        "QUEUED",
+        "ACTIVE",
+        "DONE",
+        "DROPPED",
+    ]);
+    let counts = [
+        running.moves,
+        running.queued,
+        running.active,
+        running.done,
+        running.dropped,
+    ];
+    let row = [running.id.to_string(), running.status.clone()];
+    table.add_row(row.into_iter().chain(counts.map(|count| count.to_string())));
+    out.table(table);
+    show_copies(&status.nodes, out);
+    show_awaited(status, running.id, out);
+}
+
+/// Names the nodes that the rebalance `id` waits for, and that receive nothing.
+fn show_awaited(status: &ProgressBody, id: u64, out: &mut Output) {
+    let receives = |node| {
+        status
+            .nodes
+            .iter()
+            .any(|row| row.node == node && row.bytes_per_second > 0)
+    };
+    let mut table = table(["WAITS FOR NODE", "STATUS", "MOVES"]);
+    for awaited in status.waits_for.iter().filter(|awaited| !receives(awaited.node)) {
+        table.add_row([
+            awaited.node.to_string(),
+            awaited.status.clone(),
+            awaited.moves.to_string(),
+        ]);
+    }
+    if table.is_empty() {
+        return;
+    }
+    out.line("");
+    out.table(table);
+    out.line(format_args!(
+        "\nif that lasts, follow `rivven-node status`, or undo the moves with `rivven-node rebalance cancel {id}`"
+    ));
 }
 
 fn show_copies(nodes: &[NodeProgress], out: &mut Output) {
@@ -323,6 +356,23 @@ pub(crate) fn ring(svg: Option<&Path>, ask: &AskArgs, out: &mut Output) -> Resul
         ring.virtual_nodes, ring.spec, ring.fingerprint
     ));
     Ok(())
+}
+
+fn partition_name(text: &str) -> Result<String, &'static str> {
+    match text.trim().split_once('/') {
+        Some((topic, number)) if !topic.is_empty() && number.parse::<u32>().is_ok() => {
+            Ok(text.trim().to_owned())
+        }
+        _ => Err("write a topic and the number of one of its partitions, such as orders/3"),
+    }
+}
+
+/// Refuses a fraction. The cluster checks the rest.
+fn whole_size(text: &str) -> Result<String, &'static str> {
+    match text.contains(['.', ',']) {
+        true => Err("write a whole number, with a smaller unit if needed: 1536KiB for 1.5MiB"),
+        false => Ok(text.trim().to_owned()),
+    }
 }
 
 /// Query parameters of the admin API for a goal.

@@ -25,6 +25,18 @@ fn json(shell: &Shell, words: &str) -> anyhow::Result<Value> {
     )?)
 }
 
+fn mistakes_are_named(shell: &Shell) {
+    for (words, text) in [
+        ("rate 1.5MiB", "1536KiB"),
+        ("move logs --from 1 --to 2", "such as orders/3"),
+        ("move lugs/0 --from 1 --to 2", "no topic `lugs`"),
+        ("move logs/9 --from 1 --to 2", "topic `logs` has no partition 9"),
+    ] {
+        let (error, _) = said(shell.admin(&format!("rebalance {words}")).output().unwrap());
+        assert!(error.contains(text), "{words}: {error}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_moves_throttles_and_cancels_and_the_status_offers_relief_for_a_full_node() {
     let limit = |mib| {
@@ -54,6 +66,7 @@ async fn an_operator_moves_throttles_and_cancels_and_the_status_offers_relief_fo
         1,
         "invalid-move",
     );
+    mistakes_are_named(&shell);
     shows(&shell, "rebalance rate 1kB", "is 1kB").await;
     shows(
         &shell,
@@ -73,6 +86,16 @@ async fn an_operator_moves_throttles_and_cancels_and_the_status_offers_relief_fo
     })
     .await;
     shows(&shell, "status", "TIME LEFT").await;
+    shows(
+        &shell,
+        "rebalance plan",
+        &format!("rebalance {} is under way", moved["id"]),
+    )
+    .await;
+    assert_eq!(
+        json(&shell, "rebalance status").unwrap()["waits_for"][0]["node"],
+        2
+    );
     prints(&mut shell.admin(&format!("rebalance cancel {}", moved["id"])));
     shows(&shell, "rebalance status", "no rebalance").await;
 

@@ -89,6 +89,35 @@ pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
     rows.into_values().collect()
 }
 
+/// Number of moves of the rebalance that wait for each node: to fill a replica, or to lead a partition without a leader.
+#[must_use]
+pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
+    let mut moves = BTreeMap::new();
+    let Some(running) = map.rebalance() else {
+        return moves;
+    };
+    for cell in map.topics.iter().flat_map(|topic| topic.cells.iter()) {
+        let planned = cell.moving().filter(|moving| moving.planned);
+        let is_pending = planned.is_some_and(|moving| match moving.phase {
+            MovePhase::Adding | MovePhase::Undoing => true,
+            MovePhase::Queued => running.status == RebalanceStatus::Running,
+            MovePhase::Done => running.status == RebalanceStatus::Cancelling,
+        });
+        let Some(wanted) = destination(map, cell).filter(|_| is_pending) else {
+            continue;
+        };
+        let in_sync = || cell.among(cell.in_sync).map(|replica| replica.slot);
+        let count = |slot: Slot| *moves.entry(map.nodes.id(slot)).or_default() += 1;
+        if cell.leader().is_none() {
+            in_sync().for_each(count);
+        } else {
+            let is_behind = |slot: &Slot| in_sync().all(|synced| synced != *slot);
+            wanted.iter().copied().filter(is_behind).for_each(count);
+        }
+    }
+    moves
+}
+
 /// Replicas that a moving partition will end with.
 fn destination<'a>(map: &PartitionMap, cell: &'a Cell) -> Option<&'a [Slot]> {
     let moving = cell.moving()?;

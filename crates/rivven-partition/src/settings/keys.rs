@@ -258,7 +258,7 @@ const TABLE: &[Key] = &[
         name: GROUP_RETENTION,
         level: 8,
         scope: Scope::Cluster,
-        values: "unlimited, or a number with s, m (minutes), h or d, such as 30d: time without members after which a \
+        values: "unlimited, or a whole number with s, m (minutes), h or d, such as 30d: time without members after which a \
              consumer group and its offsets are deleted",
         default: "unlimited",
         check: |text| units::millis(text).is_some(),
@@ -267,7 +267,7 @@ const TABLE: &[Key] = &[
         name: STATE_SIZE,
         level: 8,
         scope: Scope::Cluster,
-        values: "unlimited, or a number with kB, MB, GB, TB, KiB, MiB, GiB or TiB, such as 1GiB: size of a state of the \
+        values: "unlimited, or a whole number with kB, MB, GB, TB, KiB, MiB, GiB or TiB, such as 1GiB: size of a state of the \
              program from which on clients can add nothing to it",
         default: "unlimited",
         check: |text| units::bytes(text).is_some(),
@@ -276,8 +276,8 @@ const TABLE: &[Key] = &[
         name: COPY_RATE,
         level: 8,
         scope: Scope::Cluster,
-        values: "auto: as each node is configured; unlimited, or a number with kB, MB, GB, KiB, MiB or GiB, such as \
-             20MiB: size that one node sends in a second to replicas that move or catch up",
+        values: "auto: as each node is configured; unlimited, or a whole number with kB, MB, GB, KiB, MiB or GiB, such as \
+             20MiB or 1500kB: size that one node sends in a second to replicas that move or catch up",
         default: "auto",
         check: |text| text == "auto" || units::bytes(text).is_some(),
     },

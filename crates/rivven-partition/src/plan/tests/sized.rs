@@ -359,6 +359,21 @@ fn one_replica_moves_with_its_progress_and_a_cancel_does_not_wait_for_the_copy()
 }
 
 #[test]
+fn a_move_waits_for_its_target_or_for_the_node_with_the_last_replica() {
+    for (dead, awaited) in [(None, 2), (Some(2), 2), (Some(1), 1)] {
+        let mut world = World::new(&[""]);
+        world.topic(1, &[10; 6]);
+        world.join("");
+        let made = world.plan();
+        begin(&mut world.state, &made);
+        world.members.extend(dead.map(|node| (node, Liveness::Dead)));
+        world.control(InSyncRule::Reported);
+        let moves = crate::internal::awaited_nodes(world.state.map());
+        assert_eq!(moves, [(awaited, 3)].into(), "{dead:?}");
+    }
+}
+
+#[test]
 fn absurd_reports_still_give_a_plan() {
     let mut world = World::new(&[""; 3]);
     let topic = world.topic(2, &[1; 8]);
