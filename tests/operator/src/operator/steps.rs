@@ -39,7 +39,7 @@ impl<S: Site> Operator<S> {
             ActionKind::StopOtherCluster => self.stop_other_cluster().await,
             ActionKind::RestoreBackup => self.restore(&[1]).await,
             ActionKind::Recover => self.recover(action.node).await,
-            ActionKind::AddMember | ActionKind::ReplaceMember => {
+            ActionKind::AddMember | ActionKind::ReplaceMember | ActionKind::Rebalance => {
                 let member = self.member()?;
                 self.site.run(member, action).await.map(drop)
             }

@@ -8,7 +8,7 @@ use operator_scenarios::{
     program::{TOPIC, TOPIC_SETTINGS},
 };
 use rivven_cluster::{
-    Cluster, MemberChange, MemberOptions, TopicChange, TopicSpec,
+    Cluster, MemberChange, MemberOptions, PlanOptions, TopicChange, TopicSpec,
     advice::{Action, ActionKind},
     offline,
 };
@@ -41,6 +41,7 @@ pub(super) async fn run(member: &Cluster, action: &Action) -> Result<Vec<Loss>> 
         ActionKind::ReplaceMember => MemberChange::Replace { node: node()? },
         ActionKind::ElectLeaders => return elect(member, action).await,
         ActionKind::ChangeTopic => return change_topic(member, action).await.map(|()| Vec::new()),
+        ActionKind::Rebalance => return rebalance(member).await.map(|()| Vec::new()),
         kind => bail!("{kind:?} is no command"),
     };
     let options = MemberOptions {
@@ -49,6 +50,12 @@ pub(super) async fn run(member: &Cluster, action: &Action) -> Result<Vec<Loss>> 
     };
     member.change_membership(change, options).await?;
     Ok(Vec::new())
+}
+
+async fn rebalance(member: &Cluster) -> Result<()> {
+    let plan = member.partitions().plan(&PlanOptions::default()).await?;
+    member.partitions().start_rebalance(&plan).await?;
+    Ok(())
 }
 
 /// Elects the replica with the greatest position for each partition without a leader, as `topic elect` does.
