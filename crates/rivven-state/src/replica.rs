@@ -16,6 +16,7 @@ mod query;
 mod quota;
 mod readers;
 mod serve;
+mod shrink;
 mod size;
 mod status;
 mod submit;

@@ -17,6 +17,7 @@ mod operations;
 mod replays;
 mod rig;
 mod scheduled;
+mod shrinking;
 mod states;
 mod upgrades;
 

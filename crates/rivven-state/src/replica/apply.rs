@@ -16,6 +16,7 @@ use super::{
     answers::{Answers, Kept},
     compare::Comparison,
     data::Replica,
+    shrink::ShrinkCheck,
     types,
 };
 use crate::{
@@ -74,6 +75,7 @@ pub(super) struct Applier {
     pub(super) failed: Option<(u64, Failure)>,
     /// Size of the commands since the last sync, and the time of the first.
     pub(super) unsynced: Option<(u64, Instant)>,
+    shrink_check: ShrinkCheck,
     /// Hash of the answers since the last comparison, if they were all given by the open data.
     answers: Option<u64>,
     pub(super) retry: Backoff,
@@ -106,6 +108,7 @@ pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>
             careful_until: 0,
             failed: None,
             unsynced: None,
+            shrink_check: ShrinkCheck::default(),
             answers: None,
             retry: RETRY,
             is_received: false,
@@ -210,10 +213,7 @@ impl Applier {
             if index >= self.careful_until && self.failed.is_none() && !matches!(next, Next::Gap { .. }) {
                 self.set_phase(Phase::Applying);
             }
-            let sync_at = self
-                .unsynced
-                .filter(|_| !replica.opener.is_in_memory())
-                .map(|(_, since)| since + SYNC_INTERVAL);
+            let sync_at = self.sync_at();
             match next {
                 Next::Apply(commands) if self.may_gather(commands.len()) => tokio::select! {
                     biased;
@@ -236,9 +236,27 @@ impl Applier {
             let Some(now) = self.index else { return Ok(()) };
             index = now;
             if sync_at.is_some_and(|at| at <= Instant::now()) {
-                self.sync(true).await?;
+                self.sync_by_time().await?;
             }
         }
+    }
+
+    /// Time for the next [`Self::sync_by_time`].
+    fn sync_at(&self) -> Option<Instant> {
+        let (_, since) = self.unsynced?;
+        match self.replica.opener.is_in_memory() {
+            true => self.shrink_check.due_at(),
+            false => Some(since + SYNC_INTERVAL),
+        }
+    }
+
+    /// Syncs a state on disk, and one in memory that has shrunk.
+    async fn sync_by_time(&mut self) -> Result<(), Trouble> {
+        let is_due = !self.replica.opener.is_in_memory() || self.shrink_check.run(&self.replica).await;
+        if is_due && !self.sync(true).await? {
+            self.shrink_check.schedule();
+        }
+        Ok(())
     }
 
     /// Records the types of the program once its version is in use. Until then, the data keeps those of the version
@@ -369,6 +387,7 @@ impl Applier {
     fn applied(&mut self, last: u64, bytes: u64, hash: u64) {
         (self.index, self.answers) = (Some(last), self.answers.map(|_| hash));
         self.unsynced.get_or_insert_with(|| (0, Instant::now())).0 += bytes;
+        self.shrink_check.schedule();
         if last >= self.careful_until {
             self.failed = None;
         }
@@ -401,12 +420,13 @@ impl Applier {
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
+        let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
-                    .check_image(open.machine.sync_bytes())
+                    .check_image(image_bytes.unwrap_or_else(|| open.machine.sync_bytes()))
                     .map_err(Failure::new)?;
             }
             pays.then(|| open.machine.sync(open.mark)).transpose()
