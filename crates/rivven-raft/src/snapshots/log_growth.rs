@@ -261,10 +261,16 @@ impl LogGrowth {
         });
     }
 
-    /// Records the size of the history of keys, which snapshots contain beside the state.
+    /// Records the size of the history of keys, which snapshots contain beside the state. The next [`Self::resized`]
+    /// reports the memory that it has freed.
     pub(crate) fn history_resized(&self, bytes: u64) {
         self.counts.send_if_modified(|counts| {
             let awaited_quiet = counts.awaits_quiet(self.rule);
+            // A full history varies with every write, which frees nothing for long.
+            if bytes <= counts.history / 2 {
+                let held = counts.size.saturating_add(counts.history - bytes);
+                counts.memory_peak = counts.memory_peak.max(held);
+            }
             counts.history = bytes;
             counts.stored_history_peak = counts.stored_history_peak.max(bytes);
             !awaited_quiet && counts.awaits_quiet(self.rule)

@@ -194,3 +194,14 @@ fn a_rule_by_entries_is_left_to_the_core() {
     growth.add(usize::MAX, usize::MAX);
     assert!(!is_due(&growth));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_compacted_history_frees_memory_and_a_full_one_does_not() {
+    let growth = by_growth();
+    let frees_at = |kib: u64| {
+        growth.history_resized(kib << 10);
+        growth.resized(1_000);
+        growth.memory_freed().now_or_never().is_some()
+    };
+    assert_eq!([16_000, 15_000, 0].map(frees_at), [false, false, true]);
+}
