@@ -9,6 +9,7 @@ mod ranking;
 
 use std::collections::VecDeque;
 
+pub(super) use self::forecast::Unit;
 use self::{chain::Search, forecast::Forecast, ranking::Ranking};
 use super::{
     draft::{Draft, Effort, Place, Topic},
@@ -28,22 +29,6 @@ const CHAIN_STEPS: usize = 32;
 
 /// Number of the fullest nodes that are asked for replicas before all are listed.
 const FIRST_GIVERS: usize = 64;
-
-/// Quantity that decides where the rounding leaves a choice.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unit {
-    Replicas,
-    Bytes,
-}
-
-impl Unit {
-    fn of(self, topic: &Topic<'_>) -> f64 {
-        match self {
-            Self::Replicas => 1.0,
-            Self::Bytes => topic.bytes.max(1.0),
-        }
-    }
-}
 
 pub(super) struct Outcome {
     /// Copies that any plan needs for even counts.

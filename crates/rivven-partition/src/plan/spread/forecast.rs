@@ -1,6 +1,5 @@
 //! [`Forecast`]: finds the topics that are not spread, and what spreading them must move.
 
-use super::Unit;
 use crate::{
     cell::Slot,
     plan::{
@@ -8,6 +7,22 @@ use crate::{
         shares::{PerNode, Urgency::Must, excess},
     },
 };
+
+/// Quantity that decides where the rounding leaves a choice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unit {
+    Replicas,
+    Bytes,
+}
+
+impl Unit {
+    pub(super) fn of(self, topic: &Topic<'_>) -> f64 {
+        match self {
+            Self::Replicas => 1.0,
+            Self::Bytes => topic.bytes.max(1.0),
+        }
+    }
+}
 
 /// Effect of the moves that the topics leave no choice about.
 pub(super) struct Forecast<'a> {
