@@ -91,12 +91,18 @@ impl ProgressFile {
         disk::replace(&self.path, &json, MODE).map_err(|error| unusable(&self.path, error))
     }
 
-    pub(super) fn of_other_import(&self) -> Failure {
-        failure(
-            &self.path,
-            "is of another input, other options or another topic, so nothing was stored; repeat the first command with \
-             its whole input, or name a new file for a new import",
-        )
+    pub(super) fn of_other_import(&self, progress: &Progress) -> Failure {
+        let mut text = "is of another input, other options or another topic, so nothing was stored; repeat the first command \
+                        with its whole input, or name a new file for a new import"
+            .to_owned();
+        if progress.pending.is_empty() {
+            text = format!(
+                "{text}. If the first input ended within a line, its {} records are stored, the last one cut: import the \
+                 rest with a new file",
+                progress.end.records
+            );
+        }
+        failure(&self.path, &text)
     }
 }
 

@@ -110,13 +110,13 @@ impl Import<'_> {
                 let (partition, record) = self
                     .args
                     .record_of(text.clone())
-                    .map_err(|_| self.file.of_other_import())?;
+                    .map_err(|_| self.file.of_other_import(&round.progress))?;
                 round.add(self.line, partition, record);
             }
             self.point = self.point.after(&text);
         }
         if self.point != end || self.producer.partition(0).await?.topic_id() != topic_id {
-            return Err(self.file.of_other_import());
+            return Err(self.file.of_other_import(&round.progress));
         }
         let errors = self.send(&mut round).await;
         self.file.write(&round.progress)?;
