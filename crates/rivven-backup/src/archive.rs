@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, io::Read, path::Path};
 
 use crate::{
     directory::{
-        layout::Layout,
+        layout::{Kind, Layout},
         reader::{self, DirectoryReader},
     },
     error::ArchiveError,
@@ -96,6 +96,40 @@ impl Archive {
         &self.manifest.topics
     }
 
+    /// Number of an earlier backup with records that the selected one lacks, by topic name. It is one whose records the
+    /// cluster has lost, or the last one before [`Selection::until_ms`].
+    #[must_use]
+    pub fn earlier_records(&self) -> BTreeMap<String, u64> {
+        let mut found = BTreeMap::new();
+        let Source::Directory(directory) = &self.source else {
+            return found;
+        };
+        let selected: BTreeMap<_, _> = self
+            .topics()
+            .iter()
+            .map(|topic| (&topic.info.name, topic))
+            .collect();
+        let mut after_time = selected.clone();
+        after_time.retain(|_, topic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms));
+        // A manifest that cannot be read is no alternative.
+        for name in directory.layout.manifests().unwrap_or_default().into_iter().rev() {
+            let is_other_history = name.kind == Kind::OtherHistory;
+            if !is_other_history && after_time.is_empty() {
+                continue;
+            }
+            for earlier in directory.layout.manifest(name).unwrap_or_default().topics {
+                if let Some(later) = selected.get(&earlier.info.name)
+                    && earlier.taken_ms < later.taken_ms
+                    && (after_time.remove(&later.info.name).is_some() || is_other_history)
+                    && earlier.has_more_than(later)
+                {
+                    found.entry(earlier.info.name).or_insert(name.number);
+                }
+            }
+        }
+        found
+    }
+
     /// Reads the selected records to their end.
     ///
     /// # Errors
@@ -153,8 +187,7 @@ impl fmt::Debug for Archive {
 impl Selection {
     /// Takes each topic from the newest of `manifests` that has it. They come newest first.
     ///
-    /// With a time, an older backup is better if it was taken after that time: it has all records up to it, and also those
-    /// that have been deleted since.
+    /// With a time, an older backup is better if it was taken after that time: fewer records had been deleted by then.
     fn choose(
         &self,
         path: &Path,

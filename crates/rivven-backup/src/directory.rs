@@ -57,20 +57,30 @@ pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, Arch
             .unwrap_or_default()
         {
             for file in topic.files() {
-                files.entry(file.name()).or_insert_with(|| {
+                let (_, _, backups) = files.entry(file.name()).or_insert_with(|| {
                     progress.expect(count(&file.offsets));
-                    (topic.info.name.clone(), file.clone())
+                    (
+                        topic.info.name.clone(),
+                        file.clone(),
+                        listed.number..=listed.number,
+                    )
                 });
+                *backups = listed.number..=*backups.end();
             }
         }
     }
     damage.extend(layout.heads().err());
-    for (topic, file) in files.values() {
-        damage.extend(
-            reader::check(&layout, topic, file, progress)
-                .err()
-                .map(|found| found.error),
-        );
+    for (topic, file, backups) in files.values() {
+        if let Err(mut found) = reader::check(&layout, topic, file, progress) {
+            if let ArchiveError::Damaged { cause, .. } = &mut found.error {
+                *cause = format!(
+                    "{cause} (backups {} to {} use the file)",
+                    backups.start(),
+                    backups.end()
+                );
+            }
+            damage.push(found.error);
+        }
     }
     Ok(damage)
 }

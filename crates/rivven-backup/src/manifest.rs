@@ -56,6 +56,12 @@ impl SavedTopic {
         counts.fold(0, u64::saturating_add)
     }
 
+    /// Whether it has records that `later`, a topic of the same name and directory, lacks.
+    pub(crate) fn has_more_than(&self, later: &Self) -> bool {
+        let mut pairs = self.partitions.iter().zip(&later.partitions);
+        self.id != later.id && self.records() > 0 || pairs.any(|(own, later)| own.has_more_than(later))
+    }
+
     pub(crate) fn files(&self) -> impl Iterator<Item = &SavedFile> {
         self.partitions.iter().flat_map(|partition| &partition.files)
     }
@@ -69,6 +75,9 @@ pub struct SavedPartition {
     pub offsets: Range<u64>,
     /// Leader epoch of the last record; 0 if there is none.
     pub epoch: LeaderEpoch,
+    /// Time of the last record; 0 if there is none.
+    #[serde(default)]
+    pub(crate) time_ms: u64,
     /// Consecutive files with these records. The first may begin with earlier ones. A stream has none.
     pub(crate) files: Vec<SavedFile>,
 }
@@ -78,12 +87,44 @@ impl SavedPartition {
         Self {
             offsets: offset..offset,
             epoch: Position::EMPTY.epoch,
+            time_ms: 0,
             files: Vec::new(),
         }
     }
 
-    pub(crate) const fn end(&self) -> Position {
-        Position::new(self.epoch, self.offsets.end)
+    pub(crate) const fn end(&self) -> End {
+        End {
+            offset: self.offsets.end,
+            epoch: self.epoch,
+            time_ms: self.time_ms,
+        }
+    }
+
+    /// Whether it has records that `later` lacks. A partition that has lost records is saved into new files.
+    fn has_more_than(&self, later: &Self) -> bool {
+        let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
+        !self.offsets.is_empty()
+            && (self.offsets.start < later.offsets.start || first_file(self) != first_file(later))
+    }
+}
+
+/// Offset after a record, with the marks of that record. The epoch alone is not enough: a cluster whose disks were all set
+/// back uses its epochs again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct End {
+    pub(crate) offset: u64,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) time_ms: u64,
+}
+
+impl End {
+    /// `batch` has the record before `offset`.
+    pub(crate) const fn within(batch: &Batch, offset: u64) -> Self {
+        Self {
+            offset,
+            epoch: batch.epoch(),
+            time_ms: batch.time_ms(),
+        }
     }
 }
 

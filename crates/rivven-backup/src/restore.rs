@@ -16,7 +16,7 @@ use crate::{
     archive::Archive,
     backups::Backups,
     error::ArchiveError,
-    manifest::{GroupOffsets, SavedTopic, count},
+    manifest::{GroupOffsets, SavedTopic},
     progress::Progress,
 };
 
@@ -100,13 +100,18 @@ impl Backups {
             let mut groups = 0;
             if let Some(id) = own.first().map(|partition| partition.log.topic_id()) {
                 let offsets: Vec<_> = own.iter().map(|partition| partition.offsets.clone()).collect();
-                let changes =
-                    changed_offsets(topic, target, &offsets, present.remove(&id).unwrap_or_default());
+                let changes = changed_offsets(
+                    topic,
+                    target,
+                    id,
+                    &offsets,
+                    present.remove(&id).unwrap_or_default(),
+                );
                 groups = changes.len();
                 self.set_offsets(&target.name, id, changes).await?;
             }
             restored.push(RestoredTopic {
-                records: own.iter().map(|partition| count(&partition.offsets)).sum(),
+                records: own.iter().map(|partition| partition.records).sum(),
                 groups,
                 oldest_ms: own.iter().filter_map(|partition| partition.oldest_ms).min(),
             });
@@ -133,6 +138,7 @@ impl Backups {
             epochs,
             offsets: saved_end..saved_end,
             stage: Stage::Unread,
+            records: 0,
             oldest_ms: None,
         })
     }
@@ -199,6 +205,8 @@ struct Partition {
     /// Offsets of the records so far.
     offsets: Range<u64>,
     stage: Stage,
+    /// Number of those records, without the lost ones.
+    records: u64,
     oldest_ms: Option<u64>,
 }
 
@@ -224,6 +232,7 @@ impl Partition {
             }
             self.offsets.end = batch.end();
             if !batch.is_placeholder() {
+                self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
             // The last stored batch is sent again, so that the leader compares it.
@@ -286,13 +295,14 @@ impl Drop for Call {
     }
 }
 
-/// Offsets to write for each group of a topic whose partitions have the `restored` offsets.
+/// Offsets to write for each group of the topic `id`, whose partitions have the `restored` offsets.
 ///
 /// An offset that is `present` in the cluster stays if it can be read. It came with the backup of the keys and states, so
 /// it matches what a consumer has written to those. No offset stays beyond the end, where it would skip new records.
 pub(crate) fn changed_offsets(
     topic: &SavedTopic,
     target: &RestoreTarget,
+    id: TopicId,
     restored: &[Range<u64>],
     mut present: GroupOffsets,
 ) -> GroupOffsets {
@@ -312,6 +322,8 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
+                // It counts the records of another topic of this name.
+                Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =
                         offset.epoch.is_none() || number < target.partitions_with_saved_epochs;

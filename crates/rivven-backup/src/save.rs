@@ -71,6 +71,8 @@ pub struct Saved {
     pub topics: Vec<SavedTopic>,
     /// Error of each topic that is **not** saved. The backup has such a topic as the last one had it.
     pub failures: Vec<ArchiveError>,
+    /// Number of the backup before, if the cluster has lost some of its records. It is never deleted automatically.
+    pub other_history: Option<u64>,
     /// Reason why the status of the cluster does not show this backup.
     pub not_noted: Option<WriteError>,
 }
@@ -144,6 +146,7 @@ impl Backups {
         // An incomplete backup is replaced by the next, so a deleted topic leaves only with a complete one.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
+        let other_history = directory.kept_previous();
         let new = topics.clone();
         let number = self
             .blocking(move || directory.finish(new, is_carried, kind))
@@ -153,6 +156,7 @@ impl Backups {
             number: Some(number),
             topics,
             failures,
+            other_history,
             not_noted,
         })
     }
@@ -192,6 +196,7 @@ impl Backups {
             number: None,
             topics,
             failures: Vec::new(),
+            other_history: None,
             not_noted,
         })
     }

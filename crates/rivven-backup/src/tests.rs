@@ -249,6 +249,10 @@ fn any_changed_cut_or_extended_stream_is_refused() {
 
 /// Offset that is written for a partition with the records 10 to 19.
 fn written(saved: u64, present: Option<u64>, keeps_epochs: bool) -> Option<u64> {
+    written_in(ID, saved, present, keeps_epochs)
+}
+
+fn written_in(id: TopicId, saved: u64, present: Option<u64>, keeps_epochs: bool) -> Option<u64> {
     let of_group = |offset: Offset| GroupOffsets::from([("g".into(), [(0, offset)].into())]);
     let mut topic = topic(0);
     topic.groups = of_group(saved.into());
@@ -258,6 +262,7 @@ fn written(saved: u64, present: Option<u64>, keeps_epochs: bool) -> Option<u64> 
     let changes = changed_offsets(
         &topic,
         &target,
+        id,
         std::slice::from_ref(&(10..20)),
         present.unwrap_or_default(),
     );
@@ -272,4 +277,32 @@ fn a_group_keeps_a_readable_offset_and_never_stands_beyond_the_end() {
     assert_eq!(written(15, Some(12), false), Some(12));
     assert_eq!(written(15, Some(25), true), Some(20));
     assert_eq!(written(15, Some(5), true), Some(15));
+}
+
+#[test]
+fn an_offset_in_another_topic_of_the_same_name_skips_nothing() {
+    assert_eq!(written_in(TopicId(6), 12, Some(15), false), Some(12));
+}
+
+#[test]
+fn the_backup_before_a_time_is_named_if_its_records_were_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    save(dir, 100, 0, 0..2);
+    save(dir, 200, 0, 0..3);
+    save(dir, 300, 0, 8..9);
+    let earlier = |until_ms| {
+        let selection = Selection {
+            until_ms,
+            ..Selection::default()
+        };
+        Archive::open(dir, &selection)
+            .unwrap()
+            .earlier_records()
+            .remove("orders")
+    };
+    assert_eq!(earlier(Some(150)), None);
+    assert_eq!(earlier(Some(250)), Some(2));
+    assert_eq!(earlier(Some(350)), None);
+    assert_eq!(earlier(None), None);
 }

@@ -151,6 +151,12 @@ impl DirectoryWriter {
         Ok(())
     }
 
+    /// Number of the last backup, if it is protected in that way.
+    pub(crate) fn kept_previous(&self) -> Option<u64> {
+        let name = lock(&self.state).previous.as_ref()?.0;
+        (name.kind == Kind::OtherHistory).then_some(name.number)
+    }
+
     /// Writer for the records of a partition from `start` on. It continues `head` if that has the first of them.
     pub(crate) fn partition(
         self: Arc<Self>,
@@ -374,6 +380,7 @@ impl PartitionWriter {
         }
         self.saved.offsets.end = last.end();
         self.saved.epoch = last.epoch();
+        self.saved.time_ms = last.time_ms();
         self.unsynced_bytes += bytes.len();
         self.output = Some(output);
         Ok(())

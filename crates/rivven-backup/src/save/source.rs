@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{LeaderEpoch, Position, TopicId};
+use rivven_cluster::{Position, TopicId};
 use rivven_log::{Batch, LogError, PartitionLog};
 
 use crate::{
     AT_ONCE, CHUNK_BYTES,
     backups::Backups,
     error::ArchiveError,
-    manifest::{GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
+    manifest::{End, GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
 };
 
 /// Topic with the ends up to which it is saved.
@@ -97,24 +97,28 @@ impl Backups {
 
 async fn extent(log: PartitionLog) -> Result<SavedPartition, LogError> {
     let offsets = log.offsets().await?;
-    Ok(match epoch_before(&log, offsets.end).await? {
-        Some(epoch) => SavedPartition {
+    Ok(match end_at(&log, offsets.end).await? {
+        Some(end) => SavedPartition {
             offsets,
-            epoch,
+            epoch: end.epoch,
+            time_ms: end.time_ms,
             files: Vec::new(),
         },
         None => SavedPartition::empty_at(offsets.end),
     })
 }
 
-/// Epoch of the record before `offset`; `None` if that has expired.
-async fn epoch_before(log: &PartitionLog, offset: u64) -> Result<Option<LeaderEpoch>, LogError> {
+/// End of the record before `offset`; `None` if that has expired.
+async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError> {
     let Some(last) = offset.checked_sub(1) else {
         return Ok(None);
     };
     match log.read_batches(last, 0).await {
-        // At the end of a log that has just been truncated, the epoch 0 matches no record.
-        Ok(batches) => Ok(Some(batches.first().map_or(Position::EMPTY.epoch, Batch::epoch))),
+        Ok(batches) => Ok(Some(match batches.first() {
+            Some(batch) => End::within(batch, offset),
+            // The log has just been truncated. The epoch 0 matches no record.
+            None => SavedPartition::empty_at(offset).end(),
+        })),
         Err(LogError::OffsetOutOfRange { available, .. }) if last < available.start => Ok(None),
         Err(error) => Err(error),
     }
@@ -131,7 +135,7 @@ pub(super) struct Source {
 pub(super) enum Next {
     Batches {
         batches: Vec<Batch>,
-        end: Position,
+        end: End,
     },
     /// Retention has removed the next records. The partition begins at this offset now.
     Expired {
@@ -142,17 +146,17 @@ pub(super) enum Next {
 
 impl Source {
     /// Whether the planned records continue those up to `position`. They do not if the log has lost some of these.
-    pub(super) async fn continues(&self, position: Position) -> Result<bool, ArchiveError> {
+    pub(super) async fn continues(&self, position: End) -> Result<bool, ArchiveError> {
         if position.offset > self.planned.offsets.end {
             return Ok(false);
         }
-        let epoch = epoch_before(&self.log, position.offset).await;
-        Ok(epoch
+        let found = end_at(&self.log, position.offset).await;
+        Ok(found
             .map_err(ArchiveError::log(&self.topic))?
-            .is_none_or(|epoch| epoch == position.epoch))
+            .is_none_or(|found| found == position))
     }
 
-    pub(super) async fn read_after(&self, position: Position) -> Result<Next, ArchiveError> {
+    pub(super) async fn read_after(&self, position: End) -> Result<Next, ArchiveError> {
         let planned_end = self.planned.offsets.end;
         if position.offset >= planned_end {
             return Ok(Next::End);
@@ -175,7 +179,7 @@ impl Source {
         if first.offset() != position.offset || is_new_epoch && !self.continues(position).await? {
             return Err(self.changed());
         }
-        let end = Position::new(last.epoch(), last.end());
+        let end = End::within(last, last.end());
         Ok(Next::Batches { batches, end })
     }
 

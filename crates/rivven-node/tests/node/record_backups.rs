@@ -1,5 +1,9 @@
 //! `rivven-node records`, and scheduled backups of records.
 
+#[expect(dead_code, reason = "its `main`")]
+#[path = "../../../../tests/examples/sales.rs"]
+mod sales;
+
 use std::{
     fs::{self, File},
     path::PathBuf,
@@ -8,11 +12,14 @@ use std::{
 };
 
 use anyhow::ensure;
-use rivven_cluster::{ClusterConfig, unix_ms};
+use rivven_admin::{AdminOptions, AdminService, AdminToken};
+use rivven_cluster::{Cluster, ClusterConfig, unix_ms};
 use rivven_log::LogClient;
 use rivven_node::harness::Harness;
+use rivven_state::prelude::*;
 use serde_json::Value;
 
+use self::sales::{Query, Reply, Sales, Total};
 use crate::{
     streams::Shell,
     support::{LIMIT, connect, fails, prints, said, until},
@@ -176,6 +183,13 @@ async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
         Ok(())
     })
     .await;
+    site.run("records save saved --keep 1");
+    let error = fails(
+        &mut site.command("records restore saved --fill"),
+        1,
+        "backup-not-found",
+    );
+    assert!(error.contains("--backup 1"), "{error}");
     site.produce("orders", 10..40);
     assert!(
         site.run("records save saved --keep 1")
@@ -183,6 +197,37 @@ async fn a_backup_with_records_that_the_cluster_has_lost_is_kept() {
     );
     site.run("records restore saved --backup 1 --as lost");
     assert_eq!(site.read("lost"), lost);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_from_before_and_after_an_old_disk_are_not_joined() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    let old = site.path("old");
+    let config = &site.0.0.node(1).unwrap().spec().config;
+    let data = ClusterConfig::from_yaml_file(config)
+        .unwrap()
+        .effective()
+        .records
+        .dir
+        .unwrap();
+    let data = data.parent().unwrap();
+    for is_set_back in [false, true] {
+        let node = site.0.0.node_mut(1).unwrap();
+        node.terminate(LIMIT).await.unwrap();
+        if is_set_back {
+            fs::remove_dir_all(data).unwrap();
+            fs::rename(&old, data).unwrap();
+        } else {
+            prints(Command::new("cp").arg("-a").arg(data).arg(&old));
+        }
+        node.start().unwrap();
+        site.0.0.wait_ready(&[1], LIMIT).await.unwrap();
+        site.0
+            .app("produce orders -p 0", format!("{is_set_back}\n").as_bytes());
+        site.run("records save saved");
+    }
+    site.run("records restore saved --as copy");
+    assert_eq!(site.run("consume copy --exit"), "true\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,4 +330,63 @@ async fn scheduled_backups_bring_back_keys_records_and_positions_after_all_disks
     let next = log.read_after(position, 0, Duration::ZERO).await.unwrap();
     assert_eq!(next.records[0].offset, position.offset);
     client.shutdown().await;
+}
+
+/// Starts the example `sales` as node 1, with the admin API for remote operators.
+async fn start_sales(site: &Site) -> (Cluster, AdminService) {
+    let config = ClusterConfig::from_yaml_file(&site.0.0.node(1).unwrap().spec().config).unwrap();
+    let node = sales::start(config).await.unwrap();
+    let options = AdminOptions {
+        token: AdminToken::from_random([7; 32]),
+        host_names: Vec::new(),
+        metrics: None,
+    };
+    let admin = AdminService::new(node.clone(), options).with_remote_operators();
+    node.wait_ready(LIMIT).await.unwrap();
+    (node, admin)
+}
+
+/// Consumes `orders` until the state has `count` sales. Returns its total before and after.
+async fn count_sales(site: &Site, count: u64) -> [Reply; 2] {
+    let client = connect(&site.0.0, "counter").await;
+    let state = client.state::<Sales>("sales").unwrap();
+    let query = Query::Total { shop: "north".into() };
+    let before = state.query(Linearizable, query.clone()).await.unwrap();
+    let mut watch = state.watch(query);
+    let counted = watch.until(|reply| matches!(reply, Reply::Total(total) if total.sales >= count));
+    let after = tokio::select! {
+        counted = tokio::time::timeout(LIMIT, counted) => counted.unwrap().unwrap().answer,
+        never = sales::work(&client, "totals", "orders") => match never {},
+    };
+    client.shutdown().await;
+    [before, after]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_state_counts_each_restored_record_once() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    let running = start_sales(&site).await;
+    site.0.app("produce orders -K :", b"north:1\nnorth:10\n");
+    count_sales(&site, 2).await;
+    site.run("snapshot save cluster.backup");
+    site.0.app("produce orders -K :", b"north:100\n");
+    site.run("records save saved");
+    running.0.shutdown().await;
+    drop(running);
+
+    site.0.0.wipe(1).unwrap();
+    fs::rename(site.path("tls"), site.path("old-tls")).unwrap();
+    site.run("cert init --nodes 1 --out tls");
+    site.run("cert issue --ca tls --operator ann");
+    let config = site.0.0.node(1).unwrap().spec().config.display().to_string();
+    site.run(&format!(
+        "snapshot restore cluster.backup --ca old-tls --config {config}"
+    ));
+    let (node, _admin) = start_sales(&site).await;
+    site.run("records restore saved --fill --timeout 30s");
+
+    let total = |sales, cents| Reply::Total(Total { sales, cents });
+    assert_eq!(count_sales(&site, 3).await, [total(2, 11), total(3, 111)]);
+    node.shutdown().await;
 }

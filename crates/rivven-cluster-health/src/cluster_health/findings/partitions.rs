@@ -170,7 +170,8 @@ fn without_storage(finding: HealthFinding, partition: &ReplicaReport) -> HealthF
     let message = format!(
         "The storage of {} is missing or older than it was: {} {lost}. {start}If a volume is not mounted or a path is \
          wrong, restart the node with its storage. If `rivven-node store check DIR` finds a replica that cannot be \
-         opened, salvage it. Only if the data is gone for good, accept the loss: `{}`.",
+         opened, salvage it. A topic that has lost all records returns from a backup with `rivven-node records restore \
+         DIR --fill`. Only if the data is gone for good, accept the loss: `{}`.",
         nodes(&partition.lacking),
         partition.name(),
         command_of(&accept_loss)

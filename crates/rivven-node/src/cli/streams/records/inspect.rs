@@ -72,7 +72,7 @@ pub(super) fn verify(path: &Path, out: &mut Output) -> Result<(), Failure> {
     });
     fail_with_any(
         damage?,
-        "If the cluster still has the records, move the damaged file away, and save again",
+        "If the cluster still has the records, move the damaged file away, save again, and delete the manifests of those backups",
     )?;
     let result = json!({ "records": read.records(), "bytes": read.bytes() });
     out.done(

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::Args;
-use rivven_backup::{Archive, Progress, RestoreTarget, Selection};
+use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, Selection};
 use rivven_cluster::{Settings, partition::Scope, unix_ms};
 use rivven_consumer::StartAt;
 use serde_json::json;
@@ -61,7 +61,16 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     selection.topics.clone_from(&args.topics);
     selection.backup = args.backup;
     selection.until_ms = args.until;
-    let mut archive = open(&args.path, &selection)?;
+    let mut archive = open(&args.path, &selection).map_err(|error| match error {
+        ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
+            error.code(),
+            format!("{error}, or --backup N with another one of `records list`"),
+        ),
+        error => error.into(),
+    })?;
+    if args.backup.is_none() {
+        name_earlier_records(&archive)?;
+    }
     // A refusal should not wait for the verification of a large backup.
     let targets = Session::run(&args.connection, async |session| {
         plan(session, &archive, args).await
@@ -95,6 +104,28 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A backup from after an accident lacks the very records that are wanted.
+fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
+    let earlier = archive.earlier_records();
+    for topic in archive.topics() {
+        let name = &topic.info.name;
+        let Some(number) = earlier.get(name) else {
+            continue;
+        };
+        if topic.records() == 0 {
+            let message = format!(
+                "the chosen backup has no records of {name}, but backup {number} has; add --backup {number}, or another number \
+                 of `records list`"
+            );
+            return Err(Failure::runtime("backup-not-found", message));
+        }
+        remark(&format!(
+            "warning: backup {number} has records of {name} that the chosen one lacks; --backup {number} restores that instead"
+        ));
+    }
+    Ok(())
+}
+
 /// Finds damage before anything is created. A pipe can be read only once, so it is verified while it is restored.
 fn verify(
     archive: &mut Archive,
@@ -119,7 +150,7 @@ fn verify(
 }
 
 async fn plan(session: &mut Session, archive: &Archive, args: &RestoreArgs) -> Result<Vec<Target>, Failure> {
-    let planner = Planner::new(session, archive, &args.target, args.until).await?;
+    let planner = Planner::new(session, archive, &args.path, &args.target, args.until).await?;
     let mut targets = Vec::new();
     for saved in archive.topics() {
         targets.push(planner.target(session, saved).await?);

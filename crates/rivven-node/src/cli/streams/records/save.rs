@@ -58,6 +58,12 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(error) = &saved.not_noted {
         remark(&format!("warning: `status` will not show this backup: {error}"));
     }
+    if let Some(number) = saved.other_history {
+        remark(&format!(
+            "warning: the cluster has lost records of backup {number}, so that one is kept; `records restore --backup {number}` \
+             brings them back"
+        ));
+    }
     let amount = format!("{}, {}", copied.records(), size(copied.bytes()));
     let Some(number) = saved.number else {
         remark(&format!(

@@ -3,7 +3,7 @@
 //! A topic is closed to clients while it has [`RESTORING_SETTING`]. The value names the backup, so that only the same
 //! restore continues it: `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
 use rivven_admin::{ChangeTopicBody, CreateTopicBody, NewTopicBody, PartitionBody, internal::endpoints};
@@ -61,6 +61,7 @@ enum Step {
 
 /// Decides on the targets of one restore. It changes nothing.
 pub(super) struct Planner<'a> {
+    path: &'a Path,
     args: &'a TargetArgs,
     until_ms: Option<u64>,
     existing: BTreeMap<String, TopicInfo>,
@@ -72,6 +73,7 @@ impl<'a> Planner<'a> {
     pub(super) async fn new(
         session: &mut Session,
         archive: &Archive,
+        path: &'a Path,
         args: &'a TargetArgs,
         until_ms: Option<u64>,
     ) -> Result<Self, Failure> {
@@ -97,6 +99,7 @@ impl<'a> Planner<'a> {
             .map(|refounding| refounding.cluster_id)
             .chain([session.admin.status().await?.cluster_id]);
         Ok(Self {
+            path,
             args,
             until_ms,
             is_same_history: ids.any(|id| id == archive.cluster_id()),
@@ -135,7 +138,7 @@ impl<'a> Planner<'a> {
         let partitions = session.admin.topic(name).await?.partitions;
         let unfinished = existing.settings.get(RESTORING_SETTING);
         restore.partitions_with_saved_epochs = match unfinished {
-            Some(value) => continued(name, value, &backup)?,
+            Some(value) => continued(self.path, name, value, &backup)?,
             None if !self.args.fill => {
                 return Err(exists(
                     name,
@@ -235,7 +238,7 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
 }
 
 /// Number of partitions with saved epochs in the unfinished restore `value`, if that is of the same `backup`.
-fn continued(topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
+fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
         return Ok(count);
@@ -244,12 +247,26 @@ fn continued(topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
         .split('/')
         .skip(1)
         .filter_map(|text| text.parse::<u64>().ok());
-    let taken = date_text(times_ms.next().unwrap_or_default() / 1_000);
+    let taken_ms = times_ms.next().unwrap_or_default();
+    let taken = date_text(taken_ms / 1_000);
+    let mut backups = rivven_backup::list(path).into_iter().flatten().rev();
+    let source = backups
+        .find(|listed| {
+            listed
+                .topics
+                .iter()
+                .flatten()
+                .any(|topic| topic.taken_ms == taken_ms)
+        })
+        .map_or_else(
+            || "that backup".to_owned(),
+            |listed| format!("--backup {}", listed.number),
+        );
     let until = times_ms
         .find(|ms| *ms < u64::MAX)
         .map_or_else(|| "no --until".to_owned(), |ms| format!("--until @{ms}"));
     let message = format!(
-        "topic {topic} has a part of another restore, from a backup of {taken}; continue that one with --backup N and \
+        "topic {topic} has a part of another restore, from a backup of {taken}; continue that one with {source} and \
          {until}, or delete the topic"
     );
     Err(Failure::runtime("topic-exists", message))
