@@ -283,6 +283,16 @@ mod tests {
     }
 
     #[test]
+    fn a_visibility_is_no_import() {
+        let parent = ("a", "mod x; use self::x::X; struct A;");
+        assert_eq!(check(&[parent, ("a::x", "pub(in crate::a) struct X;")]), "");
+        assert_ne!(
+            check(&[parent, ("a::x", "pub(in crate::a) struct X(crate::a::A);")]),
+            ""
+        );
+    }
+
+    #[test]
     fn layers_import_one_another_in_one_direction() {
         let modules = [
             ("a", "mod x; mod y;"),

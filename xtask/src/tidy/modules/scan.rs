@@ -76,6 +76,10 @@ pub(crate) fn scan(text: &str) -> Module {
                     import.is_public = after.first() == Some(&"use");
                 }
             }
+            // A visibility names a module without using it.
+            ("pub", ["(", "in", path @ ..]) => {
+                rest = path.splitn(2, |token| *token == ")").nth(1).unwrap_or_default();
+            }
             // `use<'a>` lists what a type captures.
             ("use", [first, ..]) if *first != "<" => rest = read_use(after, &[], true, &mut module.uses),
             ("mod", [name, ";", after @ ..]) => {
