@@ -80,7 +80,7 @@ pub use rivven_hashring::HashRing;
 pub use rivven_partition::TopicSpec;
 pub use rivven_raft::{Consistency, KvEntry, KvTxn, Outcome, RaftConfig, RaftNode, StateMachine};
 pub use rivven_swim::{SwimConfig, SwimNode};
-pub use rivven_transport::{identity, join};
+pub use rivven_transport::{Carrier, identity, join};
 pub use rivven_types::{NodeId, PeerAddr};
 
 // Released programs name these items at the root. Without `no_inline`, the first page would list them all.

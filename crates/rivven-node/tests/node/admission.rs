@@ -6,7 +6,6 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
-    os::unix::fs::PermissionsExt as _,
     thread,
     time::Duration,
 };
@@ -19,7 +18,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::{net::TcpSocket, time::Instant};
 
-use crate::support::{BINARY, LIMIT, connect, options, prints, program, until};
+use crate::support::{LIMIT, connect, options, prints, program, set_ulimit, until};
 
 const MIB: usize = 1 << 20;
 
@@ -81,22 +80,14 @@ impl Node {
         setrlimit(Resource::Nofile, files).unwrap();
         let mut harness = Harness::prepare(options(1)).unwrap();
         // A node uses half of this limit, which counts unused addresses too.
-        let script = harness.dir().join("small-node");
-        fs::write(
-            &script,
-            format!("#!/bin/sh\nulimit -d 524288\nexec '{BINARY}' \"$@\"\n"),
-        )
-        .unwrap();
-        fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-        harness.node_mut(1).unwrap().set_binary(&script);
+        set_ulimit(&mut harness, "-d 524288").await;
         harness
             .configure(1, |config| {
                 config.records.enabled = Some(true);
                 Ok(())
             })
             .unwrap();
-        // A process that another test forks may still have the script open for writing.
-        until("the start", async || harness.start_all()).await;
+        harness.start_all().unwrap();
         harness.wait_ready(&[1], LIMIT).await.unwrap();
         let spec = harness.node(1).unwrap().spec();
         let node = Self {

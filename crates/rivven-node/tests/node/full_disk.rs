@@ -2,12 +2,7 @@
 
 mod volume;
 
-use std::{
-    fs,
-    os::unix::fs::{PermissionsExt as _, symlink},
-    process::Command,
-    time::Duration,
-};
+use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -16,7 +11,7 @@ use tokio::time::Instant;
 use self::volume::{VOLUME_MIB, Volume};
 use crate::{
     streams::Shell,
-    support::{BINARY, LIMIT, prints, until},
+    support::{LIMIT, prints, set_ulimit, until},
 };
 
 /// Time in which a deletion must have returned its bytes.
@@ -150,19 +145,7 @@ async fn a_node_goes_on_starts_and_frees_space_although_another_program_takes_ev
 async fn records_leave_file_descriptors_to_the_raft_log() {
     const MAX_FILES: usize = 128;
     let mut harness = Shell::prepare(1);
-    let script = harness.dir().join("few-files");
-    fs::write(
-        &script,
-        format!("#!/bin/sh\nulimit -n {MAX_FILES}\nexec '{BINARY}' \"$@\"\n"),
-    )
-    .unwrap();
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-    // A process that another test forks may still have the script open for writing.
-    until("the script can run", async || {
-        Ok(Command::new(&script).arg("--version").output()?)
-    })
-    .await;
-    harness.node_mut(1).unwrap().set_binary(&script);
+    set_ulimit(&mut harness, &format!("-n {MAX_FILES}")).await;
     let mut shell = Shell::start_prepared(harness).await;
     prints(&mut shell.admin("topic create logs --partitions 160 --replication-factor 1"));
     let lines = String::from_iter((0..1_000).map(|key| format!("{key}:record\n")));

@@ -121,3 +121,23 @@ pub(crate) async fn connect(harness: &Harness, name: &str) -> Client {
     let config = ClientConfig::new(ca.join(format!("client-{name}")), addresses);
     Client::connect(config).await.unwrap()
 }
+
+/// Lets node 1 run under these arguments of `ulimit`.
+#[cfg(unix)]
+pub(crate) async fn set_ulimit(harness: &mut Harness, arguments: &str) {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    let script = harness.dir().join("limited-node");
+    fs::write(
+        &script,
+        format!("#!/bin/sh\nulimit {arguments}\nexec '{BINARY}' \"$@\"\n"),
+    )
+    .unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    // A process that another test forks may still have the script open for writing.
+    until("the script can run", async || {
+        Ok(Command::new(&script).arg("--version").output()?)
+    })
+    .await;
+    harness.node_mut(1).unwrap().set_binary(&script);
+}

@@ -3,11 +3,22 @@
 use std::process::Command;
 
 use rivven_cluster::ClusterConfig;
+use rivven_node::harness::Harness;
 
 use crate::{
     streams::Shell,
     support::{fails, logged, prints},
 };
+
+fn prepare(nodes: u64) -> Harness {
+    let harness = Shell::prepare(nodes);
+    let enable = |config: &mut ClusterConfig| {
+        config.tcp_clients = Some(true);
+        Ok(())
+    };
+    (1..=nodes).for_each(|node| harness.configure(node, enable).unwrap());
+    harness
+}
 
 fn over_tcp(mut command: Command) -> Command {
     command.env("RIVVEN_CARRIER", "tcp");
@@ -16,13 +27,7 @@ fn over_tcp(mut command: Command) -> Command {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_records_and_groups_work_with_their_permissions_while_a_node_is_killed() {
-    let harness = Shell::prepare(3);
-    let enable = |config: &mut ClusterConfig| {
-        config.tcp_clients = Some(true);
-        Ok(())
-    };
-    (1..=3).for_each(|node| harness.configure(node, enable).unwrap());
-    let mut shell = Shell::start_prepared(harness).await;
+    let mut shell = Shell::start_prepared(prepare(3)).await;
     prints(&mut shell.admin("topic create paid --partitions 3"));
     let app = |shell: &Shell, words: &str, input: &[u8]| {
         prints(&mut over_tcp(shell.client(
@@ -46,4 +51,37 @@ async fn keys_records_and_groups_work_with_their_permissions_while_a_node_is_kil
         app(&shell, "consume paid --group billing --exit", b""),
         "pizza\n".repeat(3)
     );
+}
+
+/// Reaches the limit "of these, over TCP".
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_beyond_their_share_of_the_open_files_are_refused_and_others_go_on() {
+    use rivven_cluster::{Carrier, Client, ClientConfig};
+
+    use crate::support::set_ulimit;
+
+    let mut harness = prepare(1);
+    set_ulimit(&mut harness, "-n 1024").await;
+    let shell = Shell::start_prepared(harness).await;
+    let mut config = ClientConfig::new(
+        shell.0.dir().join("tls/client-eyes"),
+        [shell.server().parse().unwrap()],
+    );
+    config.carrier = Carrier::Tcp;
+    let mut clients = Vec::new();
+    let refusal = loop {
+        match Client::connect(config.clone()).await {
+            Ok(client) => clients.push(client),
+            Err(error) => break error,
+        }
+        assert!(clients.len() <= 24);
+    };
+    assert_eq!(refusal.code(), "too-many-clients", "{refusal}");
+    assert!(refusal.to_string().contains("open files"), "{refusal}");
+    assert!(clients.len() >= 20);
+    prints(&mut over_tcp(shell.client("app", "kv put greeting hello", b"")));
+    for client in clients {
+        client.shutdown().await;
+    }
 }

@@ -278,7 +278,8 @@ mod tests {
         let environment = Environment::read(|name| match name {
             SERVER_VARIABLE => value("env.server"),
             TLS_DIR_VARIABLE => value("env.dir"),
-            _ => value("env.context"),
+            CONTEXT_VARIABLE => value("env.context"),
+            _ => None,
         });
         let load = || Contexts::parse(file, std::path::Path::new("/home/contexts.yaml"));
         let stated = environment.and_then(|environment| args.choose(environment, load));
