@@ -33,7 +33,7 @@ pub(super) const CLIENTS_PER_CERTIFICATE: u32 = 500;
 pub(super) enum Servers {
     Nodes(Box<Nodes>),
     Peer {
-        reference: Reference,
+        reference: Box<Reference>,
         leader: SocketAddr,
         _dir: TempDir,
     },
@@ -50,7 +50,7 @@ impl Servers {
         let reference = peer.start(dir.path()).await?;
         Ok(Self::Peer {
             leader: reference.leader().await?,
-            reference,
+            reference: Box::new(reference),
             _dir: dir,
         })
     }
@@ -77,7 +77,7 @@ impl Servers {
         until("openraft has a leader", STEP_LIMIT, listens).await?;
         reference.members.push(leader);
         Ok(Self::Peer {
-            reference,
+            reference: Box::new(reference),
             leader,
             _dir: dir,
         })

@@ -192,7 +192,9 @@ impl Target {
     pub(super) async fn close_to_clients(&self, session: &mut Session) -> Result<(), Failure> {
         let name = &self.restore.name;
         match &self.step {
-            Step::Create(body) => drop(session.admin.call_with(endpoints::CREATE_TOPIC, body).await?),
+            Step::Create(body) => {
+                session.admin.call_with(endpoints::CREATE_TOPIC, body).await?;
+            }
             Step::Change { body, elections } => {
                 session.admin.change_topic(name, body).await?;
                 let topic = percent_encoded(name);
