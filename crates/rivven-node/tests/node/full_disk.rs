@@ -58,7 +58,11 @@ fn nearly_full(shell: &Shell) -> anyhow::Result<Option<Value>> {
 
 async fn frees(volume: &Volume, mib: u64) {
     let began = Instant::now();
-    let has_room = async || (volume.free_mib() >= mib).then_some(()).context("not yet");
+    let has_room = async || {
+        let free = volume.free_mib();
+        ensure!(free >= mib, "{free} MiB are free, not {mib}");
+        Ok(())
+    };
     until("the bytes return", has_room).await;
     assert!(began.elapsed() < FREED_WITHIN, "{:?}", began.elapsed());
 }
@@ -83,8 +87,11 @@ async fn records_leave_room_for_keys_and_the_command_of_the_status_ends_a_full_d
     .await;
     let command = finding["command"].as_str().unwrap();
     prints(&mut shell.admin(command.strip_prefix("rivven-node ").unwrap()));
-    for (volume, mib) in volumes.iter().zip(free) {
-        frees(volume, mib + 2).await;
+    eprintln!("ran `{command}`, with {free:?} MiB free");
+    // A follower that lagged when appends were refused had more room, and has caught up since.
+    let when_full = free.iter().min().unwrap();
+    for volume in &volumes {
+        frees(volume, when_full + 2).await;
     }
     until("the finding ends", async || {
         nearly_full(&shell)?.map_or(Ok(()), |finding| Err(anyhow::anyhow!("{finding}")))
