@@ -398,21 +398,6 @@ fn partitions_and_followers_that_are_behind_are_counted() {
 }
 
 #[test]
-fn young_nodes_are_not_healthy_once_they_report_blocked_gossip() {
-    check(
-        |survey| {
-            survey.change_all(|report| {
-                report.age_s = 4;
-                report.gossip.remove(&3);
-            });
-            (1..=3).for_each(|node| survey.report_problem(node, "gossip-blocked", "not by gossip"));
-        },
-        "DEGRADED · gossip does not reach node 3 · on node 3 (10.0.0.3:9093): rivven-node config check FILE",
-        &["gossip-blocked"],
-    );
-}
-
-#[test]
 fn blocked_connections_between_other_nodes_are_found() {
     check(
         |survey| {

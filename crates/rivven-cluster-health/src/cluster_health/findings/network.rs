@@ -13,7 +13,7 @@ use crate::cluster_health::{
     survey::{NoReport, Survey},
 };
 
-/// Age from which on gossip must know a node. A younger node counts once it reports blocked gossip itself.
+/// Age from which on gossip must know a node.
 const GOSSIP_GRACE_S: u64 = 10;
 
 /// Age up to which the failed calls to a node may have been meant for its previous process.
@@ -158,11 +158,7 @@ fn blocked_gossip(survey: &Survey) -> Option<HealthFinding> {
     let settled: BTreeSet<NodeId> = survey
         .reports()
         .filter(|(_, report)| {
-            let mut problems = report.problems.iter();
-            let has_noticed = problems.any(|problem| problem.kind() == Some(ProblemKind::GossipBlocked));
-            (has_noticed || report.age_s >= GOSSIP_GRACE_S)
-                && report.member().is_some()
-                && !report.is_stopping()
+            report.age_s >= GOSSIP_GRACE_S && report.member().is_some() && !report.is_stopping()
         })
         .map(|(node, _)| node)
         .collect();
