@@ -8,7 +8,11 @@ pub(crate) mod lease;
 mod pace;
 mod reports;
 
-use std::{collections::BTreeMap, mem, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
 
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
@@ -220,6 +224,7 @@ impl Controller<'_> {
         let mut slow = self.peers.avoided();
         slow.extend(self.predecessor.filter(|node| state.map().leaders_of(*node) == 0));
         reconciler.set_slow(slow);
+        reconciler.set_replaced(self.replaced_nodes(state));
         reconciler.set_usage(self.reports.current(state.map()));
         let liveness = self.liveness(state);
         let now_ms = unix_ms();
@@ -232,6 +237,19 @@ impl Controller<'_> {
             self.reports.are_wanted.send_replace(true);
         }
         decided
+    }
+
+    /// Nodes whose registered data directory is shut out, while their id is still welcome with another one.
+    fn replaced_nodes(&self, state: &PartitionState) -> BTreeSet<NodeId> {
+        let valid_directory = self.context.local.instance;
+        let removed = state
+            .map()
+            .nodes()
+            .filter(|node| node.status == NodeStatus::Removed);
+        removed
+            .map(|node| node.id())
+            .filter(|node| !self.raft.is_shut_out(*node, valid_directory))
+            .collect()
     }
 
     fn leads(&self) -> bool {

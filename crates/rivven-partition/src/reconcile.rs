@@ -65,6 +65,7 @@ pub struct Reconciler {
     policy: Policy,
     index: Index,
     slow: BTreeSet<NodeId>,
+    replaced: BTreeSet<NodeId>,
     failed_targets: repair::FailedTargets,
     reports: room::Reports,
     /// State that balancing last failed to improve.
@@ -91,6 +92,12 @@ impl Reconciler {
     /// replica can lead, and stay in sync.
     pub fn set_slow(&mut self, nodes: BTreeSet<NodeId>) {
         self.slow = nodes;
+    }
+
+    /// Sets the removed nodes that are expected back with an empty disk. That disk has the most room for their replicas, so
+    /// these wait for it as long as for a node that is down.
+    pub fn set_replaced(&mut self, nodes: BTreeSet<NodeId>) {
+        self.replaced = nodes;
     }
 
     /// Sets the sizes and capacities by which new replicas are placed. They never start a move. Until the first call
@@ -131,6 +138,7 @@ impl Reconciler {
             repair::steps(
                 &mut self.index,
                 &mut view,
+                &self.replaced,
                 &mut self.failed_targets,
                 &mut self.reports,
             )

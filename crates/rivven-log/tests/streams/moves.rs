@@ -56,6 +56,42 @@ async fn the_data_of_a_removed_node_is_copied_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_a_replaced_node_is_copied_to_its_new_disk() {
+    let mut rig = Rig::plain(3).await;
+    let (_, [kept, replaced]) = rig.create_on_two(0..10).await;
+    rig.kill(replaced).await;
+    std::fs::remove_dir_all(rig.store_dir(replaced)).unwrap();
+    std::fs::remove_dir_all(rig.config(replaced).data_dir.as_ref().unwrap()).unwrap();
+    rig.boot(replaced).await;
+    let member = &rig.nodes[&kept].cluster;
+    let replacement = async {
+        let change = || MemberChange::Replace { node: replaced };
+        while member
+            .change_membership(change(), MemberOptions::default())
+            .await
+            .is_err()
+        {
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    timeout(PATIENCE, replacement).await.unwrap();
+    let holders = || Vec::from_iter((1..=3).filter(|node| *node != kept && !rig.segments(*node).is_empty()));
+    until("there is a second copy", || holders().pop()).await;
+    let map = member.partitions().assignments();
+    assert_eq!(holders(), [replaced]);
+    assert_eq!(
+        map.topic("log")
+            .unwrap()
+            .partitions()
+            .next()
+            .unwrap()
+            .replicas()
+            .count(),
+        2
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone() {
     let mut rig = Rig::start(3).await;
     let log = rig.create(&[("x-retention-bytes", "500000")]).await;

@@ -1,7 +1,7 @@
 //! Replica moves: rebuilds lost replicas, restores replication factors and continues the rebalance, within the
 //! configured limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_types::NodeId;
 
@@ -46,6 +46,8 @@ struct Budget<'a> {
     per_node: usize,
     arrivals: BTreeMap<Slot, usize>,
     failed: &'a FailedTargets,
+    /// Removed nodes that are expected back with an empty disk.
+    replaced: &'a BTreeSet<NodeId>,
     room: Room<'a>,
     has_usage: bool,
     wants_usage: &'a mut bool,
@@ -81,6 +83,7 @@ impl Budget<'_> {
 pub(super) fn steps(
     index: &mut Index,
     view: &mut View<'_>,
+    replaced: &BTreeSet<NodeId>,
     failed: &mut FailedTargets,
     reports: &mut Reports,
 ) -> Vec<Change> {
@@ -101,6 +104,7 @@ pub(super) fn steps(
         per_node: effective.moves_in_flight_per_node(),
         arrivals: index.arrivals(view.map),
         failed,
+        replaced,
         room: Room::new(view.map, reports.usage.as_deref().unwrap_or(&no_usage)),
         has_usage: reports.usage.is_some(),
         wants_usage: &mut reports.are_wanted,
@@ -307,7 +311,7 @@ impl View<'_> {
         }
         for at in 0..target.len() {
             let lost = target.get(at).copied().filter(|slot| self.is_lost(cell, *slot));
-            if let Some(lost) = lost.filter(|_| rebuilds) {
+            if let Some(lost) = lost.filter(|slot| rebuilds && !self.awaits_disk(*slot, budget)) {
                 let others: Vec<Slot> = target.iter().copied().filter(|slot| *slot != lost).collect();
                 if let Some(successor) = self.pick(key, cell, &others, zones, budget)
                     && let Some(place) = target.get_mut(at)
@@ -323,6 +327,14 @@ impl View<'_> {
             target.push(more);
         }
         Some(target)
+    }
+
+    /// Whether the replicas of a node still wait for its new disk.
+    fn awaits_disk(&self, slot: Slot, budget: &Budget<'_>) -> bool {
+        self.map.nodes.at(slot).is_some_and(|node| {
+            budget.replaced.contains(&node.id())
+                && self.now_ms.abs_diff(node.since_ms) < self.map.effective().rebuild_hold_ms()
+        })
     }
 
     /// Replica to drop from a partition with too many: lost ones first, then out-of-sync ones, then those on the

@@ -293,3 +293,22 @@ fn every_prefix_of_a_rebalance_is_legal_and_keeps_enough_in_sync() {
     }
     panic!("it does not end");
 }
+
+#[test]
+fn replicas_wait_for_a_replaced_disk_but_not_for_ever() {
+    let (mut state, mut members) = with_orders(&[""; 3], 6, 2);
+    members.insert(3, Liveness::Dead);
+    settle(&mut state, &members, 0);
+    set_status(&mut state, 3, NodeStatus::Removed);
+    let removed_ms = state.map().node(3).unwrap().since_ms;
+    let mut reconciler = Reconciler::default();
+    reconciler.set_replaced([3].into());
+    for (waited_ms, kept) in [(REBUILD_HOLD_MS - 1, 4), (REBUILD_HOLD_MS, 0)] {
+        for _ in 0..20 {
+            for command in reconciler.reconcile(&state, &members, removed_ms + waited_ms) {
+                apply(&mut state, command);
+            }
+        }
+        assert_eq!(holds(&state, 3), kept);
+    }
+}
