@@ -34,7 +34,8 @@ pub struct TopicStatus {
     pub backup_taken_s: Option<u64>,
     /// Number of partitions of the topic; 0 from a release up to 0.1.3.
     pub partitions: u32,
-    /// Number of partitions that `records` includes: those with a leader. `None` if such a release has a part in it.
+    /// Number of partitions that `records` fully includes: those whose leader knows their end. `None` if such a release
+    /// has a part in it.
     pub counted_partitions: Option<u32>,
 }
 

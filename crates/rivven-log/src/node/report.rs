@@ -154,7 +154,8 @@ impl Sums {
                 if let Some(leading) = &state.leading {
                     sum.records += leading.core.watermark().offset.saturating_sub(state.start());
                     sum.lag += leading.core.lag();
-                    led += 1;
+                    // A new leader does not know yet how much its predecessor has committed.
+                    led += u32::from(leading.core.watermark().is_current);
                 }
             }
             sum.counted_partitions = Some(led);
