@@ -124,6 +124,13 @@ pub enum LogError {
         "the leader of the partition stores no records; set `records.enabled` on all nodes, or start them with a `Log`"
     )]
     NotStored,
+    /// The partition can no longer tell whether it has the batch of
+    /// [`repeat_numbered`](crate::PartitionLog::repeat_numbered), and has not stored it again.
+    #[error(
+        "the partition has forgotten whether it has this batch; look for the records in the log, and go on under a new \
+         producer id"
+    )]
+    ProducerForgotten,
 }
 
 impl LogError {
@@ -131,7 +138,7 @@ impl LogError {
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Unknown { .. } => Outcome::Unknown,
+            Self::Unknown { .. } | Self::ProducerForgotten => Outcome::Unknown,
             _ => Outcome::NotDone,
         }
     }
@@ -152,7 +159,7 @@ impl LogError {
             Self::TopicDeleted { .. } => "unknown-topic",
             Self::Leader(error) => error.code(),
             Self::Unavailable(error) => error.code(),
-            Self::Unknown { .. } => "unknown-outcome",
+            Self::Unknown { .. } | Self::ProducerForgotten => "unknown-outcome",
             Self::Truncated { .. } => "log-truncated",
         }
     }
@@ -185,9 +192,7 @@ impl From<Refusal> for LogError {
             Refusal::Unreadable { node, cause } => Self::Unreadable { node, cause },
             Refusal::NotGranted { topic, is_write } => Self::NotGranted { topic, is_write },
             Refusal::TopicDeleted { topic } => Self::TopicDeleted { topic },
-            Refusal::ProducerForgotten => Self::Unknown {
-                cause: "an attempt got no answer, and the partition has forgotten producers since".into(),
-            },
+            Refusal::ProducerForgotten => Self::ProducerForgotten,
             Refusal::LevelNotFinalized => Self::LevelNotFinalized,
             Refusal::DeletionNotGranted { topic } => Self::DeletionNotGranted { topic },
         }

@@ -92,7 +92,7 @@ impl PartitionLog {
     ///
     /// A partition forgets a producer when 4,096 others have appended after it, or when its records are gone and it has
     /// been silent for [`producer_expiry`](crate::LogOptions::producer_expiry). It then refuses all its batches but
-    /// number 0, which begins a new producer.
+    /// number 0, which begins a new producer. So use [`Self::repeat_numbered`] for a batch whose outcome is unknown.
     ///
     /// # Errors
     /// As [`Self::append_all`], or [`LogError::OutOfSequence`].
@@ -101,14 +101,40 @@ impl PartitionLog {
         sequence: Sequence,
         records: impl IntoIterator<Item = R>,
     ) -> Result<u64, LogError> {
-        let body = appender::encode([&Records::new(records)?]);
-        let appended = self.gather.append(
-            &self.link,
-            (sequence, body),
-            Attempts::none(),
-            self.link.deadline(),
-        );
+        let appended = self.send_numbered(sequence, Records::new(records)?, Attempts::none());
         appended.await.map_err(Failed::into_error)
+    }
+
+    /// Repeats a call of [`Self::append_numbered`] whose outcome is unknown, also in a later process. `first_sent_ms` is
+    /// the time of that call, in milliseconds since 1970. The batch is never stored twice, even if it is number 0.
+    ///
+    /// # Errors
+    /// [`LogError::ProducerForgotten`] if the partition can no longer tell whether it has the batch. Otherwise as
+    /// [`Self::append_numbered`], and the outcome stays unknown.
+    pub async fn repeat_numbered<R: Into<NewRecord>>(
+        &self,
+        sequence: Sequence,
+        records: impl IntoIterator<Item = R>,
+        first_sent_ms: u64,
+    ) -> Result<u64, LogError> {
+        let appended = self.send_numbered(sequence, Records::new(records)?, Attempts::since(first_sent_ms));
+        appended.await.map_err(|failed| match failed.error {
+            LogError::ProducerForgotten | LogError::OutOfSequence { .. } => LogError::ProducerForgotten,
+            _ => failed.into_error(),
+        })
+    }
+
+    async fn send_numbered(
+        &self,
+        sequence: Sequence,
+        records: Records,
+        earlier: Attempts,
+    ) -> Result<u64, Failed> {
+        let batch = (sequence, appender::encode([&records]));
+        drop(records);
+        self.gather
+            .append(&self.link, batch, earlier, self.link.deadline())
+            .await
     }
 
     /// Id of the topic. A topic that is created again has another, and needs another handle.

@@ -51,6 +51,17 @@ impl Attempts {
             may_be_stored: false,
         }
     }
+
+    /// Attempts without an answer, of which the first began at `unix_ms`, perhaps in another process.
+    pub(super) fn since(unix_ms: u64) -> Self {
+        Self {
+            first: SendTime {
+                at: Instant::now(),
+                unix_ms,
+            },
+            may_be_stored: true,
+        }
+    }
 }
 
 /// Appends a batch in calls of its own, until the leader gives a final answer.

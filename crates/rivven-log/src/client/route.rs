@@ -69,6 +69,11 @@ pub(super) struct Failed {
 impl Failed {
     /// Error of an append.
     pub(super) fn into_error(self) -> LogError {
+        // Released programs match on `Unknown` for every append that may be stored.
+        if matches!(self.error, LogError::ProducerForgotten) {
+            let cause = "an attempt got no answer, and the partition has forgotten producers since".into();
+            return LogError::Unknown { cause };
+        }
         match self.is_unknown && self.error.outcome() != Outcome::Unknown {
             true => LogError::Unknown {
                 cause: self.error.to_string(),

@@ -3,8 +3,8 @@
 //! A forgotten producer is told so at any batch but its first, which looks like that of a new producer. Two rules keep
 //! that batch from being in a log twice:
 //!
-//! - A handle says when it repeats its first batch, and is refused if a producer may have been forgotten meanwhile.
-//! - Any other producer does not expire while the log has one of its records.
+//! - A client says when it repeats a first batch, and is refused if a producer may have been forgotten meanwhile.
+//! - A producer other than a handle may not say so. It does not expire while the log has one of its records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

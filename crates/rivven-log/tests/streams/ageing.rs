@@ -3,8 +3,8 @@
 use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::try_join_all;
-use rivven_cluster::{NodeId, TopicSpec};
-use rivven_log::{LogClient, PartitionLog};
+use rivven_cluster::{NodeId, TopicSpec, unix_ms};
+use rivven_log::{LogClient, LogError, PartitionLog, Sequence};
 
 use crate::rig::{PATIENCE, Rig, append, check, until};
 
@@ -66,6 +66,28 @@ async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored(
         "{error}"
     );
     assert_eq!(log.append("next").await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_first_batch_of_an_own_producer_is_never_stored_twice() {
+    let rig = Rig::plain(1).await;
+    let log = rig.create(&[]).await;
+    let first = |producer| Sequence { producer, number: 0 };
+    let sent_ms = unix_ms();
+    // The first repeat stores the batch, and the second finds it.
+    for _ in 0..2 {
+        assert_eq!(log.repeat_numbered(first(1), ["once"], sent_ms).await.unwrap(), 0);
+    }
+    for wave in 1..=16 {
+        let others = (0..256).map(|number| log.append_numbered(first(wave * 256 + number), ["other"]));
+        try_join_all(others).await.unwrap();
+    }
+    let repeated = log.repeat_numbered(first(1), ["once"], sent_ms).await;
+    assert!(
+        matches!(repeated, Err(LogError::ProducerForgotten)),
+        "{repeated:?}"
+    );
+    assert_eq!(log.offsets().await.unwrap(), 0..4_097);
 }
 
 fn any_file_has(path: &Path, text: &str) -> bool {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::resume::Point;
 use crate::cli::failure::Failure;
 
-/// Largest file. A topic has up to 16,384 partitions, and each takes up to 80 bytes.
+/// Largest file. A topic has up to 16,384 partitions, and each takes up to 110 bytes.
 const MAX_BYTES: u64 = 2 << 20;
 
 const MODE: u32 = 0o644;
@@ -30,6 +30,9 @@ pub(super) struct Progress {
     pub(super) end: Point,
     /// Batches of the round that are not known to be stored, by partition.
     pub(super) pending: BTreeMap<u32, Sequence>,
+    /// Time at which each of those that may be stored was first sent, in milliseconds since 1970.
+    #[serde(default)]
+    pub(super) first_sent_ms: BTreeMap<u32, u64>,
 }
 
 /// Content of the file, in JSON. Another way to spread records over partitions needs another variant.

@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rivven_cluster::{Outcome, hashring::key_partition, transport::random_bytes};
+use rivven_cluster::{Outcome, hashring::key_partition, transport::random_bytes, unix_ms};
 use rivven_log::{LogError, MAX_RECORD_BYTES, NewRecord, Producer, Sequence};
 use tokio::time::{Instant, timeout_at};
 
@@ -118,8 +118,7 @@ impl Import<'_> {
         if self.point != end || self.producer.partition(0).await?.topic_id() != topic_id {
             return Err(self.file.of_other_import(&round.progress));
         }
-        let errors = self.send(&mut round).await;
-        self.file.write(&round.progress)?;
+        let errors = self.send(&mut round).await?;
         if let Some((partition, _)) = errors.iter().find(|(_, error)| is_forgotten(error)) {
             let message = format!(
                 "partition {partition} no longer knows whether it has its records from {} to {}; look for them with \
@@ -145,6 +144,7 @@ impl Import<'_> {
             start: self.point,
             end: self.point,
             pending: BTreeMap::new(),
+            first_sent_ms: BTreeMap::new(),
         }))
     }
 
@@ -178,10 +178,9 @@ impl Import<'_> {
             let sequence = self.sequences.remove(partition).map_or_else(new_producer, Ok)?;
             round.progress.pending.insert(*partition, sequence);
         }
-        self.file.write(&round.progress)?;
-        let mut errors = self.send_first(&mut round).await?;
+        let mut errors = self.send(&mut round).await?;
         if !errors.is_empty() && errors.values().all(is_forgotten) {
-            errors = self.send_first(&mut round).await?;
+            errors = self.send(&mut round).await?;
         }
         let refused = errors
             .values()
@@ -195,30 +194,48 @@ impl Import<'_> {
         self.require_stored(&round, errors)
     }
 
-    /// Sends batches whose numbers were never used, and notes the results. One that is refused is then certainly not
-    /// stored. It gets a new producer, because its partition may forget the old one.
-    async fn send_first(&mut self, round: &mut Round) -> Result<BTreeMap<u32, LogError>, Failure> {
-        let errors = self.send(round).await;
-        for (partition, error) in &errors {
-            if error.outcome() == Outcome::NotDone {
-                round.progress.pending.insert(*partition, new_producer()?);
-            }
+    /// Sends the pending batches, notes the attempt and its results in the file, and returns the errors.
+    async fn send(&mut self, round: &mut Round) -> Result<BTreeMap<u32, LogError>, Failure> {
+        let earlier_ms = round.progress.first_sent_ms.clone();
+        for partition in round.progress.pending.keys() {
+            round
+                .progress
+                .first_sent_ms
+                .entry(*partition)
+                .or_insert_with(unix_ms);
         }
         self.file.write(&round.progress)?;
+        let errors = self.append(round, &earlier_ms).await;
+        let progress = &mut round.progress;
+        progress
+            .first_sent_ms
+            .retain(|partition, _| errors.contains_key(partition));
+        for (partition, error) in &errors {
+            // The batch is certainly not stored. It gets a new producer, because its partition may forget the old one.
+            if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
+                progress.pending.insert(*partition, new_producer()?);
+                progress.first_sent_ms.remove(partition);
+            }
+        }
+        self.file.write(progress)?;
         Ok(errors)
     }
 
-    /// Sends the pending batches, and returns the errors of those that stay pending.
-    async fn send(&mut self, round: &mut Round) -> BTreeMap<u32, LogError> {
+    /// Returns the errors of the batches that stay pending. `earlier_ms` has the times of attempts without an answer.
+    async fn append(
+        &mut self,
+        round: &mut Round,
+        earlier_ms: &BTreeMap<u32, u64>,
+    ) -> BTreeMap<u32, LogError> {
         let producer = self.producer;
         let appends = round.batches.iter().filter_map(|(&partition, records)| {
             let sequence = *round.progress.pending.get(&partition)?;
             let append = async move {
-                producer
-                    .partition(partition)
-                    .await?
-                    .append_numbered(sequence, records.clone())
-                    .await
+                let log = producer.partition(partition).await?;
+                match earlier_ms.get(&partition) {
+                    Some(sent_ms) => log.repeat_numbered(sequence, records.clone(), *sent_ms).await,
+                    None => log.append_numbered(sequence, records.clone()).await,
+                }
             };
             Some(async move { (partition, records.len() as u64, Box::pin(append).await) })
         });
@@ -327,7 +344,10 @@ fn size(record: &NewRecord) -> usize {
 
 /// Whether the partition has forgotten the producer, or has lost batches of it.
 const fn is_forgotten(error: &LogError) -> bool {
-    matches!(error, LogError::OutOfSequence { .. })
+    matches!(
+        error,
+        LogError::OutOfSequence { .. } | LogError::ProducerForgotten
+    )
 }
 
 /// The id is neither 0 nor that of a handle, which a partition forgets after two days even if it has its records.
