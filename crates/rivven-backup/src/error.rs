@@ -44,6 +44,12 @@ pub enum ArchiveError {
         /// Directory.
         path: PathBuf,
     },
+    /// The directory is the data directory or the store of a node.
+    #[error("{} has the data of a node; name a directory of its own, best on another disk", path.display())]
+    OfNode {
+        /// Directory.
+        path: PathBuf,
+    },
     /// The directory has the backups of another cluster.
     #[error("{} has the backups of cluster {cluster_id}; name another directory for this one", path.display())]
     OtherCluster {
@@ -93,7 +99,9 @@ impl ArchiveError {
     pub fn code(&self) -> &str {
         match self {
             Self::Io { cause, .. } if disk::is_full(cause) => "disk-full",
-            Self::Io { .. } | Self::Locked { .. } | Self::OtherCluster { .. } => "archive-unusable",
+            Self::Io { .. } | Self::Locked { .. } | Self::OfNode { .. } | Self::OtherCluster { .. } => {
+                "archive-unusable"
+            }
             Self::Damaged { .. } => "backup-damaged",
             Self::NotFound { .. } => "backup-not-found",
             Self::Changed { .. } => "records-changed",

@@ -14,6 +14,7 @@ pub struct Progress(Arc<Counters>);
 #[derive(Debug, Default)]
 struct Counters {
     records: AtomicU64,
+    lost_records: AtomicU64,
     bytes: AtomicU64,
     expected_records: AtomicU64,
 }
@@ -25,7 +26,13 @@ impl Progress {
         self.0.records.load(Ordering::Relaxed)
     }
 
-    /// Size of their batches.
+    /// Number of those that the cluster had lost, so that only their offsets are kept.
+    #[must_use]
+    pub fn lost_records(&self) -> u64 {
+        self.0.lost_records.load(Ordering::Relaxed)
+    }
+
+    /// Size of all their batches.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.bytes.load(Ordering::Relaxed)
@@ -46,9 +53,11 @@ impl Progress {
 
     pub(crate) fn add(&self, batches: &[Batch]) {
         for batch in batches {
-            self.0
-                .records
-                .fetch_add(batch.end() - batch.offset(), Ordering::Relaxed);
+            let count = batch.end() - batch.offset();
+            self.0.records.fetch_add(count, Ordering::Relaxed);
+            if batch.is_placeholder() {
+                self.0.lost_records.fetch_add(count, Ordering::Relaxed);
+            }
             self.0
                 .bytes
                 .fetch_add(batch.bytes().len() as u64, Ordering::Relaxed);

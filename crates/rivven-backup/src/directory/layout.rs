@@ -112,9 +112,22 @@ impl Layout {
             });
         }
         match names.is_empty() {
-            true => Err(ArchiveError::not_found(&self.root, "finished backup of records")),
+            true => Err(self.has_no_backup()),
             false => Ok(names),
         }
+    }
+
+    /// Names a subdirectory with backups, because a schedule saves into one below `backup.dir`.
+    fn has_no_backup(&self) -> ArchiveError {
+        let names = disk::names(&self.root).unwrap_or_default();
+        let mut below = names.iter().map(|name| self.root.join(name));
+        let hint = below
+            .find(|dir| disk::exists(&dir.join(HEADS)).unwrap_or(false))
+            .map(|dir| format!(", but see {}", dir.display()));
+        ArchiveError::not_found(
+            &self.root,
+            format!("finished backup of records{}", hint.unwrap_or_default()),
+        )
     }
 
     pub(crate) fn manifest(&self, name: ManifestName) -> Result<Manifest, ArchiveError> {

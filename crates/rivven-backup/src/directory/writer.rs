@@ -39,6 +39,9 @@ const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 const RESERVE_SHARE: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
+/// Files that mark the data directory and the store of a node.
+const NODE_FILES: [&str; 2] = ["identity.json", "owner.json"];
+
 pub(crate) struct DirectoryWriter {
     layout: Layout,
     _lock: File,
@@ -71,6 +74,14 @@ impl DirectoryWriter {
             .filter(|parent| !parent.as_os_str().is_empty() && !disk::is_dir(parent))
         {
             return Err(ArchiveError::io(parent)(io::ErrorKind::NotFound.into()));
+        }
+        if NODE_FILES
+            .iter()
+            .any(|name| disk::exists(&root.join(name)).unwrap_or(false))
+        {
+            return Err(ArchiveError::OfNode {
+                path: root.to_owned(),
+            });
         }
         disk::create_dir(&layout.batches_dir()).map_err(ArchiveError::io(root))?;
         let lock_file = File::update(&root.join("lock"), MODE).map_err(ArchiveError::io(root))?;

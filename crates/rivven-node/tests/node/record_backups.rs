@@ -110,6 +110,14 @@ async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
             .contains("backup 2 in saved (new records: 10,")
     );
     site.run("records verify saved");
+    let error = fails(&mut site.command("records list ."), 1, "backup-not-found");
+    assert!(error.contains("but see ./saved"), "{error}");
+    let (plan, _) = said(
+        site.command("records restore saved --as copy --plan")
+            .output()
+            .unwrap(),
+    );
+    assert!(plan.contains("older than 7d would expire"), "{plan}");
 
     for words in ["records restore saved", "records restore saved --fill"] {
         fails(&mut site.command(words), 1, "topic-exists");
@@ -153,7 +161,11 @@ async fn damage_is_named_and_accepted_losses_stay_visible() {
 
     site.run("records restore saved --as copy --accept-loss");
     site.0.app("produce copy -p 0", b"later\n");
-    site.run("records save second copy");
+    let (saved, exit) = said(site.command("records save second copy").output().unwrap());
+    assert!(
+        exit == Some(0) && saved.contains("had lost 1 of these"),
+        "{saved}"
+    );
     site.run("records restore second --as again");
     assert_eq!(site.run("consume again -p 0 --count 1"), "kept\n");
     fails(
@@ -210,6 +222,8 @@ async fn records_from_before_and_after_an_old_disk_are_not_joined() {
         .records
         .dir
         .unwrap();
+    let error = fails(site.command("records save").arg(&data), 1, "archive-unusable");
+    assert!(error.contains("the data of a node"), "{error}");
     let data = data.parent().unwrap();
     for is_set_back in [false, true] {
         let node = site.0.0.node_mut(1).unwrap();

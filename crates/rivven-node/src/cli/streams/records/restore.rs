@@ -6,6 +6,7 @@ use clap::Args;
 use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, Selection};
 use rivven_cluster::{Settings, partition::Scope, unix_ms};
 use rivven_consumer::StartAt;
+use rivven_log::RESTORING_SETTING;
 use serde_json::json;
 
 use super::{
@@ -73,7 +74,11 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     }
     // A refusal should not wait for the verification of a large backup.
     let targets = Session::run(&args.connection, async |session| {
-        plan(session, &archive, args).await
+        let targets = plan(session, &archive, args).await?;
+        if args.plan {
+            warn_of_retention(session, &targets).await?;
+        }
+        Ok(targets)
     })?;
     let mut rows: Vec<_> = archive.topics().iter().map(TopicRow::from).collect();
     for (row, target) in rows.iter_mut().zip(targets) {
@@ -170,24 +175,16 @@ async fn restore(
         target.close_to_clients(session).await?;
     }
     let topics: Vec<RestoreTarget> = targets.iter().map(|target| target.restore.clone()).collect();
-    let restored = session
-        .backups
-        .restore(archive, &topics, progress)
-        .await
-        .map_err(|error| {
-            let advice =
-                "The unfinished topics serve no client; repeat the command to continue, or delete them";
-            Failure::runtime(error.code(), format!("{error}. {advice}"))
-        })?;
-    let default_retention = session.admin.settings().await?.settings.remove(RETENTION_TIME);
+    let restored = match session.backups.restore(archive, &topics, progress).await {
+        Ok(restored) => restored,
+        Err(error) => return Err(interrupted(session, &topics, &error).await),
+    };
+    let default_retention = default_retention(session).await?;
     for ((target, restored), row) in targets.iter().zip(restored).zip(rows) {
         target.open_to_clients(session).await?;
         row.records = restored.records;
         row.groups = restored.groups;
-        let retention = target
-            .settings
-            .get(RETENTION_TIME)
-            .or(default_retention.as_ref().map(|setting| &setting.value));
+        let retention = target.settings.get(RETENTION_TIME).or(default_retention.as_ref());
         if let Some((retention, oldest_ms)) = retention.zip(restored.oldest_ms)
             && has_expired(oldest_ms, retention)
         {
@@ -199,6 +196,41 @@ async fn restore(
         }
     }
     Ok(())
+}
+
+/// Failure of a restore that has begun, with advice that fits the present state of its topics.
+async fn interrupted(session: &mut Session, targets: &[RestoreTarget], error: &ArchiveError) -> Failure {
+    let existing = session.topics().await.unwrap_or_default();
+    let is_finished = |target: &RestoreTarget| {
+        let topic = existing.get(&target.name);
+        topic.is_some_and(|topic| !topic.settings.contains_key(RESTORING_SETTING))
+    };
+    if targets.iter().any(is_finished) {
+        let message = "another run has opened these topics to clients meanwhile; keep them, and see the result of that run";
+        return Failure::runtime("topic-exists", message);
+    }
+    let advice = "The unfinished topics serve no client; repeat the command to continue, or delete them";
+    Failure::runtime(error.code(), format!("{error}. {advice}"))
+}
+
+async fn warn_of_retention(session: &mut Session, targets: &[Target]) -> Result<(), Failure> {
+    let default = default_retention(session).await?;
+    for target in targets {
+        let retention = target.settings.get(RETENTION_TIME).or(default.as_ref());
+        if let Some(retention) = retention.filter(|retention| has_expired(0, retention)) {
+            remark(&format!(
+                "warning: any records of {} that are older than {retention} would expire at once; --set \
+                 {RETENTION_TIME}=unlimited keeps them",
+                target.restore.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn default_retention(session: &mut Session) -> Result<Option<String>, Failure> {
+    let setting = session.admin.settings().await?.settings.remove(RETENTION_TIME);
+    Ok(setting.map(|setting| setting.value))
 }
 
 fn has_expired(time_ms: u64, retention: &str) -> bool {

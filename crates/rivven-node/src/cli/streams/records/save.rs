@@ -64,6 +64,12 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
              brings them back"
         ));
     }
+    if copied.lost_records() > 0 {
+        remark(&format!(
+            "warning: the cluster had lost {} of these records; the backup keeps only their offsets",
+            copied.lost_records()
+        ));
+    }
     let amount = format!("{}, {}", copied.records(), size(copied.bytes()));
     let Some(number) = saved.number else {
         remark(&format!(
@@ -111,6 +117,9 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
                 )
                 .await?
         }
-        false => backups.save(&args.dir, &options, progress).await?,
+        false => backups
+            .save(&args.dir, &options, progress)
+            .await
+            .map_err(|error| Failure::from(error).after("no topic is saved: "))?,
     })
 }
