@@ -398,6 +398,17 @@ fn partitions_and_followers_that_are_behind_are_counted() {
 }
 
 #[test]
+fn blocked_gossip_of_a_new_node_is_a_warning() {
+    let mut survey = healthy();
+    survey.change(3, |report| report.age_s = 4);
+    survey.report_problem(3, "gossip-blocked", "not by gossip");
+    let health = judge(&survey, NOW_S);
+    let titles = Vec::from_iter(health.findings.iter().map(|found| found.title.as_str()));
+    assert_eq!(titles, ["gossip does not work yet on node 3"]);
+    assert_eq!(health.state, HealthState::Healthy);
+}
+
+#[test]
 fn blocked_connections_between_other_nodes_are_found() {
     check(
         |survey| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_cluster_runtime::ProblemKind;
+use rivven_cluster_runtime::{HealthState, ProblemKind};
 use rivven_types::NodeId;
 
 use super::speed::slowness;
@@ -60,7 +60,7 @@ pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Optio
 
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let mut findings = cut_links(survey, group);
-    findings.extend(blocked_gossip(survey));
+    findings.extend(blocked_gossip(survey).or_else(|| awaited_gossip(survey)));
     findings
 }
 
@@ -192,4 +192,24 @@ fn blocked_gossip(survey: &Survey) -> Option<HealthFinding> {
             ports.join(", port ")
         ));
     Some(finding)
+}
+
+/// Warning about new nodes that report blocked gossip. It leaves the verdict alone, because the names of new pods take some
+/// seconds to resolve.
+fn awaited_gossip(survey: &Survey) -> Option<HealthFinding> {
+    let waiting = survey.reports().filter(|(_, report)| {
+        let mut problems = report.problems.iter();
+        report.age_s < GOSSIP_GRACE_S
+            && problems.any(|problem| problem.kind() == Some(ProblemKind::GossipBlocked))
+    });
+    let waiting: Vec<NodeId> = waiting.map(|(node, _)| node).collect();
+    (!waiting.is_empty()).then(|| HealthFinding {
+        state: HealthState::Healthy,
+        ..survey
+            .finding(ProblemKind::GossipBlocked, &waiting)
+            .title(format!("gossip does not work yet on {}", nodes(&waiting)))
+            .message(format!(
+                "That counts as a fault from {GOSSIP_GRACE_S} s after the start of a node, so ask again then."
+            ))
+    })
 }
