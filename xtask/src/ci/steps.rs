@@ -10,7 +10,7 @@ use crate::program::SWEEP;
 type Row = (&'static str, &'static str);
 
 /// Name of a part, which should take at most 25 minutes on two cores; how its steps run; the part of the other queue
-/// whose builds it uses; and the tables of its steps.
+/// that it waits for; and the tables of its steps.
 type Part = (
     &'static str,
     Mode,
@@ -29,8 +29,8 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
     (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
-/// Additional checks of `--long`. The foreground begins with parts that need no optimised build, and ends with those
-/// that mostly compile, and so leave nothing to the background.
+/// Additional checks of `--long`. The foreground begins with parts that need no optimised build. Those that mostly
+/// compile come late, because they leave nothing to the background.
 #[rustfmt::skip]
 const LONG: &[(Queue, Part)] = &[
     (Foreground, ("all-mistakes", Plain, None, &[&[ALL_MISTAKES]])),
@@ -41,7 +41,6 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
-    (Foreground, ("under-load", Plain, Some("optimised"), &[UNDER_LOAD])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
     (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
@@ -49,6 +48,8 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("arm", Plain, None, &[&[ARM]])),
     (Foreground, ("installs", Plain, None, &[INSTALLS])),
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
+    // It judges which node is slow, so it waits until the background has left the cores alone.
+    (Foreground, ("under-load", Plain, Some("macos-windows"), &[UNDER_LOAD])),
     (Background, ("optimised", Optimised, None, &[&[OPTIMISED]])),
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
