@@ -98,7 +98,7 @@ pub(crate) struct Api {
 }
 
 /// Name of the caller of the current request. All callers without a credential count as one.
-fn caller() -> String {
+pub(crate) fn caller() -> String {
     Principal::current().map_or_else(String::new, |caller| caller.name.clone())
 }
 

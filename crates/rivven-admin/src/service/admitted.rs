@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::{
     conditions::{self, Conditions, Revisions},
     error::{Answer, ApiError, Body},
-    handlers::{Api, Input, Rules, Run},
+    handlers::{Api, Input, Rules, Run, caller},
     routing,
 };
 
@@ -89,8 +89,12 @@ fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
     if error.status != StatusCode::TOO_MANY_REQUESTS {
         return error;
     }
-    let seconds = api.admission.time_until_turn(cost).as_secs() + 1;
-    error.with(RETRY_AFTER, seconds.into())
+    let wait = match api.admission.time_until_turn(cost) {
+        // Raft counts the requests for keys.
+        Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
+        wait => wait,
+    };
+    error.with(RETRY_AFTER, (wait.as_secs() + 1).into())
 }
 
 fn declared_as_read() -> ApiError {

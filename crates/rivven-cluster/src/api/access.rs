@@ -35,6 +35,7 @@ impl Cluster {
 
     /// Counts `bytes` that your own server sends to `client` against its `client-requests-per-second` on this node.
     /// Returns the time for which the client's next request waits, and for which a stream should pause.
+    /// With 0 bytes it only tells that time.
     #[must_use = "a stream must pause for this time"]
     pub fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
         let raft = self.raft().get();

@@ -103,9 +103,10 @@ impl Shell {
         let answer = prints(curl.arg(format!("http://{admin}/v1/{path}")));
         let (head, rest) = answer.rsplit_once("\r\n\r\n").unwrap();
         let (body, status) = rest.split_at(rest.len() - 3);
-        // The only refused request follows one that has used up the rate of 100 s.
+        // Each refused request follows one that has used up a rate: that of keys for 5 s, or that of appends for 100 s.
+        let expected = if path.starts_with("kv/") { 2..=10 } else { 40..=100 };
         let seconds = head.lines().find_map(|line| line.strip_prefix("retry-after: "));
-        let is_long = seconds.map(|seconds| (40..=100).contains(&seconds.parse::<u32>().unwrap()));
+        let is_long = seconds.map(|seconds| expected.contains(&seconds.parse::<u32>().unwrap()));
         assert_eq!(is_long, (status == "429").then_some(true), "{head}");
         (status.parse().unwrap(), serde_json::from_str(body).unwrap())
     }
@@ -517,5 +518,12 @@ async fn routes_check_permissions_and_quotas() {
         [0, 1].map(|_| shell.http(&shop, "POST records/orders", &large).0),
         [200, 429]
     );
+
+    let reader = token("reader", "--role admin");
+    assert_eq!(shell.http(&reader, "PUT kv/large", &large).0, 200);
+    prints(&mut shell.admin("settings set client-requests-per-second 100"));
+    let reads = json!({"then": vec![json!({"get": {"key": "large"}}); 19]}).to_string();
+    assert_eq!(shell.http(&reader, "POST txn", &reads).0, 200);
+    assert_eq!(shell.http(&reader, "PUT kv/large?timeout_ms=500", "").0, 429);
     shell.0.stop_all().await.unwrap();
 }

@@ -101,6 +101,7 @@ impl<S: StateMachine> RaftNode<S> {
 
     /// Counts `bytes` that your own server sends to `client` against its rate on this node, where 4 KiB count as one
     /// request. Returns the time for which the client's next request waits, and for which a stream should pause.
+    /// With 0 bytes it only tells that time.
     #[must_use = "a stream must pause for this time"]
     pub fn charge_answer(&self, client: &str, bytes: usize) -> Duration {
         self.inner().charge_answer(client, bytes)

@@ -229,6 +229,11 @@ impl ClientLoads {
     pub(crate) fn charge(&self, client: &str, bytes: usize, per_second: u32) -> Duration {
         let cost = bytes / BYTES_PER_REQUEST;
         let now = Instant::now();
+        if bytes == 0 {
+            let served_at = self.lock().get(client).map_or(now, |load| load.served_at);
+            return served_at.saturating_duration_since(now + BURST);
+        }
+        // Most answers are small, and need no lock.
         if cost == 0 {
             return Duration::ZERO;
         }
