@@ -19,6 +19,7 @@ const CHECKED_FROM: usize = 8;
 
 /// Number of a batch among those of one producer. A leader stores a batch only once, however often it arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Sequence {
     /// Id of the producer: any number but 0 that no other producer of the partition has used.
     ///
@@ -45,6 +46,7 @@ pub(crate) const fn is_handle_id(id: u64) -> bool {
 ///
 /// A [`LogStore`](crate::LogStore) keeps [`Self::bytes`] and returns them through [`Self::decode`].
 #[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Batch {
     header: Header,
     bytes: Bytes,
@@ -52,6 +54,7 @@ pub struct Batch {
 
 /// Fields of a batch that its leader sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Header {
     pub(crate) offset: u64,
     pub(crate) epoch: LeaderEpoch,

@@ -9,7 +9,6 @@ mod producer;
 mod reader;
 mod repeat;
 mod route;
-mod truncation;
 
 use std::{sync::Arc, time::Duration};
 

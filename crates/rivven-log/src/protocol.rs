@@ -14,6 +14,7 @@ mod progress;
 mod storage;
 #[cfg(test)]
 mod tests;
+pub(crate) mod truncation;
 
 pub(crate) use self::{
     leader::{Leader, Order, View, Watermark},

@@ -6,12 +6,10 @@ use bytes::Bytes;
 use rivven_cluster::{LeaderEpoch, Position};
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    route::{LONGEST_TIME, Link},
-    truncation,
-};
+use super::route::{LONGEST_TIME, Link};
 use crate::{
     Batch, LogError,
+    protocol::truncation,
     wire::{MAX_READ_BYTES, Read, ReadRequest, ReadResponse},
 };
 

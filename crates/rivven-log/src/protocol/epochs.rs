@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Only one leader writes in an epoch, and never changes what it has written. So two logs that have the same position
 /// are equal up to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Epochs {
     start: u64,
     end: u64,

@@ -15,6 +15,7 @@ use super::{
 
 /// Leadership of one partition in one epoch. Call [`Self::advance`] after every other input.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, PartialEq, Hash))]
 pub(crate) struct Leader {
     me: Start,
     epoch: LeaderEpoch,
@@ -32,6 +33,7 @@ pub(crate) struct Leader {
 
 /// Partition as the cluster records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct View {
     pub(crate) version: PartitionEpoch,
     /// Other replicas that run and have not failed.
@@ -40,6 +42,7 @@ pub(crate) struct View {
 
 /// Offset below which all records are committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Watermark {
     pub(crate) offset: u64,
     /// Whether it is at least that of every earlier leader. Until then it does not tell where the log ends.
@@ -345,5 +348,15 @@ impl Leader {
             Some(lowest.min(follower.matched?))
         });
         lowest.filter(|_| !self.misses_replica)
+    }
+}
+
+#[cfg(test)]
+impl Leader {
+    /// Replaces the clock for the model checker: `late` has exceeded the lag limit, and no other timer has begun.
+    pub(super) fn set_timers(&mut self, now: Instant, late: Option<Start>) {
+        for (start, follower) in &mut self.followers {
+            follower.set_timers(now, (late == Some(*start)).then(|| self.epochs.end()));
+        }
     }
 }

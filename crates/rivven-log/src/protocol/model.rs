@@ -4,6 +4,7 @@
 
 mod controller;
 pub(super) mod disk;
+mod exhaustive;
 mod faults;
 mod history;
 mod process;

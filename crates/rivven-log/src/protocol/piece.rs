@@ -8,6 +8,7 @@ use crate::Batch;
 
 /// Part of a leader's log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) struct Piece {
     pub(crate) epoch: LeaderEpoch,
     /// Number that rises with each piece of this epoch. A follower ignores pieces that were overtaken.
@@ -18,6 +19,7 @@ pub(crate) struct Piece {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) enum Content {
     /// Batches that follow a position. Without batches it is a probe: it asks whether the follower has the position.
     Batches { after: Position, batches: Vec<Batch> },
@@ -37,6 +39,7 @@ impl Content {
 
 /// Answer of a follower to a [`Piece`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) enum Answer {
     /// The follower has synced the leader's log up to this offset.
     Matched(u64),
@@ -50,6 +53,7 @@ pub(crate) enum Answer {
 
 /// State that a replica derives from its batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Index {
     pub(super) epochs: Epochs,
     pub(super) producers: Producers,

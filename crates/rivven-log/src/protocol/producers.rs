@@ -33,6 +33,7 @@ const UNDATED: u64 = u64::MAX;
 /// Producers of a log. Every replica derives them from its batches. Their encoding lacks the [`ProducerTimes`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<u64, Producer>")]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Producers {
     by_id: BTreeMap<u64, Producer>,
     /// [`Producer::end`] and id of each, so the first has been silent longest.
@@ -43,6 +44,7 @@ pub(crate) struct Producers {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 struct Producer {
     /// Number that the next batch must have.
     next: u64,
@@ -63,6 +65,7 @@ pub(super) struct ProducerTimes {
 
 /// Bounds of the times of all producers, which tell without a search that none has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct TimeBounds {
     pub(crate) oldest: u64,
     pub(crate) newest: u64,
@@ -78,6 +81,7 @@ pub(crate) struct Expiry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 struct Stored {
     number: u64,
     count: u32,

@@ -18,6 +18,7 @@ const MAX_HOLD: u32 = 32;
 const MAX_STREAMED: usize = 4;
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, PartialEq, Hash))]
 pub(super) struct Progress {
     /// Offset up to which the follower has synced the leader's log, if that is known.
     pub(super) matched: Option<u64>,
@@ -40,6 +41,7 @@ pub(super) struct Progress {
 
 /// Content of the next piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) enum Next {
     /// Probe at this offset, or at the end of the log if that is lower.
     Probe(u64),
@@ -54,6 +56,7 @@ impl Next {
 
 /// State of the next piece for a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) enum Link {
     Idle,
     Queued,
@@ -66,6 +69,7 @@ pub(super) enum Link {
 
 /// Piece that was sent when the log had this end and this watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) struct Sent {
     pub(super) serial: u64,
     pub(super) end: u64,
@@ -74,6 +78,7 @@ pub(super) struct Sent {
 
 /// Relation of a follower to the in-sync set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(super) enum Standing {
     /// Evicted, and not admitted again for a while.
     Held {
@@ -87,6 +92,7 @@ pub(super) enum Standing {
 
 /// Offset that a follower has to reach within the lag limit.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
 struct Lag {
     target: u64,
     periods: u32,
@@ -211,5 +217,19 @@ impl Progress {
             Standing::Late | Standing::Joining | Standing::InSync => self.lag.map(|lag| lag.period_ends),
         };
         pause.into_iter().chain(standing).min()
+    }
+}
+
+#[cfg(test)]
+impl Progress {
+    /// Forgets all timers. With `missed`, the time to reach that offset is over.
+    pub(super) fn set_timers(&mut self, now: Instant, missed: Option<u64>) {
+        self.pause = MIN_PAUSE;
+        self.evicted = None;
+        self.lag = missed.map(|target| Lag {
+            target,
+            periods: LAG_PERIODS,
+            period_ends: now,
+        });
     }
 }

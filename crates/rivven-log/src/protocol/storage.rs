@@ -1,5 +1,7 @@
 //! [`Storage`]: the stored log of one replica, and the rules by which a leader and a follower change it.
 
+#[cfg(test)]
+pub(super) mod detached;
 pub(super) mod restore;
 
 use std::{io, ops::Range};
@@ -291,7 +293,8 @@ impl Storage {
         let mut next = offset;
         let is_missed = |batch: &&Batch| {
             let follows = std::mem::replace(&mut next, batch.end()) == batch.offset();
-            follows && batch.end() <= hole.end && self.has(batch) && !batch.is_placeholder()
+            let is_same = self.has(batch) || is_planted("no-patch-check");
+            follows && batch.end() <= hole.end && is_same && !batch.is_placeholder()
         };
         let missed = batches.split_at(batches.iter().take_while(is_missed).count()).0;
         let is_at_edge = (missed.last()).is_some_and(|last| offset == hole.start || last.end() == hole.end);
@@ -398,6 +401,9 @@ impl Storage {
     pub(crate) fn beginning(&self) -> Content {
         let mut index = self.index.clone();
         index.truncate(index.epochs.start());
+        if is_planted("restart-without-producers") {
+            index.producers = Index::default().producers;
+        }
         Content::Restart(index)
     }
 

@@ -5,7 +5,7 @@ use rivven_cluster::{LeaderEpoch, PartitionEpoch, Start};
 /// `min-in-sync-replicas`.
 pub(super) const MIN_IN_SYNC: usize = 2;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub(super) struct Map {
     pub(super) epoch: LeaderEpoch,
     pub(super) version: PartitionEpoch,
@@ -81,6 +81,13 @@ impl Map {
         self.eligible.retain(is_other);
         self.elect(self.leader);
         true
+    }
+
+    /// Elects a replica that may lack committed records, as an operator can.
+    pub(super) fn elect_unclean(&mut self, leader: Start) {
+        self.in_sync = vec![leader];
+        self.eligible.clear();
+        self.elect(Some(leader));
     }
 
     fn elect(&mut self, leader: Option<Start>) {

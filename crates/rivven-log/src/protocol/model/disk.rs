@@ -13,7 +13,7 @@ use crate::{Batch, Retention, StoredLog};
 #[derive(Clone, Default)]
 pub(crate) struct Disk(Arc<Mutex<Contents>>);
 
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq, Hash)]
 pub(crate) struct Contents {
     pub(crate) start: u64,
     pub(crate) batches: Vec<Batch>,
@@ -23,6 +23,20 @@ pub(crate) struct Contents {
     pub(crate) is_full: bool,
     /// Number of writes until one fails.
     pub(crate) fails_after: Option<u64>,
+    /// Offset that cannot be read until it is patched.
+    pub(crate) hole: Option<u64>,
+}
+
+impl Contents {
+    /// Whether `batch` is durable here, or was removed by retention.
+    pub(crate) fn has(&self, batch: &Batch) -> bool {
+        let found = self.batches[..self.synced].binary_search_by_key(&batch.offset(), Batch::offset);
+        batch.end() <= self.start || found.is_ok_and(|at| self.batches[at] == *batch)
+    }
+
+    pub(crate) fn batch_at(&self, offset: u64) -> Option<&Batch> {
+        self.batches.iter().find(|batch| batch.offset() == offset)
+    }
 }
 
 impl Disk {
@@ -38,11 +52,8 @@ impl Disk {
         (disk.synced, disk.fails_after) = (kept, None);
     }
 
-    /// Whether `batch` is durable here, or was removed by retention.
     pub(crate) fn has(&self, batch: &Batch) -> bool {
-        let disk = self.contents();
-        let found = disk.batches[..disk.synced].binary_search_by_key(&batch.offset(), Batch::offset);
-        batch.end() <= disk.start || found.is_ok_and(|at| disk.batches[at] == *batch)
+        self.contents().has(batch)
     }
 
     fn write(&self, needs_room: bool) -> io::Result<MutexGuard<'_, Contents>> {
@@ -83,6 +94,9 @@ impl StoredLog for Disk {
 
     fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>> {
         let disk = self.contents();
+        if disk.hole == Some(offset) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
         let first = disk.batches.partition_point(|batch| batch.end() <= offset);
         let count = if offset < disk.start {
             0
@@ -90,6 +104,16 @@ impl StoredLog for Disk {
             1 + max_bytes / 64
         };
         Ok(disk.batches[first..].iter().take(count).cloned().collect())
+    }
+
+    fn patch(&mut self, batches: &[Batch]) -> io::Result<()> {
+        let mut disk = self.write(true)?;
+        let first = disk
+            .batches
+            .partition_point(|batch| batch.end() <= batches[0].offset());
+        disk.batches[first..][..batches.len()].clone_from_slice(batches);
+        disk.hole = None;
+        Ok(())
     }
 
     fn truncate(&mut self, offset: u64) -> io::Result<()> {

@@ -6,11 +6,13 @@ use std::ops::Range;
 
 use rivven_cluster::{LeaderEpoch, Position};
 
+use super::is_planted;
+
 /// Position at which `reader` has to continue, or `None` if the log still has the reader's last record.
 ///
 /// `offsets` are those of the log below the reader. `epoch_at` gives the epoch of a record, or `None` if it cannot be
 /// read. Such a record proves no truncation, and never moves the result forward.
-pub(super) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
+pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
     reader: Position,
     offsets: Range<u64>,
     epoch_at: impl Fn(u64) -> F,
@@ -20,7 +22,7 @@ pub(super) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
             Some(offset) => epoch_at(offset).await?,
             None => None,
         };
-        if last.is_none_or(|epoch| epoch == reader.epoch) {
+        if last.is_none_or(|epoch| epoch == reader.epoch) || is_planted("no-reader-check") {
             return Ok(None);
         }
     }
