@@ -139,7 +139,8 @@ impl JournalFile {
 
     /// Writes zeroes up to the given number of blocks.
     fn allocate(&self, blocks: u64) -> io::Result<()> {
-        let zeroes = [0; 1 << 16];
+        // Linux caches a larger write in one folio, all of which each later frame would make dirty.
+        let zeroes = [0; 4 << 10];
         let mut at = self.allocated.load(Ordering::Relaxed) * BLOCK;
         let end = blocks * BLOCK;
         while at < end {
