@@ -1,12 +1,18 @@
 //! Forwards proposals to a remote leader in batches. The first proposal is sent at once; those that arrive before
 //! its reply share the next message. Only on a long link does a timer send them before that reply.
 //!
+//! A sender is a task, so that proposals which begin together share its first message. Once several have each been alone,
+//! a caller sends its own, without a task or a timer. No proposal waits for that caller, whose future may not be polled.
+//!
 //! Bulk proposals have messages of their own, and only as many are in flight as the leader answers in a moment.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -30,6 +36,9 @@ use crate::submit::{proposal::Proposal, unless_replaced};
 /// costs the leader and its followers a round of wake-ups and an fsync, so waiting proposals are better sent
 /// together. The busier the leader, the larger the messages.
 const MAX_SENDERS: usize = 4;
+
+/// Number of consecutive lone proposals after which a caller sends its own.
+const LONE_PROPOSALS: u32 = 8;
 
 /// Round trip from which waiting for a reply costs more than a further message.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(20);
@@ -68,6 +77,8 @@ pub struct BatchForwarder {
     flow: FlowControl,
     /// Whether the receivers are followers, which pass the proposals on.
     is_relayed: bool,
+    /// Proposals since two have last overlapped. It is 0 while a caller sends its own.
+    lone_proposals: AtomicU32,
 }
 
 /// Receiver and kind of the proposals that share messages.
@@ -173,6 +184,7 @@ impl BatchForwarder {
             queues: Mutex::default(),
             flow: FlowControl::default(),
             is_relayed: false,
+            lone_proposals: AtomicU32::new(0),
         }
     }
 
@@ -248,6 +260,21 @@ impl BatchForwarder {
         proposal: WireProposal,
         deadline: Instant,
     ) -> Forwarded {
+        let is_lone = self
+            .lone_proposals
+            .compare_exchange(LONE_PROPOSALS, 0, Relaxed, Relaxed)
+            .is_ok();
+        if is_lone && self.queues().is_empty() && !self.group.is_aborted() {
+            let trace = TraceContext::sampled();
+            let responses = self
+                .send(to.node, vec![proposal], CallCtx { deadline, trace })
+                .await;
+            // A proposal that has arrived meanwhile has begun the count again.
+            let _ = self
+                .lone_proposals
+                .compare_exchange(0, LONE_PROPOSALS, Relaxed, Relaxed);
+            return Ok(responses?.swap_remove(0));
+        }
         let (answer, answered) = oneshot::channel();
         let number = self.accept(to, proposal, deadline, answer);
         match timeout_at(deadline, answered).await {
@@ -272,6 +299,13 @@ impl BatchForwarder {
         answer: oneshot::Sender<Forwarded>,
     ) -> u64 {
         let mut queues = self.queues();
+        let earlier = if queues.is_empty() {
+            self.lone_proposals.load(Relaxed)
+        } else {
+            0
+        };
+        self.lone_proposals
+            .store(LONE_PROPOSALS.min(earlier + 1), Relaxed);
         let queue = queues.entry(to).or_default();
         queue.last = queue.last.wrapping_add(1);
         let number = queue.last;

@@ -155,3 +155,19 @@ async fn a_message_carries_the_first_sampled_trace_among_its_proposals() {
     let expected = [None, None, Some(trace(2, 1)), Some(trace(3, 1))];
     assert_eq!(*seen.lock().unwrap(), expected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_caller_needs_no_sender_and_holds_up_nobody_while_it_is_not_polled() {
+    use futures_util::FutureExt as _;
+
+    let (forwarder, _leader) = forwarder(|_, _| {});
+    for _ in 0..2 * LONE_PROPOSALS {
+        forward(&forwarder).await.unwrap();
+    }
+    let mut lone = Box::pin(forward(&forwarder));
+    assert!((&mut lone).now_or_never().is_none());
+    assert!(forwarder.queues().is_empty());
+    forward(&forwarder).await.unwrap();
+    lone.await.unwrap();
+    assert_eq!(forwarder.lone_proposals.load(Relaxed), 1);
+}
