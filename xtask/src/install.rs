@@ -82,7 +82,7 @@ impl Work<'_> {
         Ok(version)
     }
 
-    /// Builds the example of the README as a separate program, and again after an edit.
+    /// Builds the example `embed` as a separate program, and again after an edit.
     #[expect(
         clippy::disallowed_methods,
         reason = "how long a build takes is wall-clock time"

@@ -431,6 +431,7 @@ impl QuicTransportBuilder {
             tasks: TaskGroup::new(io),
             upkeep: TaskGroup::new(callers.clone()),
             streams: TaskGroup::new(callers.clone()),
+            last_queue: Mutex::default(),
             callers: TaskGroup::new(callers),
             in_flight: TaskTracker::new(),
             client,

@@ -183,7 +183,13 @@ impl Routes {
             }
             (Some(_), Due::AskOthers { pause }) => pause,
         };
-        let dial = self.turns.take(self.queue, now);
+        // In a crowd, a slow handshake means a busy node. A second one would add to the cause.
+        let is_dialled =
+            |(node, member): (&NodeId, &Member)| member.asked == Asked::InFlight && !is_connected(*node);
+        let dial = match self.turns.had_one() && self.members.iter().any(is_dialled) {
+            true => Dial::Nothing,
+            false => self.turns.take(self.queue, now),
+        };
         let mut questions = self.ask_members(now, pause, dial, is_connected);
         if let (Some(search), None, Dial::Seeds | Dial::All) = (self.search, self.route, dial) {
             questions.extend(
@@ -197,6 +203,11 @@ impl Routes {
     /// Shortest pause between two questions to a member.
     pub(super) fn min_pause(&self) -> Duration {
         MIN_PAUSE.max(self.queue.min(MAX_AWAITED_QUEUE) / 8)
+    }
+
+    /// Time by which the handshakes of the other clients may delay a new connection.
+    pub(super) fn handshake_delay(&self) -> Duration {
+        4 * self.queue.min(MAX_AWAITED_QUEUE)
     }
 
     /// Time after which a request that has just been sent is late.

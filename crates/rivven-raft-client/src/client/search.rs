@@ -379,7 +379,7 @@ impl Search {
     async fn ask_leader(&self, node: NodeId) {
         let asked = Instant::now();
         let was_connected = self.transport.status(node) == PeerStatus::Up;
-        let ctx = CallCtx::timeout(ASK_TIMEOUT);
+        let ctx = CallCtx::timeout(ASK_TIMEOUT + self.routes.borrow().handshake_delay());
         let answer = self.transport.call::<Members>(node, &(), ctx).await;
         let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
         self.routes.send_if_modified(|routes| {

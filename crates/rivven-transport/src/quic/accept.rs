@@ -17,7 +17,7 @@ use super::{
     hello_exchange::{HelloError, broken, receive_hello, report},
     inbound::{self, Admitted, Inbound},
     join_server,
-    limits::{HELLO_TIMEOUT, RETRY_ABOVE},
+    limits::{BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, RETRY_ABOVE},
     shared::Shared,
     trust::Side,
 };
@@ -44,7 +44,11 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
         let arrival = Arrival {
             remote,
             permit,
-            time_limit: HELLO_TIMEOUT,
+            time_limit: if busy {
+                BUSY_HANDSHAKE_TIMEOUT
+            } else {
+                HELLO_TIMEOUT
+            },
             handshake: handshake.boxed(),
         };
         shared.tasks.spawn(serve(Arc::clone(&shared), arrival));

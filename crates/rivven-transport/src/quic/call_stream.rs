@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
-    limits::{MAX_QUEUED, MAX_REJECTION, READ_CHUNKS},
+    limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS},
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
@@ -66,7 +66,8 @@ impl CallStream {
     /// only once. Deadlines are monitored on the transport's own thread, so they also apply while the callers'
     /// runtime is blocked.
     pub(super) fn start(
-        (tasks, own_tasks, ticks): (&TaskGroup, &TaskGroup, Ticks),
+        (tasks, own_tasks): (&TaskGroup, &TaskGroup),
+        (ticks, pace): (Ticks, Pace),
         (class, node): (Class, NodeId),
         connection: &Connection,
         (send, recv): (SendStream, RecvStream),
@@ -93,7 +94,7 @@ impl CallStream {
             }
         });
         let monitored = Arc::clone(&stream);
-        own_tasks.spawn(async move { monitored.monitor_deadlines(ticks).await });
+        own_tasks.spawn(async move { monitored.monitor_deadlines(ticks, pace).await });
         stream
     }
 
@@ -234,8 +235,8 @@ impl CallStream {
     /// Ends calls at their deadline, until the stream is closed.
     ///
     /// All calls share one timer, set to the earliest deadline, so calls that are answered in time do not change it.
-    /// While calls start, it is set to the next tick at the latest, so that a heartbeat does not wake this thread.
-    async fn monitor_deadlines(&self, ticks: Ticks) {
+    /// While calls start, it is set to a tick soon, so that a heartbeat does not wake this thread.
+    async fn monitor_deadlines(&self, ticks: Ticks, pace: Pace) {
         let mut wakers = Vec::new();
         let mut started = 0;
         loop {
@@ -247,7 +248,7 @@ impl CallStream {
                 }
                 let earliest = pending.expire(Instant::now(), &mut wakers);
                 let is_used = std::mem::replace(&mut started, self.started()) != started;
-                let soon = is_used.then(|| pending.expire_by(ticks.next(Ticks::INTERVAL)));
+                let soon = is_used.then(|| pending.expire_by(ticks.next(pace.max_busy_pause)));
                 soon.or(earliest)
             };
             for waker in wakers.drain(..) {

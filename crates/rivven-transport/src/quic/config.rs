@@ -18,7 +18,7 @@ use super::{
     keys::QuicKeys,
     limits::{
         BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS, MAX_HANDSHAKES,
-        MAX_STREAMS, MIN_BULK_WINDOW, Pace, SEND_WINDOW, STREAM_WINDOW,
+        MAX_STREAMS, MIN_BULK_WINDOW, Pace, RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
@@ -48,6 +48,7 @@ pub(super) fn build(
 ) -> Result<Configs, String> {
     let connection_ids = keys.connection_ids();
     let mut endpoint = provider.quic_endpoint(&keys.reset());
+    endpoint.min_reset_interval(RESET_INTERVAL);
     endpoint.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_ids)));
     let trust =
         Trust::new(identity, router.clone(), renewable_for, provider).map_err(|error| error.to_string())?;

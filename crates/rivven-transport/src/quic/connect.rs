@@ -22,8 +22,8 @@ use super::{
     hello::Refusal,
     hello_exchange::{failed, unanswered},
     limits::{
-        DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
-        QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
+        BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES,
+        MAX_PROBE_SLOWDOWN, PROBE_INTERVAL, QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
     },
     mtu_probe,
     peer::Peer,
@@ -43,7 +43,7 @@ pub(super) async fn reach_peer(
     peer: &Peer,
     (attempt, tried): (u32, &Tried),
 ) -> Result<Connection, DialError> {
-    let until = Instant::now() + DIAL_TIMEOUT;
+    let until = Instant::now() + (DIAL_TIMEOUT + 4 * *lock(&shared.last_queue)).min(BUSY_HANDSHAKE_TIMEOUT);
     let limits = (Some(probe_interval(attempt)), until);
     lock(tried).clear();
     let reach_name = |addr: PeerAddr| async move {

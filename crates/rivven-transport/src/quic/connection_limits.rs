@@ -12,7 +12,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use super::{
     join_attempts::JoinAttempts,
     limits::{
-        HANDSHAKES, JOINS, MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE,
+        HANDSHAKES, HELLOS, JOINS, MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE,
         MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE,
     },
 };
@@ -36,7 +36,7 @@ impl Default for IncomingLimits {
     fn default() -> Self {
         Self {
             handshakes: FairLimit::new(HANDSHAKES),
-            hellos: FairLimit::new(HANDSHAKES),
+            hellos: FairLimit::new(HELLOS),
             joins: FairLimit::new(JOINS),
             join_attempts: Mutex::default(),
         }

@@ -53,6 +53,7 @@ pub(super) async fn control_outbound(
             // Members must find a dead peer in time, and are few.
             if let Some(queue) = queue_of(number).filter(|_| !shared.is_member()) {
                 *lock(&route.queue) = queue;
+                *lock(&shared.last_queue) = queue;
             }
             Ok(())
         }
@@ -96,6 +97,7 @@ async fn send_pings(
     let mut number = 0;
     let mut done = false;
     let mut rest = None;
+    let mut pause = PING_INTERVAL;
     loop {
         let tick = async {
             if let Some(rest) = rest.take()
@@ -105,7 +107,7 @@ async fn send_pings(
             {
                 return;
             }
-            shared.ticks.sleep(PING_INTERVAL).await;
+            shared.ticks.sleep(pause).await;
         };
         tokio::select! {
             biased;
@@ -128,7 +130,9 @@ async fn send_pings(
             // The end of a peer that is shutting down is of interest too.
             waiting: outbound.waiting() + usize::from(done),
         };
-        match check.tick(Instant::now(), counts, tolerated) {
+        let action = check.tick(Instant::now(), counts, tolerated);
+        pause = check.pause(tolerated);
+        match action {
             PingAction::Wait => {}
             PingAction::Rest(time) => rest = Some(time),
             PingAction::Ping => {

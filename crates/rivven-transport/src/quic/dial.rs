@@ -19,7 +19,10 @@ use super::{
     explain::explain,
     hello::Purpose,
     hello_exchange::{Dialled, greet_until},
-    limits::{ANSWER_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER, TCP_BACKOFF_STEPS},
+    limits::{
+        ANSWER_TIMEOUT, BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER,
+        TCP_BACKOFF_STEPS,
+    },
     outbound::Outbound,
     peer::Peer,
     route::{DialError, Link},
@@ -121,7 +124,13 @@ async fn connect(
         Some(client) => tcp_dial::reach_peer(shared, client, peer).await?,
         None => reach_peer(shared, peer, (attempt, tried)).await?,
     };
-    let until = Instant::now() + ANSWER_TIMEOUT;
+    // The node has just answered. A client that gave up now would waste that handshake.
+    let time_limit = if shared.is_member() {
+        ANSWER_TIMEOUT
+    } else {
+        BUSY_HANDSHAKE_TIMEOUT
+    };
+    let until = Instant::now() + time_limit;
     let dialled = greet_until(until, shared, &connection, purpose).await?;
     adopt(shared, peer, purpose, (connection, dialled, own)).await
 }
@@ -153,7 +162,7 @@ async fn open_streams(
     connection: &Connection,
     purpose: Purpose,
 ) -> Result<CallStreams, ConnectionError> {
-    let tasks = (&shared.streams, &shared.tasks, shared.ticks);
+    let tasks = (&shared.streams, &shared.tasks);
     let opening = async {
         let mut streams = Vec::new();
         for class in classes(purpose) {
@@ -164,7 +173,13 @@ async fn open_streams(
                 let ended = connection.close_reason();
                 return Err(ended.unwrap_or(ConnectionError::LocallyClosed));
             }
-            let stream = CallStream::start(tasks, (*class, node), connection, (send, recv));
+            let stream = CallStream::start(
+                tasks,
+                (shared.ticks, shared.pace),
+                (*class, node),
+                connection,
+                (send, recv),
+            );
             streams.push((*class, stream));
         }
         Ok(streams)

@@ -127,6 +127,8 @@ pub(super) struct Pace {
     pub(super) max_unused: Duration,
     /// Interval of the standby's checks while there are few packets.
     pub(super) standby: Duration,
+    /// Longest pause between two checks of a connection whose calls are answered.
+    pub(super) max_busy_pause: Duration,
 }
 
 impl Pace {
@@ -145,6 +147,7 @@ pub(super) const MEMBER_PACE: Pace = Pace {
     backs_off: false,
     max_unused: Duration::from_secs(30),
     standby: PING_INTERVAL,
+    max_busy_pause: PING_INTERVAL,
 };
 
 /// Timers of a client or operator. A node may have thousands of them, whose watches wait for long.
@@ -156,7 +159,11 @@ pub(super) const CLIENT_PACE: Pace = Pace {
     backs_off: true,
     max_unused: Duration::MAX,
     standby: Duration::from_secs(1),
+    max_busy_pause: Duration::from_secs(1),
 };
+
+/// Shortest time between two stateless resets, by which a restarted node tells its clients to connect again.
+pub(super) const RESET_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Round-trip time assumed before the first measurement.
 pub(super) const INITIAL_RTT: Duration = Duration::from_millis(20);
@@ -170,13 +177,19 @@ pub(super) const MAX_HANDSHAKES: usize = 256;
 
 /// Shares of the incoming handshakes: a source has half of them. The protected time is that of a handshake over a slow
 /// path. Without a permit, a handshake is refused unread.
-///
-/// Once a peer has proven its certificate, its hello counts towards a second limit of the same size, of which each
-/// holder has half.
 pub(super) const HANDSHAKES: FairShare = FairShare {
     permits: MAX_HANDSHAKES,
     per_source: MAX_HANDSHAKES / 2,
     protected: Duration::from_millis(250),
+};
+
+/// Shares of the peers that have proven their certificates, and have not sent their hellos yet: a holder has half.
+///
+/// Their handshakes are paid for, so none is replaced. A further peer keeps its permit of [`HANDSHAKES`] instead, which
+/// holds back the next handshake.
+pub(super) const HELLOS: FairShare = FairShare {
+    protected: BUSY_HANDSHAKE_TIMEOUT,
+    ..HANDSHAKES
 };
 
 /// Number of concurrent incoming handshakes above which a peer must first prove its address (RFC 9000,
@@ -269,8 +282,9 @@ pub(super) const MAX_JOIN_SOURCES: usize = 1_024;
 /// Longest duration of a connection that was made with an expired certificate.
 pub(super) const RENEWAL_TIME: Duration = Duration::from_secs(10);
 
-/// Time for the handshake of a client over TCP, which may wait in the queue of the node's listener.
-pub(super) const TCP_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a handshake that may wait behind many others: in the queue of a TCP listener, or when a crowd of clients
+/// returns. Giving it up sooner would only make the node do its work again.
+pub(super) const BUSY_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Silence that a client tolerates over TCP. A ping waits behind all earlier bytes and their retransmissions, and only the
 /// node's own runtime answers it. The end of a process needs no pings, because its host closes the connection.

@@ -93,6 +93,16 @@ impl PingCheck {
         self.counts.started
     }
 
+    /// Time until the next tick. While the peer answers, that is a quarter of the silence that it is allowed anyway, so
+    /// that thousands of busy clients rarely wake up.
+    pub(super) fn pause(&self, tolerated: u32) -> Duration {
+        if self.pings > 0 {
+            return PING_INTERVAL;
+        }
+        let allowed = PING_INTERVAL.saturating_mul(tolerated) + self.queue;
+        (allowed / 4).clamp(PING_INTERVAL, self.pace.max_busy_pause)
+    }
+
     /// `tolerated` comes from [`tolerated_pings`].
     pub(super) fn tick(&mut self, now: Instant, counts: Counts, tolerated: u32) -> PingAction {
         let before = std::mem::replace(&mut self.counts, counts);
@@ -160,6 +170,24 @@ mod tests {
                 action => return (pings, action, ms),
             }
         }
+    }
+
+    #[test]
+    fn a_tolerant_client_is_checked_rarely_until_it_has_to_ping() {
+        let now = Instant::now();
+        assert_eq!(PingCheck::new(MEMBER_PACE, now).pause(40), PING_INTERVAL);
+        let mut check = PingCheck::new(CLIENT_PACE, now);
+        assert_eq!(
+            [4, 20, 400].map(|tolerated| check.pause(tolerated).as_millis()),
+            [100, 500, 1_000]
+        );
+        let unanswered = Counts {
+            received: 0,
+            started: 1,
+            waiting: 1,
+        };
+        assert_eq!(check.tick(now, unanswered, 40), PingAction::Ping);
+        assert_eq!(check.pause(40), PING_INTERVAL);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use quinn::{Endpoint, VarInt};
@@ -53,6 +54,9 @@ pub(super) struct Shared {
     pub(super) callers: TaskGroup,
     /// Tasks that read and write call streams, on the runtime that started the transport.
     pub(super) streams: TaskGroup,
+    /// Queue that a node has last announced to this client. Its other clients lose it at the same time, and each of their
+    /// handshakes takes as long as several calls.
+    pub(super) last_queue: Mutex<Duration>,
     /// Tasks for certificates and log reports, on the runtime that started the transport.
     pub(super) upkeep: TaskGroup,
     /// Calls and handlers in flight. A shutdown waits for them.
@@ -71,7 +75,7 @@ pub(super) struct Shared {
     /// Permits for concurrent version probes.
     pub(super) version_probes: Semaphore,
     /// See [`QuicTransportBuilder::tolerate_silence`](super::QuicTransportBuilder::tolerate_silence).
-    pub(super) silence: std::time::Duration,
+    pub(super) silence: Duration,
     pub(super) pace: Pace,
     pub(super) ticks: Ticks,
     /// Dangling if the transport has no thread of its own.

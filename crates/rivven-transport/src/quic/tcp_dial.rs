@@ -26,7 +26,7 @@ use super::{
     config::SERVER_NAME,
     connect::{expect_node, first_of, resolve},
     hello_exchange::failed,
-    limits::{DIAL_STAGGER, DIAL_TIMEOUT, TCP_HANDSHAKE_TIMEOUT},
+    limits::{BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT},
     peer::Peer,
     route::DialError,
     shared::{Shared, TcpClient},
@@ -145,7 +145,7 @@ async fn handshake(
         let (socket, tls) = client.tls.connect(name, socket).await?.into_inner();
         shared.tcp.adopt(socket, tls.into(), &shared.streams)
     };
-    match timeout(TCP_HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
+    match timeout(BUSY_HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
         Ok(Ok(connection)) => Ok(Connection::Tcp(connection)),
         Ok(Err(error)) => Err(failed(shared, remote, None, &connection_error(&error).into())),
         Err(_) => {

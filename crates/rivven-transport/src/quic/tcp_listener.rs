@@ -26,7 +26,7 @@ use super::{
     accept::{self, Arrival},
     carrier::Connection,
     connect::{first_of, resolve},
-    limits::{CLIENT_PACE, DIAL_TIMEOUT, TCP_HANDSHAKE_TIMEOUT},
+    limits::{BUSY_HANDSHAKE_TIMEOUT, CLIENT_PACE, DIAL_TIMEOUT},
     route::DialError,
     shared::Shared,
     tcp::connection::connection_error,
@@ -111,7 +111,7 @@ impl Listener {
     async fn begin(self: Arc<Self>, stream: TcpStream, remote: SocketAddr, permit: FairPermit) {
         let routed = tokio::select! {
             biased;
-            routed = timeout(TCP_HANDSHAKE_TIMEOUT, self.route(stream)) => routed.map_err(io::Error::from).flatten(),
+            routed = timeout(BUSY_HANDSHAKE_TIMEOUT, self.route(stream)) => routed.map_err(io::Error::from).flatten(),
             () = permit.revoked() => return,
         };
         let start = match routed {
@@ -134,7 +134,7 @@ impl Listener {
         let arrival = Arrival {
             remote,
             permit,
-            time_limit: TCP_HANDSHAKE_TIMEOUT,
+            time_limit: BUSY_HANDSHAKE_TIMEOUT,
             handshake,
         };
         shared.tasks.spawn(accept::serve(Arc::clone(&shared), arrival));

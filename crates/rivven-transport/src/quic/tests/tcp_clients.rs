@@ -56,6 +56,8 @@ async fn mirror(from: &Transport, to: NodeId, wait_ms: u64, bytes: usize) -> Res
 enum Fault {
     /// The present connections pass no further byte, and stay open.
     Silence,
+    /// They pass requests, and read no answers.
+    StalledReader,
     /// They are closed.
     Close,
 }
@@ -75,6 +77,9 @@ async fn proxy(to: SocketAddr) -> (SocketAddr, watch::Sender<Fault>) {
                     biased;
                     _ = fault.changed() => {}
                     _ = tokio::io::copy_bidirectional(&mut client, &mut node) => return,
+                }
+                if *fault.borrow() == Fault::StalledReader {
+                    drop(tokio::io::copy(&mut client, &mut node).await);
                 }
                 drop(fault.wait_for(|fault| *fault == Fault::Close).await);
             });
@@ -178,6 +183,23 @@ async fn a_client_replaces_a_connection_that_is_dropped_or_half_open() {
         "{error}"
     );
     mirror(&client, 1, 0, 10).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_reads_no_answers_delays_nobody_and_connects_again() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let (addr, faults) = proxy(one.local_addr().unwrap()).await;
+    let stalled = connect(&ca, addr).await.unwrap();
+    faults.send_replace(Fault::StalledReader);
+    let other = connect(&ca, addr).await.unwrap();
+    let mut unread = Box::pin(try_join_all((0..8).map(|_| mirror(&stalled, 1, 0, 1 << 20))));
+    tokio::select! {
+        ended = &mut unread => panic!("the other client has waited for {ended:?}"),
+        served = mirror(&other, 1, 1_000, 10) => served.unwrap(),
+    }
+    assert_eq!(unread.await.unwrap_err().outcome(), Outcome::Unknown);
+    mirror(&stalled, 1, 0, 10).await.unwrap();
 }
 
 #[tokio::test]
