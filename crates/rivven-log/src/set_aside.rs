@@ -116,8 +116,9 @@ impl SetAside {
     /// Appends the records to the end of their partition, in their order, and returns their number. Reads the file on
     /// the calling thread, and keeps it.
     ///
-    /// A repeated call, also with the same file of another replica, appends only what is missing, as long as the
-    /// partition remembers the producer. A record that its producer had sent again meanwhile appears twice.
+    /// A repeated call, also with the same file of another replica, appends only what is missing. If the
+    /// partition may have forgotten an earlier call, its records are searched for that call, which needs the permission
+    /// to read them. A record that its producer had sent again meanwhile appears twice.
     ///
     /// # Errors
     /// The file is of another cluster or damaged, or the cause is a [`LogError`]. Earlier records have been appended.

@@ -124,6 +124,17 @@ impl PartitionLog {
         })
     }
 
+    /// Like [`Self::repeat_numbered`], but returns the leader's last answer as it is.
+    pub(crate) async fn replay_numbered(
+        &self,
+        sequence: Sequence,
+        records: impl IntoIterator<Item = NewRecord>,
+        first_sent_ms: u64,
+    ) -> Result<u64, LogError> {
+        let appended = self.send_numbered(sequence, Records::new(records)?, Attempts::since(first_sent_ms));
+        appended.await.map_err(|failed| failed.error)
+    }
+
     async fn send_numbered(
         &self,
         sequence: Sequence,

@@ -1,23 +1,37 @@
 //! [`Replay`]: appends stored batches again, each only once however often that is repeated.
 
-use std::{io, ops::Range};
+use std::io;
 
 use rivven_types::internal::SplitMix64;
 
-use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id};
+use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::MAX_READ_BYTES};
 
-/// Each run of consecutive offsets has a producer of its own, whose numbers therefore mean the same records in every
-/// copy, whatever holes that has.
+/// Time by which the clocks of the target may be behind those that have dated the stored batches.
+const CLOCK_MARGIN_MS: u64 = 60_000;
+
+/// Appends batches in *runs* of consecutive offsets. Each run has a producer of its own, whose numbers therefore mean
+/// the same records in every copy, whatever holes that has.
+///
+/// A partition recognises a repeated run by its producer. If it may have forgotten that producer, the replay searches
+/// the partition's batches for it. It skips the records that it finds, and begins a new run behind them, because the
+/// partition would refuse further numbers of a forgotten producer.
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
     origin: u64,
-    /// Former offsets of the current run, and its producer.
-    run: Range<u64>,
-    producer: u64,
-    /// Number of the run's records that an earlier replay is known to have appended.
-    stored: u64,
+    run: Option<Run>,
     /// Number of the records so far.
     pub(crate) records: u64,
+}
+
+struct Run {
+    producer: u64,
+    /// Former offset of the first record.
+    start: u64,
+    /// Former offset after the last record so far.
+    end: u64,
+    /// Number of the records that an earlier replay is known to have appended.
+    stored: u64,
+    is_forgotten: bool,
 }
 
 impl<'a> Replay<'a> {
@@ -26,43 +40,96 @@ impl<'a> Replay<'a> {
         Self {
             log,
             origin: origin.iter().copied().fold(0, mix),
-            run: 0..0,
-            producer: 0,
-            stored: 0,
+            run: None,
             records: 0,
         }
     }
 
     pub(crate) async fn append(&mut self, batch: &Batch) -> io::Result<()> {
-        if batch.offset() != self.run.end || self.records == 0 {
-            (self.run.start, self.stored) = (batch.offset(), 0);
-            // The first batch tells the records of two clusters apart, whose ids and offsets may be equal.
-            let writer = batch.header().sequence.map_or(0, |of| of.producer);
-            self.producer = [batch.offset(), batch.time_ms(), writer]
-                .into_iter()
-                .fold(self.origin, mix)
-                | 1;
-            // The partition must remember the run for as long as it has its records.
-            if is_handle_id(self.producer) {
-                self.producer >>= 1;
-            }
-        }
-        let producer = self.producer;
-        let number = batch.offset() - self.run.start;
-        if number >= self.stored {
-            match self
-                .log
-                .append_numbered(Sequence { producer, number }, batch.records())
-                .await
-            {
-                Err(LogError::OutOfSequence { expected }) if expected > number => self.stored = expected,
-                appended => drop(appended.map_err(io::Error::other)?),
-            }
-        }
-        self.run.end = batch.end();
+        self.run.take_if(|run| !run.takes(batch));
+        let run = self.run.get_or_insert_with(|| Run::new(self.origin, batch));
+        run.append(self.log, batch).await.map_err(io::Error::other)?;
+        run.end = batch.end();
         self.records += batch.end() - batch.offset();
         Ok(())
     }
+}
+
+impl Run {
+    fn new(origin: u64, first: &Batch) -> Self {
+        // The first batch tells the records of two clusters apart, whose ids and offsets may be equal.
+        let writer = first.header().sequence.map_or(0, |of| of.producer);
+        let traits = [first.offset(), first.time_ms(), writer];
+        let mut producer = traits.into_iter().fold(origin, mix) | 1;
+        // The partition must remember the run for as long as it has its records.
+        if is_handle_id(producer) {
+            producer >>= 1;
+        }
+        Self {
+            producer,
+            start: first.offset(),
+            end: first.offset(),
+            stored: 0,
+            is_forgotten: false,
+        }
+    }
+
+    fn takes(&self, batch: &Batch) -> bool {
+        let is_stored = self.end - self.start < self.stored;
+        batch.offset() == self.end && (is_stored || !self.is_forgotten)
+    }
+
+    async fn append(&mut self, log: &PartitionLog, batch: &Batch) -> Result<(), LogError> {
+        let number = batch.offset() - self.start;
+        if number < self.stored {
+            return Ok(());
+        }
+        let sequence = Sequence {
+            producer: self.producer,
+            number,
+        };
+        // No replay can have been earlier than the batch itself.
+        let since_ms = batch.time_ms().saturating_sub(CLOCK_MARGIN_MS);
+        match log.replay_numbered(sequence, batch.records(), since_ms).await {
+            Ok(_) => {}
+            Err(LogError::OutOfSequence { expected }) if expected > number => self.stored = expected,
+            Err(LogError::ProducerForgotten) => {
+                self.stored = count_stored(log, self.producer, since_ms).await?;
+                self.is_forgotten = self.stored > 0;
+                if !self.is_forgotten {
+                    log.append_numbered(sequence, batch.records()).await?;
+                }
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Number of the records that `producer` has appended, according to the batches since `since_ms`.
+async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Result<u64, LogError> {
+    let offsets = log.offsets().await?;
+    let mut offset = log.offset_at_time_within(offsets.clone(), since_ms).await?;
+    let mut stored = 0;
+    while offset < offsets.end {
+        let batches = match log.read_batches(offset, MAX_READ_BYTES).await {
+            Ok(batches) => batches,
+            // Retention has overtaken the search.
+            Err(LogError::OffsetOutOfRange { available, .. }) if available.start > offset => {
+                offset = available.start;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        for header in batches.iter().map(Batch::header) {
+            if let Some(sequence) = header.sequence.filter(|of| of.producer == producer) {
+                stored = stored.max(sequence.number + u64::from(header.count));
+            }
+        }
+        // A read is empty only at a new leader that does not know the end yet. The replay can be repeated then.
+        offset = batches.last().ok_or(LogError::ProducerForgotten)?.end();
+    }
+    Ok(stored)
 }
 
 fn mix(seed: u64, value: u64) -> u64 {

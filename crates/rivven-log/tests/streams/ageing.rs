@@ -78,16 +78,50 @@ async fn a_repeated_first_batch_of_an_own_producer_is_never_stored_twice() {
     for _ in 0..2 {
         assert_eq!(log.repeat_numbered(first(1), ["once"], sent_ms).await.unwrap(), 0);
     }
-    for wave in 1..=16 {
-        let others = (0..256).map(|number| log.append_numbered(first(wave * 256 + number), ["other"]));
-        try_join_all(others).await.unwrap();
-    }
+    displace_producers(&log).await;
     let repeated = log.repeat_numbered(first(1), ["once"], sent_ms).await;
     assert!(
         matches!(repeated, Err(LogError::ProducerForgotten)),
         "{repeated:?}"
     );
     assert_eq!(log.offsets().await.unwrap(), 0..4_097);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_that_the_partition_has_forgotten_appends_only_what_is_missing() {
+    let rig = Rig::plain(1).await;
+    let source = rig.create(&[]).await;
+    let spec = TopicSpec::new(1).replication_factor(1);
+    rig.any().partitions().create_topic("copy", spec).await.unwrap();
+    let client = LogClient::from(rig.any());
+    let copy = client.partition("copy", 0).await.unwrap();
+    let dir = rig.store_dir(1).join("0-0");
+    let replay = async || {
+        rivven_log::offline::replay(&dir, &client, "copy", true)
+            .await
+            .unwrap()
+    };
+
+    append(&source, 0..10).await;
+    assert_eq!(replay().await, 10);
+    displace_producers(&copy).await;
+    append(&source, 10..20).await;
+    // The first of these appends ten records, under another producer. The second finds that producer.
+    for _ in 0..2 {
+        assert_eq!(replay().await, 20);
+        assert_eq!(copy.offsets().await.unwrap(), 0..20 + 4_096);
+    }
+}
+
+/// Appends one record for each of as many new producers as a partition remembers.
+async fn displace_producers(log: &PartitionLog) {
+    for wave in 0..16_u64 {
+        let append = |index: u64| {
+            let producer = 1_000 + wave * 256 + index;
+            log.append_numbered(Sequence { producer, number: 0 }, ["other"])
+        };
+        try_join_all((0..256).map(append)).await.unwrap();
+    }
 }
 
 fn any_file_has(path: &Path, text: &str) -> bool {
