@@ -29,7 +29,7 @@ const AHEAD: usize = 32;
 const MIN_CPU_SECONDS: u64 = 120;
 
 /// Wall-clock time for each of those seconds. It ends a seed that waits without computing.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WALL_TIME_PER_SECOND: Duration = Duration::from_secs(15);
 
 /// Result of a seed that has reached its time limit.
 const NOT_OVER: &str = "is not over after";
@@ -273,7 +273,11 @@ impl Sweep<'_> {
             .envs(self.defect.map(|defect| ("RIVVEN_DEFECT", defect)))
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        let ended = tokio::time::timeout(PATIENCE.saturating_mul(limit.try_into()?), command.output()).await;
+        let ended = tokio::time::timeout(
+            WALL_TIME_PER_SECOND.saturating_mul(limit.try_into()?),
+            command.output(),
+        )
+        .await;
         let is_over_limit = |output: &Output| output.status.signal() == Some(Signal::SIGXCPU as i32);
         let Some(output) = ended
             .ok()
@@ -321,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sweep_without_some_kind_of_trouble_is_too_easy() {
+    fn a_sweep_without_some_kind_of_fault_is_too_easy() {
         let sweep = |script| Sweep {
             program: Path::new(""),
             seconds: 60,

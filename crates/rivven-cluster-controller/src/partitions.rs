@@ -28,7 +28,7 @@ use tokio::{
 use crate::duty::{Duties, DutySource};
 
 /// Longest wait for voters that are starting, when partitions are placed. One node can be ready before the others.
-const STARTING_PATIENCE: Duration = Duration::from_secs(5);
+const STARTING_VOTERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval of the attempts during that wait.
 const STARTING_INTERVAL: Duration = Duration::from_millis(50);
@@ -232,7 +232,7 @@ impl PartitionManager {
         raft: &RaftHandle,
         place: &(dyn Fn(&PartitionState) -> Result<PartitionCommand, PartitionError> + Sync),
     ) -> Result<PartitionCommand, WriteError> {
-        let deadline = Instant::now() + self.timeout.min(STARTING_PATIENCE);
+        let deadline = Instant::now() + self.timeout.min(STARTING_VOTERS_TIMEOUT);
         loop {
             let state = self.newest(raft).await?;
             match place(&state) {

@@ -117,7 +117,7 @@ impl LinkWatch {
 
     /// Whether the rate `own` needs a new measurement of the others.
     pub(crate) fn needs_comparison(&self, now: Instant, own: u64) -> bool {
-        self.is_doubtful(own) && self.usual.is_none_or(|(_, at)| now >= at + USUAL_MEMORY)
+        self.may_be_limited(own) && self.usual.is_none_or(|(_, at)| now >= at + USUAL_MEMORY)
     }
 
     /// Records the rate that most voters reach; `None` if it is unknown, or not much higher.
@@ -152,7 +152,8 @@ impl LinkWatch {
         // Half the factor ends a finding, so that one near the limit does not come and go.
         let factor = u64::from(if self.lows > 1 { FASTER / 2 } else { FASTER });
         let usual = self.usual.map(|(usual, _)| usual);
-        let of_others = usual.filter(|usual| self.is_doubtful(own) && own.saturating_mul(factor) <= *usual);
+        let of_others =
+            usual.filter(|usual| self.may_be_limited(own) && own.saturating_mul(factor) <= *usual);
         self.lows = of_others.map_or(0, |_| self.lows.saturating_add(1));
         self.found = (is_full || of_others.is_some()).then_some(Bandwidth {
             own,
@@ -160,7 +161,7 @@ impl LinkWatch {
         });
     }
 
-    const fn is_doubtful(&self, own: u64) -> bool {
+    const fn may_be_limited(&self, own: u64) -> bool {
         own < MAX_RATE && (self.is_full(own) || self.lows > 0)
     }
 

@@ -53,8 +53,8 @@ pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<
     ranked(peers, voters, Some(local), |links, own| links > own).await
 }
 
-/// Voters with at least as many links as `leader`, the best first. Those of earlier releases have the benefit of the
-/// doubt.
+/// Voters with at least as many links as `leader`, the best first. Voters of earlier releases cannot
+/// count their links, and are included.
 pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.is_empty() {
         return voters;
@@ -71,7 +71,7 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
     let transport = &peers.context.transport;
     let near_ms = peers.context.config.max_round_trip_ms() * 2 / 3;
     let ask = |voter| async move {
-        let ctx = CallCtx::timeout(transport.patience(voter, patience(&peers.published)));
+        let ctx = CallCtx::timeout(transport.patience(voter, call_back_timeout(&peers.published)));
         let distance = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
         (distance.round_trip_ms <= near_ms).then_some((distance.round_trip_ms, voter))
     };
@@ -104,7 +104,7 @@ async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
     if node == peers.context.local.node {
         return Some(count_links(peers).await);
     }
-    let ctx = CallCtx::timeout(patience(&peers.published) * 3);
+    let ctx = CallCtx::timeout(call_back_timeout(&peers.published) * 3);
     match peers.context.transport.call::<CountLinks>(node, &(), ctx).await {
         Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
         links => Some(links.unwrap_or(0)),
@@ -113,7 +113,7 @@ async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
 
 async fn count_links(peers: &Peers) -> u64 {
     let context = &peers.context;
-    let within = patience(&peers.published);
+    let within = call_back_timeout(&peers.published);
     let others = registered(&peers.published)
         .into_iter()
         .filter(|start| start.node != context.local.node);
@@ -122,7 +122,7 @@ async fn count_links(peers: &Peers) -> u64 {
 }
 
 /// Time for a node to call back. One that needs longer could hardly renew its lease.
-fn patience(published: &Published) -> Duration {
+fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
 }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// Maximum number of concurrent checks; further nodes wait for their turn.
 const MAX_CHECKS: usize = 64;
 
-/// Number of calls within the patience for a silent host. So many lost packets in a row are unlikely, even on a bad
+/// Number of calls within the timeout for a silent host. So many lost packets in a row are unlikely, even on a bad
 /// line.
 pub(crate) const PINGS: u32 = 6;
 
@@ -26,11 +26,11 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// Shortest time between a refused packet and the conclusion that the process has ended. Meanwhile a live process
 /// answers the call, whatever others say about its port.
-const MIN_REFUSED_PATIENCE: Duration = Duration::from_millis(50);
+const MIN_REFUSED_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Shortest time for a node to answer if its host is silent too: enough for lost packets to be repeated, however short
 /// the election timeout is.
-const MIN_SILENT_PATIENCE: Duration = Duration::from_millis(150);
+const MIN_SILENT_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Times of a check, derived from the Raft timing: a node that is silent for so long that it would lose the lead of
 /// Raft also loses its partitions.
@@ -41,23 +41,23 @@ pub(crate) struct Timing {
     /// Time for a node to answer before other voters are asked to check it.
     pub(crate) head_start: Duration,
     /// Time for a node to answer after its host has refused a packet.
-    pub(crate) refused_patience: Duration,
+    pub(crate) refused_timeout: Duration,
     /// Time for a node to answer if its host is silent too.
-    pub(crate) silent_patience: Duration,
+    pub(crate) silent_timeout: Duration,
     /// The same for the previous Raft leader, whose silence has already caused an election.
-    pub(crate) predecessor_patience: Duration,
+    pub(crate) predecessor_timeout: Duration,
 }
 
 impl Timing {
     /// Derives the times from the heartbeat interval and the election timeout.
     pub(crate) fn new(heartbeat: Duration, election_timeout_ms: &Range<u64>) -> Self {
-        let patience = |ms| Duration::from_millis(ms).max(MIN_SILENT_PATIENCE);
+        let timeout_of = |ms| Duration::from_millis(ms).max(MIN_SILENT_TIMEOUT);
         Self {
             silence: heartbeat * 2,
             head_start: heartbeat / 2,
-            refused_patience: heartbeat.max(MIN_REFUSED_PATIENCE),
-            silent_patience: patience(election_timeout_ms.end),
-            predecessor_patience: patience(election_timeout_ms.start),
+            refused_timeout: heartbeat.max(MIN_REFUSED_TIMEOUT),
+            silent_timeout: timeout_of(election_timeout_ms.end),
+            predecessor_timeout: timeout_of(election_timeout_ms.start),
         }
     }
 }
@@ -146,7 +146,7 @@ impl Tally {
 pub(crate) struct Check {
     pub(crate) node: NodeId,
     /// Time for the node to answer if its host is silent too.
-    pub(crate) silent_patience: Duration,
+    pub(crate) silent_timeout: Duration,
 }
 
 /// Conclusion about a node.
@@ -228,9 +228,9 @@ impl FailureDetector {
         let has_lost_the_lead = observed.heard.is_none() && self.predecessor == Some(*node);
         Some(Check {
             node: *node,
-            silent_patience: match has_lost_the_lead {
-                true => timing.predecessor_patience,
-                false => timing.silent_patience,
+            silent_timeout: match has_lost_the_lead {
+                true => timing.predecessor_timeout,
+                false => timing.silent_timeout,
             },
         })
     }
@@ -245,7 +245,7 @@ impl FailureDetector {
             // A node can answer calls without answering heartbeats, for example while its disk is full.
             Finding::Answers => observed.heard = Some(now),
             // The node may have failed since another voter reached it.
-            Finding::Unreachable => observed.next_check = Some(now + self.timing.silent_patience),
+            Finding::Unreachable => observed.next_check = Some(now + self.timing.silent_timeout),
             Finding::Lost => observed.next_check = Some(now + RECHECK),
         }
         observed.finding = Some(finding);

@@ -65,7 +65,9 @@ impl PeerReport {
                 .as_ref()
                 .and_then(|answers| answers.ahead_ms?.checked_neg()),
             reach: self.reach.map(|reach| format!("{reach:?}")),
-            fitness: self.fitness.map(|(_, fitness)| format!("{fitness:?}")),
+            fitness: self
+                .fitness
+                .map(|(_, fitness)| fitness.reported_name().to_owned()),
             slowness: self.rank.slowness,
             is_avoided: self.rank.is_avoided,
         }
@@ -154,11 +156,11 @@ const fn serving(seen: Liveness, fitness: Fitness, (status, leads): (NodeStatus,
         (Liveness::Dead | Liveness::Left, ..) | (_, Fitness::Fit, _) => seen,
         // A drained node renews nothing while it restarts.
         (_, Fitness::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
-        (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Doubtful, NodeStatus::Down) => {
+        (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Suspect, NodeStatus::Down) => {
             Liveness::Dead
         }
         // A node that has just returned gets no leaders yet, but stays in sync where a leader has admitted it.
-        (_, Fitness::Doubtful, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
+        (_, Fitness::Suspect, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Fitness::Unknown, _) => seen,
     }
 }

@@ -13,7 +13,7 @@ use tokio::{
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Time of failures after which the consumer is told. The commit is still repeated.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(30);
 
 /// Offsets to store. A claim is dropped, which lets the next owner begin, only when its last offset is stored.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
                     Instant::now()
                 });
                 sleep(PAUSE).await;
-                if since.elapsed() < PATIENCE {
+                if since.elapsed() < REPORT_FAILURE_AFTER {
                     continue;
                 }
                 failing_since = None;

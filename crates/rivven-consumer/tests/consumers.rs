@@ -19,7 +19,7 @@ use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Rig {
     _dir: TempDir,
@@ -45,13 +45,13 @@ impl Rig {
             nodes.push(node);
         }
         for node in &nodes {
-            node.wait_ready(PATIENCE).await.unwrap();
+            node.wait_ready(TIMEOUT).await.unwrap();
             let finalised = async {
                 while !node.has_feature_level(7).await {
                     sleep(Duration::from_millis(20)).await;
                 }
             };
-            timeout(PATIENCE, finalised).await.unwrap();
+            timeout(TIMEOUT, finalised).await.unwrap();
         }
         let spec = TopicSpec::new(partitions).replication_factor(count);
         nodes[0].partitions().create_topic("orders", spec).await.unwrap();
@@ -69,7 +69,7 @@ impl Rig {
     /// Appends each number as the key and the value of a record.
     async fn produce(&self, numbers: Range<u64>) {
         let producer = LogClient::from(&self.client)
-            .with_timeout(PATIENCE)
+            .with_timeout(TIMEOUT)
             .producer("orders")
             .await
             .unwrap();
@@ -114,13 +114,13 @@ fn number(message: &Message) -> u64 {
 }
 
 async fn next(consumer: &mut Consumer) -> u64 {
-    number(&timeout(PATIENCE, consumer.next()).await.unwrap().unwrap())
+    number(&timeout(TIMEOUT, consumer.next()).await.unwrap().unwrap())
 }
 
 async fn next_numbers(consumer: &mut Consumer, count: usize) -> Vec<u64> {
     let mut numbers = Vec::new();
     for _ in 0..count {
-        let message = timeout(PATIENCE, consumer.next()).await;
+        let message = timeout(TIMEOUT, consumer.next()).await;
         let message = message.unwrap_or_else(|_| unreachable!("records are missing beside {numbers:?}"));
         numbers.push(number(&message.unwrap()));
     }
@@ -138,7 +138,7 @@ async fn commit_starts(rig: &Rig, consumer: &mut Consumer, group: &str, partitio
     };
     tokio::select! {
         message = consumer.next() => unreachable!("{message:?} is older than the group"),
-        committed = timeout(PATIENCE, committed) => committed.unwrap(),
+        committed = timeout(TIMEOUT, committed) => committed.unwrap(),
     }
 }
 
@@ -219,7 +219,7 @@ async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
     first.close().await.unwrap();
 
     let mut second = rig
-        .join("billing", |options| options.commit_interval = PATIENCE)
+        .join("billing", |options| options.commit_interval = TIMEOUT)
         .await;
     assert_eq!(next(&mut second).await, 2);
     second.commit().await.unwrap();
@@ -260,7 +260,7 @@ async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_
     let mut failing = rig.join("earliest", |_| {}).await;
     for _ in 0..2 {
         assert_eq!(
-            timeout(PATIENCE, failing.next())
+            timeout(TIMEOUT, failing.next())
                 .await
                 .unwrap()
                 .unwrap_err()
@@ -336,7 +336,7 @@ async fn two_consumers_share_all_records_through_the_death_of_a_node() {
         }
         readers.len()
     };
-    let ((), readers) = tokio::join!(produce, timeout(PATIENCE, consume));
+    let ((), readers) = tokio::join!(produce, timeout(TIMEOUT, consume));
     assert_eq!(readers.unwrap(), 2);
 }
 
@@ -351,7 +351,7 @@ async fn join_for_batches(rig: &Rig, max_unacknowledged: usize) -> BatchConsumer
 async fn take(consumer: &mut BatchConsumer, count: usize) -> Vec<Delivery> {
     let mut all = Vec::new();
     while all.len() < count {
-        if let Event::Records(batch) = timeout(PATIENCE, consumer.next(count - all.len()))
+        if let Event::Records(batch) = timeout(TIMEOUT, consumer.next(count - all.len()))
             .await
             .unwrap()
             .unwrap()
@@ -407,7 +407,7 @@ async fn a_revoked_partition_moves_only_after_its_buffer_is_acknowledged() {
     let mut first = join_for_batches(&rig, 100).await;
     let buffer = take(&mut first, 20).await;
     let mut second = join_for_batches(&rig, 100).await;
-    let Event::Revoked(moving) = timeout(PATIENCE, first.next(1)).await.unwrap().unwrap() else {
+    let Event::Revoked(moving) = timeout(TIMEOUT, first.next(1)).await.unwrap().unwrap() else {
         panic!("the revocation was not announced");
     };
     tokio::join!(assert_quiet(&mut first), assert_quiet(&mut second));

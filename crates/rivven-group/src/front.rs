@@ -21,7 +21,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time after which a step is also sent through another node.
-const PATIENCE: Duration = Duration::from_millis(500);
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Steps for protocol fronts, after KIP-848. They keep no state, so any node can serve any consumer. Programs that do
 /// the work themselves use [`Group::join`].
@@ -122,7 +122,7 @@ impl Group {
 
     pub(crate) async fn step(&self, member: &MemberId, step: Step) -> Result<Answer, GroupError> {
         self.link
-            .send(&Request::new(&self.name, member, step), PATIENCE, TIMEOUT)
+            .send(&Request::new(&self.name, member, step), HEDGE_DELAY, TIMEOUT)
             .await
     }
 }

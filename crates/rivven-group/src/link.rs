@@ -75,12 +75,12 @@ impl Link {
 
     /// Sends `request` until it is answered or `timeout` is over.
     ///
-    /// An attempt that is `patience` late stays open while the next goes through another node. So a silent coordinator,
+    /// An attempt that is `hedge_delay` late stays open while the next goes through another node. So a silent coordinator,
     /// a cut link and a slow line each cost only that long.
     pub(crate) async fn send(
         &self,
         request: &Request,
-        patience: Duration,
+        hedge_delay: Duration,
         timeout: Duration,
     ) -> Result<Answer, GroupError> {
         request.check()?;
@@ -93,7 +93,7 @@ impl Link {
         let mut retry = Retry::until(deadline)
             .idempotent()
             .also_after(TEMPORARY_CODES)
-            .longest_pause(patience);
+            .longest_pause(hedge_delay);
         let mut cause = format!("no answer within {timeout:?}");
         loop {
             tokio::select! {
@@ -111,7 +111,7 @@ impl Link {
                 },
                 () = sleep_until(deadline) => return Err(GroupError::NoCoordinator { cause }),
                 () = sleep_until(due), if attempts.len() < MAX_ATTEMPTS => {
-                    due = Instant::now() + next_request.wait + patience;
+                    due = Instant::now() + next_request.wait + hedge_delay;
                     attempts.push(self.attempt(count, next_request, deadline).boxed());
                     (next_request, count) = (&prompt, count + 1);
                 }

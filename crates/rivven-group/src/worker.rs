@@ -39,7 +39,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time after which a join or a leave is also sent through another node.
-const PATIENCE: Duration = Duration::from_millis(250);
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
 /// Member of a group, which gets a [`Claim`] for each partition of its share. From [`Group::join`].
 ///
@@ -82,7 +82,7 @@ impl Worker {
     async fn start(group: &Group, member: MemberId, subscription: Subscription) -> Result<Self, GroupError> {
         let mut state = WorkerState::new(Instant::now(), group.name(), member.clone(), subscription);
         if let Some(request) = state.poll_request(Instant::now()) {
-            let answer = group.link.send(&request, PATIENCE, JOIN_TIMEOUT).await?;
+            let answer = group.link.send(&request, HEDGE_DELAY, JOIN_TIMEOUT).await?;
             state.handle_answer(Instant::now(), answer);
         }
         if let Some(failure) = state.failure() {
@@ -203,9 +203,9 @@ impl Driver {
     /// Sends `request`. Returns `None` if another one is due before the answer.
     async fn exchange(&self, request: &Request) -> Option<Result<Answer, GroupError>> {
         let interval = lock(&self.0.state).interval();
-        let (patience, timeout) = match request.step {
+        let (hedge_delay, timeout) = match request.step {
             Step::Renew { .. } => (interval / 2, interval * HEARTBEATS),
-            Step::Join { .. } | Step::Leave { .. } | Step::Evict => (PATIENCE, STEP_TIMEOUT),
+            Step::Join { .. } | Step::Leave { .. } | Step::Evict => (HEDGE_DELAY, STEP_TIMEOUT),
         };
         let mut answer = pin!(async {
             let mut can_read = self.0.can_read.subscribe();
@@ -217,7 +217,7 @@ impl Driver {
                 let cause = "the node of this worker cannot read keys".into();
                 return Err(GroupError::NoCoordinator { cause });
             }
-            self.0.group.link.send(request, patience, timeout).await
+            self.0.group.link.send(request, hedge_delay, timeout).await
         });
         loop {
             tokio::select! {

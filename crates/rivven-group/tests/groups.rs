@@ -19,7 +19,7 @@ use rivven_group::{
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start() -> (TempDir, Cluster) {
     let dir = tempfile::tempdir().unwrap();
@@ -28,11 +28,11 @@ async fn start() -> (TempDir, Cluster) {
     config.profile = Profile::Lan;
     let node = Cluster::start(config).await.unwrap();
     rivven_group::serve(&node).unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let group = Groups::from(&node).group("any").unwrap();
     let nobody = MemberId::new("nobody");
     let coordinated = async { while group.leave(&nobody, false).await.is_err() {} };
-    timeout(PATIENCE, coordinated).await.unwrap();
+    timeout(TIMEOUT, coordinated).await.unwrap();
     (dir, node)
 }
 
@@ -48,12 +48,12 @@ async fn client(dir: &Path, name: &str, may_write: bool) -> Client {
 }
 
 /// A session that a busy machine does not end.
-fn patient(subscription: Subscription) -> Subscription {
-    subscription.session(PATIENCE)
+fn with_long_session(subscription: Subscription) -> Subscription {
+    subscription.session(TIMEOUT)
 }
 
 async fn next(worker: &mut Worker) -> Claim {
-    timeout(PATIENCE, worker.next()).await.unwrap().unwrap()
+    timeout(TIMEOUT, worker.next()).await.unwrap().unwrap()
 }
 
 #[track_caller]
@@ -73,7 +73,7 @@ async fn a_certificate_opens_only_its_own_group() {
     let reader = client(dir.path(), "reader", false).await;
     let writer = Groups::from(&writer);
     let reader = Groups::from(&reader);
-    let shards = || patient(Subscription::shards(1));
+    let shards = || with_long_session(Subscription::shards(1));
     let mut worker = writer.group("billing").unwrap().join(shards()).await.unwrap();
     let claim = next(&mut worker).await;
     claim.commit(7).await.unwrap();
@@ -102,7 +102,7 @@ async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
     let (_dir, node) = start().await;
     let topics = node.partitions();
     let group = Groups::from(&node).group("billing").unwrap();
-    let orders = || patient(Subscription::topics(["orders"]));
+    let orders = || with_long_session(Subscription::topics(["orders"]));
     let mut old = group.join_as("ann", orders()).await.unwrap();
     let id = topics.create_topic("orders", TopicSpec::new(1)).await.unwrap();
     let first = next(&mut old).await;
@@ -121,7 +121,7 @@ async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
     assert_eq!(next(&mut old).await.partition().number, 1);
 
     let mut new = group.join_as("ann", orders()).await.unwrap();
-    timeout(PATIENCE, first.revoked()).await.unwrap();
+    timeout(TIMEOUT, first.revoked()).await.unwrap();
     assert_eq!(code(old.next().await), "member-replaced");
     first.commit(6).await.unwrap();
     let token = first.token();
@@ -133,7 +133,7 @@ async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
     topics.delete_topic("orders").await.unwrap();
     topics.create_topic("orders", TopicSpec::new(1)).await.unwrap();
     assert_eq!(next(&mut new).await.offset().await.unwrap(), None);
-    timeout(PATIENCE, claims[0].revoked()).await.unwrap();
+    timeout(TIMEOUT, claims[0].revoked()).await.unwrap();
     node.shutdown().await;
 }
 
@@ -148,7 +148,7 @@ async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
         let join = async |_| {
             let group = Groups::from(&client).group(format!("idle-{batch}")).unwrap();
             group
-                .join(Subscription::topics(["none"]).session(5 * PATIENCE))
+                .join(Subscription::topics(["none"]).session(5 * TIMEOUT))
                 .await
                 .unwrap()
         };
@@ -172,7 +172,7 @@ async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_clu
         .map(|groups| groups.group("billing").unwrap());
     // Each topic has 100 bytes.
     let topics = |count: usize| {
-        patient(Subscription::topics(
+        with_long_session(Subscription::topics(
             (0..count).map(|topic| format!("{topic:099}")),
         ))
     };
@@ -208,7 +208,7 @@ async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_clu
 async fn a_claim_that_is_never_given_up_is_taken_away() {
     let (_dir, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
-    let shards = || patient(Subscription::shards(2)).revoke_timeout(Duration::from_millis(500));
+    let shards = || with_long_session(Subscription::shards(2)).revoke_timeout(Duration::from_millis(500));
     let mut stuck = group.join(shards()).await.unwrap();
     let claims = [next(&mut stuck).await, next(&mut stuck).await];
     let taken = next(&mut group.join(shards()).await.unwrap()).await;
@@ -220,7 +220,7 @@ async fn a_claim_that_is_never_given_up_is_taken_away() {
 
 /// Joins as a protocol front would. Returns the epoch, and the offset 1 for each partition.
 async fn join(group: &Group, member: &MemberId, shards: u32) -> (u32, Vec<(PartitionId, Offset)>) {
-    let subscription = patient(Subscription::shards(shards));
+    let subscription = with_long_session(Subscription::shards(shards));
     let assignment = group
         .heartbeat(member, 0, Some(&subscription), None)
         .await
@@ -242,7 +242,7 @@ async fn poll(group: &Group, member: &MemberId, epoch: u32, count: usize) -> Ass
             }
         }
     };
-    timeout(PATIENCE, polling).await.unwrap()
+    timeout(TIMEOUT, polling).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -328,14 +328,17 @@ async fn a_client_that_never_reaches_the_raft_leader_gets_its_share() {
     }
     for node in &nodes {
         rivven_group::serve(node).unwrap();
-        node.wait_ready(PATIENCE).await.unwrap();
+        node.wait_ready(TIMEOUT).await.unwrap();
     }
     let config = ClientConfig::dev(dir.path()).unwrap();
     let transport = config.open_transport().unwrap();
     transport.deny(nodes.first().unwrap().status().controller.unwrap());
     let client = simulation::connect(transport, &config.nodes).await.unwrap();
     let group = Groups::from(&client).group("billing").unwrap();
-    let mut worker = group.join(patient(Subscription::shards(1))).await.unwrap();
+    let mut worker = group
+        .join(with_long_session(Subscription::shards(1)))
+        .await
+        .unwrap();
     next(&mut worker).await.commit(1).await.unwrap();
     join_all(nodes.iter().map(Cluster::kill)).await;
 }
@@ -352,12 +355,12 @@ async fn members_and_expired_sessions_are_in_the_metrics() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    join(&group, &MemberId::new("patient"), 1).await;
+    join(&group, &MemberId::new("lasting"), 1).await;
     let member = MemberId::new("brief");
     let brief = Subscription::shards(1).session(Duration::from_secs(1));
     group.heartbeat(&member, 0, Some(&brief), None).await.unwrap();
     for line in ["members 2", "expired_sessions_total 1", "members 1"] {
-        timeout(PATIENCE, shows(&format!("rivven_group_{line}")))
+        timeout(TIMEOUT, shows(&format!("rivven_group_{line}")))
             .await
             .unwrap();
     }
@@ -411,13 +414,13 @@ async fn a_worker_that_leaves_claims_untaken_is_named() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, until(true)).await.unwrap();
+    timeout(TIMEOUT, until(true)).await.unwrap();
     assert!(
         stalled(&node)
             .unwrap()
             .starts_with("worker ann of group billing leaves 1 of")
     );
     let _second = next(&mut worker).await;
-    timeout(PATIENCE, until(false)).await.unwrap();
+    timeout(TIMEOUT, until(false)).await.unwrap();
     node.shutdown().await;
 }

@@ -147,7 +147,7 @@ pub(crate) enum Verified {
     Until(u64),
     Intact,
     /// The node does not lead, or cannot read a record whose loss was not accepted.
-    Doubtful,
+    Unconfirmed,
 }
 
 /// Partition that a client calls.

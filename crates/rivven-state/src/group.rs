@@ -76,15 +76,15 @@ impl Group {
             } else {
                 dir.open().await
             };
-            let trouble = match opened {
+            let failure = match opened {
                 Ok(Some(log)) => self.run_node(record, log, begins).await.err().map(Some),
                 Ok(None) => Some(None),
                 Err(cause) => Some(Some(cause)),
             };
-            if trouble.is_none() || began.elapsed() > STEADY_TIME {
+            if failure.is_none() || began.elapsed() > STEADY_TIME {
                 (pauses, failures) = (RETRY, 0);
             }
-            let is_ready = match trouble {
+            let is_ready = match failure {
                 None => true,
                 // This log may be the last copy of acknowledged commands.
                 Some(Some(cause)) if cause.contains(KEEPS_ENTRIES) => {
@@ -94,7 +94,7 @@ impl Group {
                 Some(cause) => {
                     failures += 1;
                     let is_missing = cause.is_none() || failures >= MAX_FAILURES;
-                    self.note_trouble(cause, is_missing);
+                    self.note_log_failure(cause, is_missing);
                     is_missing && self.join(record, &dir).await
                 }
             };
@@ -112,12 +112,12 @@ impl Group {
         }
     }
 
-    fn note_trouble(&self, cause: Option<String>, is_missing: bool) {
-        let trouble = match &cause {
+    fn note_log_failure(&self, cause: Option<String>, is_missing: bool) {
+        let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
             None => "it has no log, and waits for a leader of the state to admit it; if no other node has a log, put it back, or restore `rivven-node snapshot save --stale FILE`".to_owned(),
         };
-        if cause.is_some() && self.view.borrow().trouble.as_ref() != Some(&trouble) {
+        if cause.is_some() && self.view.borrow().log_failure.as_ref() != Some(&log_failure) {
             tracing::error!(
                 node_id = self.local.me(),
                 state = self.local.name,
@@ -131,7 +131,7 @@ impl Group {
             LogState::Opening
         };
         self.view
-            .send_modify(|view| (view.log, view.trouble) = (log, Some(trouble)));
+            .send_modify(|view| (view.log, view.log_failure) = (log, Some(log_failure)));
     }
 
     /// Gets an empty log from a leader that goes on without this node, so that no vote or entry of an earlier log counts.
@@ -160,7 +160,7 @@ impl Group {
         };
         let created = dir.create(Some((term, leader))).await;
         created
-            .map_err(|cause| self.note_trouble(Some(cause), true))
+            .map_err(|cause| self.note_log_failure(Some(cause), true))
             .is_ok()
     }
 
@@ -169,7 +169,7 @@ impl Group {
         let raft = self.start(record, log).await?;
         self.view.send_modify(|view| {
             (view.raft, view.leader) = (Some(raft.clone()), None);
-            (view.log, view.trouble) = (LogState::Running, None);
+            (view.log, view.log_failure) = (LogState::Running, None);
         });
         let run = async {
             if begins {

@@ -170,13 +170,13 @@ impl Local {
         self.node.raft.get()?.watch().leadership().leader
     }
 
-    /// Report of `node`. With `has_doubts`, that node also checks its leader.
-    pub(crate) async fn ask(&self, node: NodeId, has_doubts: bool) -> Option<(NodeId, Report)> {
+    /// Report of `node`. With `checks_leader`, that node also checks its leader.
+    pub(crate) async fn ask(&self, node: NodeId, checks_leader: bool) -> Option<(NodeId, Report)> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
         let report = context
             .transport
-            .call::<AskReport>(node, &(self.name.clone(), has_doubts), ctx)
+            .call::<AskReport>(node, &(self.name.clone(), checks_leader), ctx)
             .await;
         Some((node, report.ok()??))
     }

@@ -404,12 +404,12 @@ impl Network for Faulty {
         self.inner.presented()
     }
 
-    fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
+    fn refused(&self, node: NodeId, time_limit: Duration) -> BoxFuture<'_, bool> {
         let here = self.inner.local().node;
         if self.layer.is_lost_to_cut(here, node) || self.layer.is_lost_to_cut(node, here) {
-            return tokio::time::sleep(patience).map(|()| false).boxed();
+            return tokio::time::sleep(time_limit).map(|()| false).boxed();
         }
-        self.inner.refused(node, patience)
+        self.inner.refused(node, time_limit)
     }
 
     fn observed_ip(&self) -> Option<IpAddr> {

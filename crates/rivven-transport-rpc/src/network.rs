@@ -156,13 +156,13 @@ pub trait Network: Send + Sync + 'static {
         None
     }
 
-    /// Whether the host of `node` reports that the node's port is closed, within `patience` or during the
+    /// Whether the host of `node` reports that the node's port is closed, within `time_limit` or during the
     /// last second: the process has ended. `false` means unknown, because the host may be silent or the
     /// network unable to tell.
     ///
     /// The report is not authenticated and comes from one host only, so confirm it with other nodes before
     /// acting on it.
-    fn refused(&self, _node: NodeId, _patience: Duration) -> BoxFuture<'_, bool> {
+    fn refused(&self, _node: NodeId, _time_limit: Duration) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
     }
 
@@ -453,8 +453,8 @@ impl Transport {
     }
 
     /// See [`Network::refused`].
-    pub async fn refused(&self, node: NodeId, patience: Duration) -> bool {
-        self.network.refused(node, patience).await
+    pub async fn refused(&self, node: NodeId, time_limit: Duration) -> bool {
+        self.network.refused(node, time_limit).await
     }
 
     /// See [`Network::observed_ip`].

@@ -250,7 +250,7 @@ impl Faults {
         };
         let members = Members::new(&self.cluster, self);
         // Removing one of three voters needs `force`.
-        let force = chance.percent(80).then_some("trouble is asked for");
+        let force = chance.percent(80).then_some("faults are asked for");
         members.remove(&asked, &gone, force).await;
         sleep(chance.millis(0, 3_000)).await;
         // If other faults prevent the return of the member, the end of the run completes it.

@@ -152,8 +152,8 @@ async fn simulate(plan: &Plan, root: &Path, out: Option<Box<dyn Write + Send>>) 
         })
         .collect();
     let faults = Faults::new(&cluster);
-    let trouble = run_faults(plan, &cluster, &faults, until);
-    running.push(cluster.tasks().spawn(trouble));
+    let injecting = run_faults(plan, &cluster, &faults, until);
+    running.push(cluster.tasks().spawn(injecting));
     for task in running {
         if let Err(error) = task.await {
             trace.violation(format!("a task of the simulation panicked: {error}"));
@@ -367,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_enough_answers_or_trouble_fails() {
+    fn a_run_without_enough_answers_or_faults_fails() {
         let check = |script, answered, kills, wrong: usize| {
             let plan = Plan {
                 seed: 1,

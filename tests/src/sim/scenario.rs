@@ -3,10 +3,10 @@
 //! A comment above each script names the original failure. Scripts use the clients, the recovery and the checks of
 //! random runs.
 
+mod failures;
 mod leases;
 mod members;
 mod stage;
-mod trouble;
 
 use std::{future::Future, pin::Pin, time::Duration};
 
@@ -93,14 +93,14 @@ pub const SCRIPTS: [Script; 17] = [
     // (openraft's `enable_leader_restore`).
     Script {
         name: "kill-leader-fast-restart-read",
-        play: play!(trouble::kill_leader_fast_restart),
+        play: play!(failures::kill_leader_fast_restart),
         done: |counts| counts.kills,
         ..PLAIN
     },
     // A candidate with an outdated log counts a refusal as a vote (databend PR 16175).
     Script {
         name: "election-stale-log",
-        play: play!(trouble::election_stale_log),
+        play: play!(failures::election_stale_log),
         done: |counts| counts.kills.min(counts.partitions),
         seconds_per_round: 8,
         ..PLAIN
@@ -109,7 +109,7 @@ pub const SCRIPTS: [Script; 17] = [
     Script {
         name: "five-node-lag-mix",
         nodes: 5,
-        play: play!(trouble::five_node_lag_mix),
+        play: play!(failures::five_node_lag_mix),
         done: |counts| counts.slow_disks.min(counts.one_way),
         seconds_per_round: 10,
         ..PLAIN
@@ -124,14 +124,14 @@ pub const SCRIPTS: [Script; 17] = [
             reorder: 0.3,
             ..CALM
         },
-        play: play!(trouble::slow_disk_reorder),
+        play: play!(failures::slow_disk_reorder),
         done: |counts| counts.slow_disks,
         ..PLAIN
     },
     // The blank entry of a new leader is not flushed, and committed data becomes invisible (openraft a9f696a9).
     Script {
         name: "power-cut-all-after-elect",
-        play: play!(trouble::power_cut_all_after_elect),
+        play: play!(failures::power_cut_all_after_elect),
         done: |counts| counts.blackouts,
         ..PLAIN
     },
@@ -139,7 +139,7 @@ pub const SCRIPTS: [Script; 17] = [
     Script {
         name: "snapshot-conflict",
         snapshot_every: 15,
-        play: play!(trouble::snapshot_conflict),
+        play: play!(failures::snapshot_conflict),
         done: |counts| counts.partitions,
         seconds_per_round: 8,
         ..PLAIN
@@ -154,7 +154,7 @@ pub const SCRIPTS: [Script; 17] = [
             reorder: 0.5,
             ..CALM
         },
-        play: play!(trouble::kill_leader_fast_restart),
+        play: play!(failures::kill_leader_fast_restart),
         done: |counts| counts.kills,
         seconds_per_round: 8,
         ..PLAIN
@@ -163,7 +163,7 @@ pub const SCRIPTS: [Script; 17] = [
     Script {
         name: "kill9-in-snapshot",
         snapshot_every: 12,
-        play: play!(trouble::kill_in_snapshot),
+        play: play!(failures::kill_in_snapshot),
         done: |counts| counts.kills,
         seconds_per_round: 8,
         ..PLAIN
@@ -171,7 +171,7 @@ pub const SCRIPTS: [Script; 17] = [
     // A suspended leader answers reads after another leader has taken over (etcd #20418).
     Script {
         name: "pause-leader-read",
-        play: play!(trouble::pause_leader),
+        play: play!(failures::pause_leader),
         done: |counts| counts.pauses,
         ..PLAIN
     },
@@ -267,7 +267,7 @@ pub const BROKEN_CLOCKS: Script = Script {
 /// violations shows a defect of the checks.
 pub const LYING_DISKS: Script = Script {
     name: "lying-disks",
-    play: play!(trouble::lying_disks),
+    play: play!(failures::lying_disks),
     done: |counts| counts.blackouts,
     ..PLAIN
 };

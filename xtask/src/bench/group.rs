@@ -15,7 +15,7 @@ use super::report::{CommonArgs, Report};
 const SHARDS: u32 = 16;
 
 /// Time limit of anything that is awaited.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs all measurements and reports them.
 pub(super) async fn main(args: &CommonArgs) -> Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn main(args: &CommonArgs) -> Result<()> {
         nodes.push(node);
     }
     for node in &nodes {
-        node.wait_ready(PATIENCE).await?;
+        node.wait_ready(TIMEOUT).await?;
     }
     Box::pin(hand_overs(dir.path(), rounds, &mut report)).await?;
     for node in nodes {
@@ -108,7 +108,7 @@ async fn hand_overs(dir: &Path, rounds: u32, report: &mut Report) -> Result<()> 
 async fn take(worker: &mut Worker, count: u32) -> Result<Vec<Claim>> {
     let mut claims = Vec::new();
     for _ in 0..count {
-        claims.push(timeout(PATIENCE, worker.next()).await.context("no claim")??);
+        claims.push(timeout(TIMEOUT, worker.next()).await.context("no claim")??);
     }
     Ok(claims)
 }

@@ -31,7 +31,7 @@ const SETTLED: Duration = Duration::from_secs(3);
 /// Number of requests of the operator in each phase.
 const REQUESTS: usize = 50;
 /// Longest time of one of them.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Node that the strangers connect to, and the one that restarts meanwhile.
 const HELD: NodeId = 1;
@@ -115,7 +115,7 @@ async fn measure(
         harness
             .node(HELD)?
             .client()
-            .with_timeout(PATIENCE)
+            .with_timeout(REQUEST_TIMEOUT)
             .status()
             .await?;
         context.facts.time(status, began.elapsed());

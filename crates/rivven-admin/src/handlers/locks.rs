@@ -153,10 +153,10 @@ fn acquire<Q: 'static>(params: &mut Params<'_>, kind: QueueKind) -> Prepared<Con
         };
         let token = contender.join(LeaseId(lease), input.body).await?;
         let token = match contender.wait(token).await.map_err(may_be_queued)? {
-            Turn::First => Some(token),
-            Turn::Waiting => None,
-            Turn::Left => return Err(held()),
-            Turn::Lost => return Err(lost()),
+            WaitOutcome::First => Some(token),
+            WaitOutcome::Waiting => None,
+            WaitOutcome::Left => return Err(held()),
+            WaitOutcome::Lost => return Err(lost()),
         };
         let key = contender.key;
         ok(&ContenderBody { key, token })
@@ -176,7 +176,7 @@ struct Contender {
 }
 
 /// Result of waiting.
-enum Turn {
+enum WaitOutcome {
     First,
     /// The contender stays behind another one.
     Waiting,
@@ -204,7 +204,7 @@ impl Contender {
     }
 
     /// Waits until the key with the creation revision `token` is first, or until the deadline.
-    async fn wait(&self, token: u64) -> Result<Turn, ApiError> {
+    async fn wait(&self, token: u64) -> Result<WaitOutcome, ApiError> {
         let mut may_wait = self.permit.is_some();
         loop {
             let found = self
@@ -212,10 +212,10 @@ impl Contender {
                 .predecessor(&self.kv, token, Consistency::Linearizable)
                 .await?;
             if !found.is_present {
-                return Ok(Turn::Lost);
+                return Ok(WaitOutcome::Lost);
             }
             let Some(before) = found.key else {
-                return Ok(Turn::First);
+                return Ok(WaitOutcome::First);
             };
             if may_wait {
                 may_wait = tokio::select! {
@@ -224,9 +224,9 @@ impl Contender {
                     () = self.changed(before, found.revision + 1) => true,
                 };
             } else if self.stays {
-                return Ok(Turn::Waiting);
+                return Ok(WaitOutcome::Waiting);
             } else if self.leave_behind(&before, token).await? {
-                return Ok(Turn::Left);
+                return Ok(WaitOutcome::Left);
             }
         }
     }

@@ -15,8 +15,8 @@ const PAGE: &str = include_str!("page/page.html");
 
 /// Allows only the script and the style of [`PAGE`], by their SHA-256. A test prints the hashes after a change.
 const POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-bCrbWGbdLbBIALSP5TRQm7Oju2w10wbsAAzAGjgSTgY='; \
-    style-src 'sha256-smPjrDpfS94KbWP+oYptSfYB/Stwtl+aicfsmKyLdvw='; \
+    script-src 'sha256-cL9pOlnFyVQeynnCHQ+p2R3f8OLU/n9gpHhH4q3Vnbw='; \
+    style-src 'sha256-86+fl763N5h2N7XHMBLfxAAEKi+qt5b/9mK35AWVcH0='; \
     connect-src 'self'; img-src blob: data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Answers with the page.

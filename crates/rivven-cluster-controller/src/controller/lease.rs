@@ -38,7 +38,7 @@ pub(crate) struct LeaseKeeper {
     /// Very fast answers in a row.
     fast: u32,
     /// Time at which the lease was last too short, or of the first call.
-    troubled: Option<Instant>,
+    calm_since: Option<Instant>,
 }
 
 impl LeaseKeeper {
@@ -73,8 +73,8 @@ impl LeaseKeeper {
     fn minimum_ms(&mut self, current_ms: u64, shortest_ms: u64, (answered, now): (Duration, Instant)) -> u64 {
         let current = Duration::from_millis(current_ms);
         let default_ms = LEADER_LEASE_MS.max(shortest_ms);
-        let is_first = self.troubled.is_none();
-        let troubled = self.troubled.get_or_insert(now);
+        let is_first = self.calm_since.is_none();
+        let calm_since = self.calm_since.get_or_insert(now);
         self.fast = if answered * 16 < current {
             self.fast.saturating_add(1)
         } else {
@@ -93,10 +93,10 @@ impl LeaseKeeper {
         };
         if self.slow >= MAX_SLOW {
             self.slow = 0;
-            *troubled = now;
+            *calm_since = now;
             return current_ms.saturating_mul(2).min(MAX_DOUBLED_MS.max(shortest_ms));
         }
-        if now - *troubled > CALM {
+        if now - *calm_since > CALM {
             return shortest_ms;
         }
         current_ms.max(shortest_ms)

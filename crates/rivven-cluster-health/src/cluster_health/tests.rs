@@ -1,4 +1,4 @@
-//! Table tests of the judgement: each state of trouble has one line that says what an operator reads first.
+//! Table tests of the judgement: each unhealthy state has one line that says what an operator reads first.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -43,11 +43,24 @@ pub(crate) enum Fitness {
     /// Nothing speaks for or against the node, for example just after an election.
     Unknown,
     /// The node may be about to become unfit, or has only just recovered.
-    Doubtful,
+    Suspect,
     /// The node has not renewed its lease, while the controller has.
     LeaseLapsed,
     /// A write to its disk does not return, while those of most voters do.
     DiskHung,
+}
+
+impl Fitness {
+    /// Name in the JSON of health reports, which programs of operators may compare.
+    pub(crate) const fn reported_name(self) -> &'static str {
+        match self {
+            Self::Fit => "Fit",
+            Self::Unknown => "Unknown",
+            Self::Suspect => "Doubtful",
+            Self::LeaseLapsed => "LeaseLapsed",
+            Self::DiskHung => "DiskHung",
+        }
+    }
 }
 
 /// Conclusions about the registered processes, including the controller. Empty on other nodes.
@@ -163,7 +176,7 @@ impl Judge {
             } else if lapse > self.limits.recent()
                 || report.is_some_and(|report| stands_out(report.slowest, self.limits.disk / 2))
             {
-                Fitness::Doubtful
+                Fitness::Suspect
             } else if report.is_some() && observed.renewed.is_some_and(|at| self.is_recent(at)) {
                 Fitness::Fit
             } else {

@@ -222,7 +222,7 @@ fn is_behind(peers: &Peers, node: NodeId) -> bool {
 fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet<NodeId> {
     let leased = fitness
         .iter()
-        .filter(|(_, fitness)| matches!(fitness, Fitness::Fit | Fitness::Doubtful));
+        .filter(|(_, fitness)| matches!(fitness, Fitness::Fit | Fitness::Suspect));
     let nodes = leased.map(|(start, _)| start.node);
     nodes
         .filter(|node| ranks.get(node).is_some_and(|rank| rank.sets_pace))

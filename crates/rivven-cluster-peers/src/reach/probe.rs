@@ -24,7 +24,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Longest time for which another voter may ask this node to wait for an answer.
-const MAX_PATIENCE: Duration = Duration::from_secs(5);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Round trips that a node gets to answer in any case: enough for a new connection and a call.
 const ROUND_TRIPS: u32 = 4;
@@ -43,26 +43,26 @@ methods! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ProbeRequest {
     node: NodeId,
-    refused_patience_ms: u32,
-    silent_patience_ms: u32,
+    refused_timeout_ms: u32,
+    silent_timeout_ms: u32,
 }
 
 impl ProbeRequest {
-    fn new(node: NodeId, refused_patience: Duration, silent_patience: Duration) -> Self {
+    fn new(node: NodeId, refused_timeout: Duration, silent_timeout: Duration) -> Self {
         let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         Self {
             node,
-            refused_patience_ms: millis(refused_patience),
-            silent_patience_ms: millis(silent_patience),
+            refused_timeout_ms: millis(refused_timeout),
+            silent_timeout_ms: millis(silent_timeout),
         }
     }
 
-    fn refused_patience(self) -> Duration {
-        Duration::from_millis(self.refused_patience_ms.into()).min(MAX_PATIENCE)
+    fn refused_timeout(self) -> Duration {
+        Duration::from_millis(self.refused_timeout_ms.into()).min(MAX_PROBE_TIMEOUT)
     }
 
-    fn silent_patience(self) -> Duration {
-        Duration::from_millis(self.silent_patience_ms.into()).min(MAX_PATIENCE)
+    fn silent_timeout(self) -> Duration {
+        Duration::from_millis(self.silent_timeout_ms.into()).min(MAX_PROBE_TIMEOUT)
     }
 }
 
@@ -116,8 +116,8 @@ pub(crate) async fn check(
         .map(|node| context.round_trip(*node))
         .max()
         .unwrap_or_default();
-    let [refused, silent] = [timing.refused_patience, check.silent_patience]
-        .map(|patience| patience.max(round_trip * ROUND_TRIPS));
+    let [refused, silent] = [timing.refused_timeout, check.silent_timeout]
+        .map(|time_limit| time_limit.max(round_trip * ROUND_TRIPS));
     let request = ProbeRequest::new(check.node, refused, silent);
     let others = voters.iter().copied();
     let others = others.filter(|voter| ![context.local.node, check.node].contains(voter));
@@ -160,11 +160,11 @@ pub(crate) async fn is_linked(context: &Context, node: NodeId, within: Duration)
     timeout_at(deadline, repeat(within, call)).await.is_ok()
 }
 
-/// Starts `call` [`PINGS`] times within `patience`, and further on at that pace, until one returns `true`.
-async fn repeat<F: Future<Output = bool>>(patience: Duration, call: impl Fn() -> F) {
+/// Starts `call` [`PINGS`] times within `time_limit`, and further on at that pace, until one returns `true`.
+async fn repeat<F: Future<Output = bool>>(time_limit: Duration, call: impl Fn() -> F) {
     let mut calls = FuturesUnordered::new();
     // `interval` panics if the period is zero.
-    let mut next = interval((patience / PINGS).max(RETRY_PAUSE));
+    let mut next = interval((time_limit / PINGS).max(RETRY_PAUSE));
     // After a long pause of the process, a call for each missed tick would exhaust the memory.
     next.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -179,18 +179,18 @@ async fn repeat<F: Future<Output = bool>>(patience: Duration, call: impl Fn() ->
 /// Calls a node repeatedly until it answers, and probes its port in the meantime. A rejected call is an answer too.
 async fn probe(transport: &Transport, founders: &Founders, request: ProbeRequest) -> ProbeResult {
     let founding = founders.accepted().map(|founding| founding.id);
-    let deadline = Instant::now() + request.silent_patience();
+    let deadline = Instant::now() + request.silent_timeout();
     let ping = || async {
         let ctx = CallCtx::until(deadline);
         let reply = transport.call::<Ping>(request.node, &founding, ctx).await;
         matches!(reply, Ok(_) | Err(CallError::Rejected(_)))
     };
-    let answered = repeat(request.silent_patience(), ping);
+    let answered = repeat(request.silent_timeout(), ping);
     let refused = async {
         while !transport.refused(request.node, REFUSAL_TIMEOUT).await {
             sleep(RETRY_PAUSE).await;
         }
-        sleep(request.refused_patience()).await;
+        sleep(request.refused_timeout()).await;
     };
     tokio::select! {
         biased;

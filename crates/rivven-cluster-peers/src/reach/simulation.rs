@@ -92,7 +92,7 @@ impl Simulation {
         now: Instant,
         from: NodeId,
         to: NodeId,
-        patience: Duration,
+        time_limit: Duration,
     ) -> (Instant, ProbeResult) {
         let killed = matches!(self.fault, Fault::Killed(_)) && self.fault.has_happened(now) && to == 2;
         let mut at = now;
@@ -100,11 +100,11 @@ impl Simulation {
             if self.round_trip(at, from, to) {
                 return (at, ProbeResult::Answered);
             }
-            at += patience / PINGS;
+            at += time_limit / PINGS;
         }
         match killed {
-            true => (now + self.timing.refused_patience, ProbeResult::Refused),
-            false => (now + patience, ProbeResult::Silent),
+            true => (now + self.timing.refused_timeout, ProbeResult::Refused),
+            false => (now + time_limit, ProbeResult::Silent),
         }
     }
 
@@ -112,15 +112,15 @@ impl Simulation {
     fn check(&mut self, now: Instant, check: Check) -> (Instant, Finding) {
         self.checks += 1;
         let node = check.node;
-        let patience = check.silent_patience;
-        let (own_at, own) = self.contact(now, CONTROLLER, node, patience);
+        let time_limit = check.silent_timeout;
+        let (own_at, own) = self.contact(now, CONTROLLER, node, time_limit);
         self.failed += u64::from(own != ProbeResult::Answered);
         let asked = now + self.timing.head_start;
         let mut results = vec![(own_at, None)];
         for voter in (2..=self.voters).filter(|voter| *voter != node) {
             // The request must reach the voter too.
-            if self.contact(asked, CONTROLLER, voter, patience).1 == ProbeResult::Answered {
-                let (at, contact) = self.contact(asked, voter, node, patience);
+            if self.contact(asked, CONTROLLER, voter, time_limit).1 == ProbeResult::Answered {
+                let (at, contact) = self.contact(asked, voter, node, time_limit);
                 results.push((at, Some(contact)));
             }
         }

@@ -304,8 +304,8 @@ impl Planner<'_> {
             return waits("looking for an existing cluster".into());
         }
         // The members of an earlier cluster call this node, even if it knows none of their addresses.
-        let has_doubts = self.may_have_run || !self.discovery.missing().is_empty();
-        if founders.len() == 1 && has_doubts && self.waited < ALONE_AFTER {
+        let may_have_cluster = self.may_have_run || !self.discovery.missing().is_empty();
+        if founders.len() == 1 && may_have_cluster && self.waited < ALONE_AFTER {
             return waits(format!(
                 "this node founds the cluster alone in a moment; {}",
                 self.contacted_addresses()

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Nodes, PATIENCE, eventually};
+use crate::common::{Nodes, TIMEOUT, eventually};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use rivven_cluster::{
     Client, ClientConfig, Cluster, KeyRange, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec, WatchFrom,
@@ -63,9 +63,9 @@ async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
     let topics = nodes[0].partitions();
     let call = async |partition, what: &str| {
         let what = what.to_owned();
-        let ctx = CallCtx::timeout(PATIENCE);
+        let ctx = CallCtx::timeout(TIMEOUT);
         let call = client.call_leader::<Do>("orders", partition, &what, ctx);
-        timeout(PATIENCE / 2, call)
+        timeout(TIMEOUT / 2, call)
             .await
             .expect("no wait for the deadline")
     };
@@ -92,7 +92,7 @@ async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
 
     let replace = async {
         eventually(&nodes, "the call hangs", || done.lock().unwrap().len() == 4).await;
-        nodes[0].drain(first, PATIENCE).await.unwrap();
+        nodes[0].drain(first, TIMEOUT).await.unwrap();
         nodes[0].resume(first).await.unwrap();
     };
     let (hung, ()) = tokio::join!(failure(0, "hang"), replace);
@@ -115,7 +115,7 @@ async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
         .await
         .unwrap();
     while watch.current().id() != Some(again) {
-        timeout(PATIENCE, watch.changed()).await.unwrap();
+        timeout(TIMEOUT, watch.changed()).await.unwrap();
     }
     assert_ne!(again, id);
     client.shutdown().await;
@@ -155,7 +155,7 @@ async fn a_client_follows_the_leaders_of_a_topic() {
             watch.changed().await.unwrap();
         }
     };
-    timeout(PATIENCE, replaced).await.unwrap();
+    timeout(TIMEOUT, replaced).await.unwrap();
     let next = watch.current().leader(3).unwrap();
     assert!(next.epoch > led.epoch);
     assert_eq!(client.leader_of("orders", 3).await.unwrap().node, next.node);
@@ -200,7 +200,7 @@ async fn a_shutdown_waits_for_open_calls_and_not_for_watches() {
                 client.shutdown().await;
                 began.elapsed()
             };
-            let call = client.call_leader::<Do>("orders", 0, &what, CallCtx::timeout(PATIENCE));
+            let call = client.call_leader::<Do>("orders", 0, &what, CallCtx::timeout(TIMEOUT));
             let (answer, took) = tokio::join!(call, shutdown);
             answer.unwrap();
             shortest = shortest.min(took);

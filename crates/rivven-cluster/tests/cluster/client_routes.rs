@@ -10,7 +10,7 @@ use rivven_cluster::{
     transport::{CallCtx, identity::Roles, methods},
 };
 
-use crate::common::{Nodes, PATIENCE, eventually, problem, ready};
+use crate::common::{Nodes, TIMEOUT, eventually, problem, ready};
 
 methods! {
     /// Returns the id of the node.
@@ -53,9 +53,9 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
     })
     .await;
     let client = client_without(&hosts, nodes[0].status().controller.unwrap()).await;
-    let kv = client.kv().with_timeout(PATIENCE);
+    let kv = client.kv().with_timeout(TIMEOUT);
 
-    let once = kv.clone().with_id(kv.open_session(PATIENCE).await.unwrap(), 1);
+    let once = kv.clone().with_id(kv.open_session(TIMEOUT).await.unwrap(), 1);
     let revision = once.put("own/a", "1").await.unwrap();
     assert_eq!(once.put("own/a", "1").await.unwrap(), revision, "applied once");
     let entry = kv.get("own/a", Consistency::Linearizable).await.unwrap();
@@ -65,7 +65,7 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
     assert_eq!(refused.code(), "key-not-granted", "{refused}");
     let refused = kv.get("other", Consistency::Linearizable).await.unwrap_err();
     assert!(refused.to_string().contains("key-not-granted"), "{refused}");
-    let lease = nodes[0].kv().grant_lease(PATIENCE).await.unwrap();
+    let lease = nodes[0].kv().grant_lease(TIMEOUT).await.unwrap();
     let foreign = kv.revoke_lease(lease).await.unwrap_err();
     assert!(
         matches!(&foreign, WriteError::Refused(refusal) if refusal.code == "lease-not-owned"),
@@ -73,7 +73,7 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
     );
     let foreign = kv.lease(lease, Consistency::Linearizable).await.unwrap_err();
     assert!(foreign.to_string().contains("lease-not-owned"), "{foreign}");
-    let own = kv.grant_lease(PATIENCE).await.unwrap();
+    let own = kv.grant_lease(TIMEOUT).await.unwrap();
     assert!(kv.lease(own, Consistency::Linearizable).await.unwrap().is_some());
 
     nodes[0]
@@ -120,7 +120,7 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
     let second = hosts.start(2).await;
     second.router().serve(Who, &(), |(), ()| async { Ok(2) });
     second.router().serve(Twin, &(), |(), ()| async { Ok(99) });
-    second.wait_ready(PATIENCE).await.unwrap();
+    second.wait_ready(TIMEOUT).await.unwrap();
     let ctx = || CallCtx::timeout(Duration::from_secs(20));
     assert_eq!(caller.call::<Who>(2, &(), ctx()).await.unwrap(), 2);
     let stranger = caller.call::<Who>(9, &(), ctx()).await.unwrap_err();
@@ -143,9 +143,9 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
     config.raft.peers = vec![hosts.quic(2).into()];
     config.gossip.known_peers = vec![hosts.gossip(2).into()];
     let third = Cluster::start(config).await.unwrap();
-    third.wait_ready(PATIENCE).await.unwrap();
+    third.wait_ready(TIMEOUT).await.unwrap();
     for client in [caller, idle] {
-        client.kv().with_timeout(PATIENCE).put("k", "v").await.unwrap();
+        client.kv().with_timeout(TIMEOUT).put("k", "v").await.unwrap();
         client.shutdown().await;
     }
     second.kill().await;
@@ -170,7 +170,7 @@ async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
         for (number, transport) in transports.iter().enumerate() {
             transport.set_address(1, hosts.quic(1).into());
             let error = transport
-                .call::<Who>(1, &(), CallCtx::timeout(PATIENCE))
+                .call::<Who>(1, &(), CallCtx::timeout(TIMEOUT))
                 .await
                 .unwrap_err();
             let is_refused = error.to_string().contains(

@@ -8,13 +8,13 @@ use rivven_cluster::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Nodes, PATIENCE, ready};
+use crate::common::{Nodes, TIMEOUT, ready};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Waits until the findings of `node` have these codes.
 async fn findings(node: &Cluster, codes: &[&str]) -> Vec<HealthFinding> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let findings = node.health().await.findings;
         if findings.iter().map(|found| &found.code).eq(codes) {

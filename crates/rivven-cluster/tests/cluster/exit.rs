@@ -2,7 +2,7 @@
 
 use std::{future::pending, process::Command};
 
-use crate::common::{Nodes, PATIENCE};
+use crate::common::{Nodes, TIMEOUT};
 use rivven_raft::{RaftConfig, RaftNode};
 use tokio::runtime::Runtime;
 
@@ -40,7 +40,7 @@ fn program() {
     // As with `#[tokio::main]`: the runtime is dropped first, with the task that holds the node.
     let runtime = Runtime::new().unwrap();
     let held = runtime.block_on(alone(1)).unwrap();
-    runtime.block_on(held.wait_ready(PATIENCE)).unwrap();
+    runtime.block_on(held.wait_ready(TIMEOUT)).unwrap();
     runtime.spawn(async move {
         pending::<()>().await;
         drop(held);

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use crate::common::{Nodes, PATIENCE, eventually, problem, ready, refused};
+use crate::common::{Nodes, TIMEOUT, eventually, problem, ready, refused};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, NodeId, Renewal,
     identity::{
@@ -153,13 +153,13 @@ async fn join_tokens_require_an_issuer_and_a_valid_lifetime() {
     assert_eq!(code(4, DAY * 8).await, "join-token-life");
     node.shutdown().await;
     let node = Cluster::start(issuing(&nodes, 1)).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let code = node.join_token(0, HOUR).await.unwrap_err().code().to_owned();
     assert_eq!(code, "join-token-not-made");
 }
 
 async fn joined(token: &JoinToken, dir: &Path) -> Result<(), JoinError> {
-    join(token, dir, PATIENCE).await
+    join(token, dir, TIMEOUT).await
 }
 
 /// One node gets its certificate by hand, the others by token; one token outlives the process that created it.

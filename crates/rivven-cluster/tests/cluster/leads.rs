@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Nodes, PATIENCE, eventually, ready};
+use crate::common::{Nodes, TIMEOUT, eventually, ready};
 use rivven_cluster::{Cluster, ClusterConfig, DataPlane, Follow, Lead, Release, Replica, Start, TopicSpec};
 
 /// Data plane that keeps every leadership that it receives.
@@ -36,7 +36,7 @@ impl Keeps {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, found).await.expect("a leadership")
+        tokio::time::timeout(TIMEOUT, found).await.expect("a leadership")
     }
 }
 
@@ -53,7 +53,7 @@ async fn start(config: &ClusterConfig, keeps: &Keeps) -> Cluster {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, started).await.expect("a start")
+    tokio::time::timeout(TIMEOUT, started).await.expect("a start")
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_leadership_ends_with_its_node_also_where_the_process_starts_it_again(
     let config = hosts.config(1);
     let keeps = Keeps::default();
     let mut node = start(&config, &keeps).await;
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let topic = TopicSpec::new(1).replication_factor(1);
     node.partitions().create_topic("t", topic).await.unwrap();
     for how in ["drop", "kill", "shutdown"] {
@@ -89,7 +89,7 @@ async fn a_write_is_acknowledged_once_enough_replicas_have_it() {
     let hosts = Nodes::new(1);
     let keeps = Keeps::default();
     let node = start(&hosts.config(1), &keeps).await;
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let topic = TopicSpec::new(1).replication_factor(1);
     let partitions = node.partitions();
     let created = partitions.ensure_topic("t", topic.clone()).await.unwrap();

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::common::{Nodes, PATIENCE};
+use crate::common::{Nodes, TIMEOUT};
 
 /// Shortest time to live, for locks that are lost.
 const SHORT: Duration = Duration::from_secs(1);
@@ -24,10 +24,7 @@ const SHORT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(600);
 
 async fn acquire(lock: &Lock) -> LockGuard {
-    timeout(PATIENCE, lock.lock())
-        .await
-        .expect("not in time")
-        .unwrap()
+    timeout(TIMEOUT, lock.lock()).await.expect("not in time").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +58,7 @@ async fn a_lease_is_kept_alive_until_it_is_revoked(client: &Client) {
         }
         kv.revoke_lease(kept).await.unwrap();
     };
-    let (error, ()) = timeout(PATIENCE, async { join!(kv.keep_alive(kept), outlive) })
+    let (error, ()) = timeout(TIMEOUT, async { join!(kv.keep_alive(kept), outlive) })
         .await
         .unwrap();
     assert_eq!(error.code(), "lease-not-found");
@@ -156,7 +153,7 @@ async fn a_lock_can_be_taken_away(nodes: &[Cluster], client: &Client) {
         };
         let ops = keys.into_iter().map(|(key, _)| KvOp::delete(key));
         kv.txn(ops.fold(KvTxn::new(), KvTxn::then)).await.unwrap();
-        timeout(PATIENCE, held.lost()).await.expect("not in time");
+        timeout(TIMEOUT, held.lost()).await.expect("not in time");
     };
     let (waited, ()) = join!(waits.lock(), delete);
     assert_eq!(waited.unwrap_err().code(), "lock-lost");
@@ -164,7 +161,7 @@ async fn a_lock_can_be_taken_away(nodes: &[Cluster], client: &Client) {
 }
 
 async fn next(watch: &mut ElectionWatch) -> Option<String> {
-    let leader = timeout(PATIENCE, watch.next()).await.expect("not in time");
+    let leader = timeout(TIMEOUT, watch.next()).await.expect("not in time");
     leader
         .unwrap()
         .map(|leader| String::from_utf8(leader.value.to_vec()).unwrap())
@@ -174,7 +171,7 @@ async fn an_election_tells_who_leads(nodes: &[Cluster], client: &Client) {
     let [one, two, observer] =
         [nodes[0].kv(), client.kv(), nodes[2].kv()].map(|kv| kv.election("jobs").with_ttl(LONG));
     let campaign = async |election: &Election, value: &'static str| -> ElectionGuard {
-        let won = timeout(PATIENCE, election.campaign(value)).await;
+        let won = timeout(TIMEOUT, election.campaign(value)).await;
         won.expect("not in time").unwrap()
     };
     let mut watches = [observer.watch().unwrap(), two.watch().unwrap()];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, PATIENCE, eventually, problem, ready};
+use crate::common::{Nodes, TIMEOUT, eventually, problem, ready};
 use rivven_cluster::{
     Cluster, Consistency, MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind,
     MembershipView, NodeId, NodeStatus, Phase, Replace, StepBlocker, TopicSpec,
@@ -10,7 +10,7 @@ use rivven_cluster::{
 
 /// Waits until the leader's membership view is as expected.
 async fn until(node: &Cluster, what: &str, is: impl Fn(&MembershipView) -> bool) -> MembershipView {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let seen = node.membership().await;
         match seen {

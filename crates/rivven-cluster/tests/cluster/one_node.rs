@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::UdpSocket, path::PathBuf, time::Duration};
 
-use crate::common::{Nodes, PATIENCE, eventually, problem, refused};
+use crate::common::{Nodes, TIMEOUT, eventually, problem, refused};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, KvUpdate, Lifetime,
     Phase, PlanOptions, SavedBackup, Swap, TopicChange, TopicSpec, WatchFrom, offline,
@@ -16,7 +16,7 @@ async fn a_cluster_of_one_works_and_keeps_its_data() {
     let backups = shared_directory(&hosts);
     config.backup.dir = Some(backups.clone());
     let node = Cluster::start(config.clone()).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(node.status().phase, Phase::Running);
     assert!(node.liveness().iter().all(|check| check.ok));
 
@@ -63,7 +63,7 @@ async fn a_cluster_of_one_works_and_keeps_its_data() {
     config.weight = 50;
     config.endpoints = [("client".into(), "n1.example.org:9092".parse().unwrap())].into();
     let node = Cluster::start(config).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let client = node.partitions().endpoint(1, "client").unwrap();
     assert_eq!(client.to_string(), "n1.example.org:9092");
     assert_eq!(node.partitions().endpoint(1, "web"), None);
@@ -144,7 +144,7 @@ async fn keys_change_together_and_end_with_their_lease(node: &Cluster) {
         .unwrap();
     kv.renew_lease(lease).await.unwrap();
     kv.revoke_lease(lease).await.unwrap();
-    let gone = tokio::time::timeout(PATIENCE, watch.next())
+    let gone = tokio::time::timeout(TIMEOUT, watch.next())
         .await
         .unwrap()
         .unwrap();
@@ -219,11 +219,11 @@ async fn dropping_the_last_handle_ends_the_node() {
     let hosts = Nodes::new(1);
     let config = hosts.config(1);
     let node = Cluster::start(config.clone()).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let kv = node.kv();
     drop(node);
     // Tasks end asynchronously, so this takes a moment.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let node = loop {
         match Cluster::start(config.clone()).await {
             Ok(node) => break node,
@@ -232,7 +232,7 @@ async fn dropping_the_last_handle_ends_the_node() {
         }
     };
     assert_eq!(kv.put("k", "v").await.unwrap_err().code(), "not-ready");
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     node.shutdown().await;
 }
 
@@ -253,7 +253,7 @@ async fn a_failed_start_releases_its_ports_and_its_directory() {
     assert_eq!(code, "port-in-use", "{text}");
 
     let node = Cluster::start(with(&|_| {})).await.unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     node.shutdown().await;
     drop(node);
     let (code, _) = refused(with(&|c| {

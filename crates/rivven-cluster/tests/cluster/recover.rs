@@ -95,7 +95,7 @@ async fn an_old_copy_elects_nobody_however_often_it_starts() {
     let mut all = nodes.start_all().await;
     all[1].kv().put("early", "1").await.unwrap();
     all.remove(1).shutdown().await;
-    all[0].kv().with_timeout(PATIENCE).put("late", "2").await.unwrap();
+    all[0].kv().with_timeout(TIMEOUT).put("late", "2").await.unwrap();
     for node in all {
         node.kill().await;
     }
@@ -116,7 +116,7 @@ async fn an_old_copy_elects_nobody_however_often_it_starts() {
     let refused = all[0].kv().with_timeout(BRIEFLY).put("late", "lost").await;
     assert_eq!(refused.unwrap_err().code(), "no-leader");
     all.push(nodes.start(1).await);
-    let kv = all[0].kv().with_timeout(PATIENCE);
+    let kv = all[0].kv().with_timeout(TIMEOUT);
     let entry = kv.get("late", Consistency::Linearizable).await.unwrap();
     assert_eq!(entry.unwrap().value, "2");
     let health = format!("{:?}", all[0].health().await.findings);
@@ -177,14 +177,14 @@ async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
         let stale = kv.get("side", Consistency::Stale).await.unwrap();
         assert_eq!(stale.unwrap().value, "old");
     }
-    old[0].backup(PATIENCE).await.unwrap();
+    old[0].backup(TIMEOUT).await.unwrap();
     eventually(&old, "the locks lapse", || {
         remote.check().is_err() && embedded.check().is_err()
     })
     .await;
     client
         .kv()
-        .with_timeout(PATIENCE)
+        .with_timeout(TIMEOUT)
         .put("side", "new")
         .await
         .unwrap();
@@ -198,7 +198,7 @@ async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
     ready(&old).await;
     stuck
         .kv()
-        .with_timeout(PATIENCE)
+        .with_timeout(TIMEOUT)
         .put("side", "old again")
         .await
         .unwrap();

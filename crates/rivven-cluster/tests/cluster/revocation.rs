@@ -8,7 +8,7 @@ use rivven_cluster::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Nodes, PATIENCE};
+use crate::common::{Nodes, TIMEOUT};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_client_is_disconnected_within_a_second_and_needs_a_new_key() {
@@ -26,7 +26,7 @@ async fn a_revoked_client_is_disconnected_within_a_second_and_needs_a_new_key() 
         .iter()
         .any(|(record, state)| record.holder == holder && *state == CertificateState::Valid)
     {
-        assert!(began.elapsed() < PATIENCE, "{:?}", clusters[2].certificates());
+        assert!(began.elapsed() < TIMEOUT, "{:?}", clusters[2].certificates());
         sleep(Duration::from_millis(50)).await;
     }
 
@@ -158,7 +158,7 @@ async fn a_member_is_protected_however_the_serial_number_is_typed() {
     let node = nodes.start_all().await.remove(0);
     let began = Instant::now();
     while node.certificates().known.is_empty() {
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TIMEOUT);
         sleep(Duration::from_millis(50)).await;
     }
     let serial = node.certificates().known[0].0.serial.to_ascii_lowercase();

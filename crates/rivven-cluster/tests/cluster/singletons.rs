@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::common::{Nodes, PATIENCE, ready};
+use crate::common::{Nodes, TIMEOUT, ready};
 
 /// Runs of one job on all nodes.
 struct Runs {
@@ -59,10 +59,7 @@ async fn next(
     runs: &mut mpsc::UnboundedReceiver<(NodeId, SingletonRun)>,
     last: &SingletonRun,
 ) -> (usize, SingletonRun) {
-    let (node, run) = timeout(PATIENCE, runs.recv())
-        .await
-        .expect("not in time")
-        .unwrap();
+    let (node, run) = timeout(TIMEOUT, runs.recv()).await.expect("not in time").unwrap();
     assert!(run.token() > last.token());
     assert_eq!(last.check().unwrap_err().code(), "lock-lost");
     (usize::try_from(node).unwrap() - 1, run)
@@ -78,10 +75,7 @@ async fn a_job_runs_once_and_moves_when_its_node_drains_stops_or_dies() {
     for node in &nodes {
         job.offer(node);
     }
-    let (first, run) = timeout(PATIENCE, runs.recv())
-        .await
-        .expect("not in time")
-        .unwrap();
+    let (first, run) = timeout(TIMEOUT, runs.recv()).await.expect("not in time").unwrap();
 
     let partitions = nodes[0].partitions();
     partitions.set_weight(first, Some(0)).await.unwrap();
@@ -122,15 +116,12 @@ async fn a_job_that_ends_is_started_again_and_one_that_ignores_its_end_is_droppe
         }
     };
     let singleton = nodes[0].singleton("jobs/night.ly", job).unwrap();
-    let (_, first) = timeout(PATIENCE, runs.recv())
-        .await
-        .expect("not in time")
-        .unwrap();
+    let (_, first) = timeout(TIMEOUT, runs.recv()).await.expect("not in time").unwrap();
     let (_, second) = next(&mut runs, &first).await;
     let (_, third) = next(&mut runs, &second).await;
     third.check().unwrap();
     let finish = async {
-        timeout(PATIENCE, third.cancelled()).await.expect("not in time");
+        timeout(TIMEOUT, third.cancelled()).await.expect("not in time");
         third.check().expect("it has time to finish");
     };
     tokio::join!(singleton.stop(), finish);

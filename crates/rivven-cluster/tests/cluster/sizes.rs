@@ -10,7 +10,7 @@ use rivven_cluster::{
 use rivven_transport::TaskGroup;
 use tokio::time::{sleep, timeout};
 
-use crate::common::{Nodes, PATIENCE, all_alive, eventually, ready};
+use crate::common::{Nodes, TIMEOUT, all_alive, eventually, ready};
 
 /// Plane in which each replica of the first topic has 1 GiB. It panics when it is asked for any other.
 struct Plane {
@@ -71,7 +71,7 @@ async fn a_full_node_is_named_gets_no_new_partitions_and_is_relieved() {
             }
         }
     };
-    let finding = timeout(PATIENCE, offered).await.unwrap();
+    let finding = timeout(TIMEOUT, offered).await.unwrap();
     assert_eq!(
         (finding.code.as_str(), finding.nodes),
         ("store-nearly-full", vec![1])

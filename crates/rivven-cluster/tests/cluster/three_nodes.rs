@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, PATIENCE, eventually, leaders, ready};
+use crate::common::{Nodes, TIMEOUT, eventually, leaders, ready};
 use rivven_cluster::{
     Cluster, Consistency, DrainBlocker, HashRing, NodeId, NodeStatus, TopicSpec, WriteError,
 };
@@ -76,7 +76,7 @@ async fn every_node_writes_and_reads(nodes: &[Cluster]) {
 async fn every_node_is_drained_until_none_can_lead(nodes: &[Cluster]) {
     let drained = nodes[0].status().controller.unwrap();
     let asked = nodes.iter().find(|node| node.node_id() != drained).unwrap();
-    let status = asked.drain(drained, PATIENCE).await.unwrap();
+    let status = asked.drain(drained, TIMEOUT).await.unwrap();
     assert!(status.is_safe_to_stop(), "{status:?}");
     assert_eq!((status.leaders, status.status), (0, NodeStatus::Draining));
     assert_ne!(asked.status().controller, Some(drained));
@@ -85,9 +85,9 @@ async fn every_node_is_drained_until_none_can_lead(nodes: &[Cluster]) {
     assert_eq!(asked.replace_leader().await.ok(), asked.status().controller);
 
     let others: Vec<NodeId> = (1..=3).filter(|node| *node != drained).collect();
-    let status = asked.drain(others[0], PATIENCE).await.unwrap();
+    let status = asked.drain(others[0], TIMEOUT).await.unwrap();
     assert!(status.is_safe_to_stop(), "{status:?}");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let unsafe_only_for_the_quorum = [
         DrainBlocker::Quorum { left: 1, needed: 2 },
         DrainBlocker::OtherDrained { node: others[0] },

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) const NAMED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Time limit for everything else.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(crate) const FAST_DISK: DiskPace = DiskPace {
     sync: Duration::from_millis(1),
@@ -146,7 +146,7 @@ impl Lab {
         self.disks[&node].files.cut_power();
         tasks.abort();
         simulation::kill(&cluster).await;
-        assert!(tasks.join(PATIENCE).await);
+        assert!(tasks.join(TIMEOUT).await);
     }
 
     pub(crate) async fn restart(&mut self, node: NodeId) {
@@ -199,7 +199,7 @@ impl Lab {
 
     /// Asks `node` until its answer satisfies `holds`.
     pub(crate) async fn until(&self, node: NodeId, holds: impl Fn(&ClusterHealth) -> bool) -> ClusterHealth {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let health = self.node(node).health().await;
             if holds(&health) {
@@ -225,7 +225,7 @@ impl Lab {
     /// Waits until all running nodes are ready, and none has a finding or a problem.
     pub(crate) async fn healthy(&self) {
         for (node, (cluster, _)) in &self.running {
-            cluster.wait_ready(PATIENCE).await.unwrap();
+            cluster.wait_ready(TIMEOUT).await.unwrap();
             let is_clean = |health: &ClusterHealth| health.nodes.iter().all(|row| row.problems.is_empty());
             let health = self
                 .until(*node, |health| health.findings.is_empty() && is_clean(health))

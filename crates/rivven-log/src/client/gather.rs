@@ -38,7 +38,7 @@ const CALL_BYTES: usize = 512 << 10;
 
 /// Number of calls to one node for which further batches wait, and the longest time for which a call counts.
 const MAX_CALLS: usize = 3;
-const CALL_PATIENCE: Duration = Duration::from_millis(100);
+const SLOW_CALL_AFTER: Duration = Duration::from_millis(100);
 
 /// Number of waiting batches that are worth a further call.
 const BATCHES_PER_CALL: usize = 64;
@@ -160,7 +160,7 @@ impl Gather {
         while let Some(batches) = self.take(leader) {
             let tasks = batches.first().map(|first| first.link.requester.tasks());
             let mut call = Arc::clone(&self).send(leader, batches).boxed();
-            if let (Err(_), Some(tasks)) = (timeout(CALL_PATIENCE, &mut call).await, tasks) {
+            if let (Err(_), Some(tasks)) = (timeout(SLOW_CALL_AFTER, &mut call).await, tasks) {
                 tasks.spawn(call);
             }
         }

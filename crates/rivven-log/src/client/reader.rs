@@ -153,7 +153,7 @@ pub(super) async fn read_after(
 ) -> Result<Fetched, LogError> {
     let fetched = read(link, position.offset, max_bytes, wait).await;
     // A leader never changes what it has written, so only a change of the epoch needs a check.
-    let doubted = match &fetched {
+    let offsets_to_check = match &fetched {
         _ if position.epoch == Position::EMPTY.epoch => None,
         Ok(Fetched { records, start, .. }) => {
             let other = records.first().filter(|first| first.epoch != position.epoch);
@@ -164,7 +164,7 @@ pub(super) async fn read_after(
         }
         Err(_) => None,
     };
-    if let Some(offsets) = doubted
+    if let Some(offsets) = offsets_to_check
         && let Some(resume_at) = truncation::find(position, offsets, |offset| epoch_at(link, offset)).await?
     {
         let offset = position.offset;

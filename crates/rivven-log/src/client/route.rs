@@ -29,7 +29,7 @@ const TEMPORARY_CODES: &[&str] = &[
 ];
 
 /// Time for which a node without the method may still be starting.
-const START_PATIENCE: Duration = Duration::from_secs(2);
+const START_GRACE: Duration = Duration::from_secs(2);
 
 /// Time for which the answer of a replaced leader is still awaited. Every call of the log is safe to repeat.
 const REPLACED_GRACE: Duration = Duration::from_millis(100);
@@ -118,7 +118,7 @@ impl Link {
             .idempotent()
             .despite_lost_nodes()
             .also_after(TEMPORARY_CODES);
-        let started_by = Instant::now() + START_PATIENCE;
+        let started_by = Instant::now() + START_GRACE;
         let attempt = || {
             call().map(move |answer| match answer {
                 Ok(answer) => Ok(answer.map_err(LogError::from)),

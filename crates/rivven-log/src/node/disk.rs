@@ -91,7 +91,7 @@ impl Node {
     }
 
     /// Like [`Self::exclusively`], for work that takes long on a healthy disk too. The cluster limits its time.
-    pub(super) async fn patiently<T: Send + 'static>(
+    pub(super) async fn exclusively_untimed<T: Send + 'static>(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
         work: impl FnOnce(&Arc<Self>, &Arc<Replica>, Slot) -> T + Send + 'static,

@@ -24,7 +24,7 @@ pub(super) async fn run(node: Arc<Node>) {
         for replica in due {
             let began = Instant::now();
             lock(&replica.state).erased = Some(began);
-            node.patiently(&replica, erase).await;
+            node.exclusively_untimed(&replica, erase).await;
             // Appends get at least half of the disk's time.
             sleep(began.elapsed().min(node.options.upkeep_interval)).await;
         }

@@ -61,11 +61,11 @@ impl Node {
         if !capacity.is_full() {
             return;
         }
-        let patience = FULL_INTERVALS * self.options.upkeep_interval;
+        let grace = FULL_INTERVALS * self.options.upkeep_interval;
         for replica in self.replicas.assigned() {
             let is_stuck = lock(&replica.state)
                 .full_since
-                .is_some_and(|since| since.elapsed() >= patience);
+                .is_some_and(|since| since.elapsed() >= grace);
             if is_stuck
                 && self.can_move(replica.key)
                 && !std::mem::replace(&mut lock(&replica.state).is_given_up, true)

@@ -45,7 +45,7 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
         Ok(node.supply(key, offset).await.unwrap_or_default())
     });
     router.serve(Verify, node, async |node, (key, offset)| {
-        Ok(node.verify(key, offset).await.unwrap_or(Verified::Doubtful))
+        Ok(node.verify(key, offset).await.unwrap_or(Verified::Unconfirmed))
     });
 }
 

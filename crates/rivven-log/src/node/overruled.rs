@@ -80,7 +80,7 @@ impl Node {
                 Err(_) => {}
             }
         };
-        self.patiently(replica, work).await;
+        self.exclusively_untimed(replica, work).await;
         self.end_keeping(key);
     }
 
@@ -122,7 +122,9 @@ impl Node {
 
     /// Whether a replica could be opened, so that it can be compared with its leader even if it has failed since.
     pub(super) async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
-        self.patiently(replica, |_, _, slot| slot.is_some()).await == Some(true)
+        self.exclusively_untimed(replica, |_, _, slot| slot.is_some())
+            .await
+            == Some(true)
     }
 
     /// Whether a replica that cannot be compared with its leader has to wait for an operator, which is then reported.
@@ -179,7 +181,7 @@ impl Node {
             let keep = move |node: &Arc<Self>, _: &Arc<Replica>, slot: Slot| {
                 Some(from >= end || node.set_aside(key, slot.as_ref()?, from..end))
             };
-            self.patiently(replica, keep).await?
+            self.exclusively_untimed(replica, keep).await?
         };
         kept.await == Some(true)
     }
@@ -199,7 +201,7 @@ impl Node {
             let ours = move |_: &Arc<Self>, _: &Arc<Replica>, slot: Slot| {
                 slot.as_ref().map(|storage| storage.last_shared(theirs?))
             };
-            match self.patiently(replica, ours).await?? {
+            match self.exclusively_untimed(replica, ours).await?? {
                 Some(ours) if Some(ours) == theirs => return Some(ours.offset),
                 Some(ours) if ours < asked => asked = ours,
                 Some(_) | None => return Some(start.max(own.start)),

@@ -40,8 +40,8 @@ struct Seen {
 }
 
 /// Admitted append.
-pub(super) struct Turn {
-    permit: FlowPermit,
+pub(super) struct AppendPermit {
+    flow: FlowPermit,
     began: Instant,
     is_alone: bool,
     _in_flight: Arc<Mutex<Seen>>,
@@ -58,11 +58,11 @@ impl Pace {
         }
     }
 
-    /// Waits for the turn of an append. Cancel safe.
-    pub(super) async fn admit(&self, bytes: usize) -> Turn {
+    /// Waits until an append is admitted. Cancel safe.
+    pub(super) async fn admit(&self, bytes: usize) -> AppendPermit {
         let period = (self.seen().unqueued + self.lag_limit / QUEUE_SHARE).min(self.lag_limit / 2);
-        Turn {
-            permit: self.flow.admit(bytes, period).await,
+        AppendPermit {
+            flow: self.flow.admit(bytes, period).await,
             began: Instant::now(),
             is_alone: Arc::strong_count(&self.seen) == 1,
             _in_flight: Arc::clone(&self.seen),
@@ -70,12 +70,12 @@ impl Pace {
     }
 
     /// Ends an append that was committed. If the path has become slower, fewer are admitted until one is alone.
-    pub(super) fn complete(&self, turn: Turn) {
-        let took = turn.began.elapsed();
+    pub(super) fn complete(&self, permit: AppendPermit) {
+        let took = permit.began.elapsed();
         let now = Instant::now();
         {
             let mut seen = self.seen();
-            seen.unqueued = if turn.is_alone {
+            seen.unqueued = if permit.is_alone {
                 took
             } else {
                 took.min(seen.unqueued)
@@ -84,7 +84,7 @@ impl Pace {
                 seen.slow_at = Some(now);
             }
         }
-        turn.permit.complete();
+        permit.flow.complete();
     }
 
     /// Time that a follower may need for a record at present.
@@ -119,13 +119,13 @@ mod tests {
         let writer = async |_| {
             let mut times = Vec::new();
             while Instant::now() < until {
-                let turn = pace.admit(100_000).await;
+                let permit = pace.admit(100_000).await;
                 let link = link.lock().await;
                 sleep(on_the_link).await;
                 drop(link);
                 sleep(path).await;
-                times.push(turn.began.elapsed());
-                pace.complete(turn);
+                times.push(permit.began.elapsed());
+                pace.complete(permit);
             }
             times
         };
@@ -146,9 +146,9 @@ mod tests {
     async fn followers_get_more_time_only_while_large_appends_are_slow() {
         let pace = Pace::new(LIMIT);
         for (took, limit) in [(LIMIT / 100, LIMIT), (LIMIT / 4, LIMIT * 3)] {
-            let turn = pace.admit(100_000).await;
+            let permit = pace.admit(100_000).await;
             sleep(took).await;
-            pace.complete(turn);
+            pace.complete(permit);
             assert_eq!(pace.lag_limit(Instant::now()), limit);
         }
         assert_eq!(pace.lag_limit(Instant::now() + LIMIT * 3), LIMIT);

@@ -126,7 +126,7 @@ impl Log {
                 .spawn(supervisor::supervise(Arc::clone(node), of, lead, wake));
             Some(())
         };
-        node.patiently(&replica, work).await?
+        node.exclusively_untimed(&replica, work).await?
     }
 }
 
@@ -299,7 +299,7 @@ impl DataPlane for Log {
             }
             slot.is_some()
         };
-        node.patiently(&replica, work).await == Some(true)
+        node.exclusively_untimed(&replica, work).await == Some(true)
     }
 }
 

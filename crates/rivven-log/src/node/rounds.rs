@@ -32,7 +32,7 @@ const LARGE_BYTES: usize = 256 << 10;
 const MAX_REPLICAS: usize = 1_024;
 
 /// Share of the lag limit after which the next round begins beside one that has not ended.
-const PATIENCE_SHARE: u32 = 4;
+const OVERLAP_AFTER_SHARE: u32 = 4;
 
 /// Bytes of shared rounds after which the store is flushed.
 const FLUSH_BYTES: usize = 4 << 20;
@@ -70,7 +70,7 @@ async fn run(node: Arc<Node>) {
             return;
         }
         let mut round = Box::pin(shared(Arc::clone(&node), replicas));
-        if timeout(node.options.lag_limit / PATIENCE_SHARE, &mut round)
+        if timeout(node.options.lag_limit / OVERLAP_AFTER_SHARE, &mut round)
             .await
             .is_err()
         {
@@ -97,7 +97,7 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
     let mut locked = Vec::with_capacity(replicas.len());
     replicas.retain(|replica| match Arc::clone(&replica.storage).try_write_owned() {
         Ok(slot) => {
-            locked.push((slot, Turn::of(&node, replica)));
+            locked.push((slot, RoundPlace::of(&node, replica)));
             true
         }
         // A read or the upkeep must not hold up the others.
@@ -119,10 +119,15 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
 
 async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
     let has_appends = Waiting::at(&lock(&replica.state)).has_appends;
-    let turn = Turn::of(&node, &replica);
+    let place = RoundPlace::of(&node, &replica);
     let time_ms = time_if(&node, has_appends).await;
     let work = move |node: &Arc<Node>, _: &Arc<Replica>, slot| {
-        write(node, vec![(slot, turn)], (time_ms, is_shared), &AtomicU64::new(0));
+        write(
+            node,
+            vec![(slot, place)],
+            (time_ms, is_shared),
+            &AtomicU64::new(0),
+        );
     };
     node.exclusively(&replica, work).await;
 }
@@ -157,12 +162,12 @@ impl Waiting {
 }
 
 /// Place of a replica in a round. However that ends, writes that have arrived meanwhile get another.
-struct Turn {
+struct RoundPlace {
     node: Arc<Node>,
     replica: Arc<Replica>,
 }
 
-impl Turn {
+impl RoundPlace {
     fn of(node: &Arc<Node>, replica: &Arc<Replica>) -> Self {
         let node = Arc::clone(node);
         let replica = Arc::clone(replica);
@@ -170,7 +175,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for RoundPlace {
     fn drop(&mut self) {
         self.replica.is_scheduled.store(false, Ordering::Release);
         let waiting = Waiting::at(&lock(&self.replica.state));
@@ -183,14 +188,14 @@ impl Drop for Turn {
 /// Runs one round. Blocks.
 fn write(
     node: &Arc<Node>,
-    locked: Vec<(Slot, Turn)>,
+    locked: Vec<(Slot, RoundPlace)>,
     (time_ms, is_shared): (Option<u64>, bool),
     steps: &AtomicU64,
 ) {
     let step = || steps.fetch_add(1, Ordering::Relaxed);
     let stored = locked
         .into_iter()
-        .filter_map(|(slot, turn)| Stored::write(slot, turn, time_ms, is_shared));
+        .filter_map(|(slot, place)| Stored::write(slot, place, time_ms, is_shared));
     let stored: Vec<_> = stored.inspect(|_| _ = step()).collect();
     let led = stored.iter().filter_map(|stored| stored.appended);
     let (records, bytes) = led.fold((0, 0), |(records, bytes), of| {
@@ -210,7 +215,7 @@ fn write(
 struct Stored {
     // Unlocked before the next round is scheduled.
     slot: OwnedRwLockReadGuard<Option<Storage>>,
-    turn: Turn,
+    place: RoundPlace,
     has_changed: bool,
     answers: Vec<(oneshot::Sender<Answer>, Answer)>,
     appended: Option<Appended>,
@@ -226,9 +231,9 @@ struct Appended {
 
 impl Stored {
     /// `None` if the replica is closed or has failed, which refuses all that waits.
-    fn write(mut slot: Slot, turn: Turn, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
-        let node = &turn.node;
-        let replica = &turn.replica;
+    fn write(mut slot: Slot, place: RoundPlace, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
+        let node = &place.node;
+        let replica = &place.replica;
         let pieces = std::mem::take(&mut lock(&replica.state).pieces);
         let Some(storage) = slot.as_mut().filter(|_| replica.is_intact()) else {
             lock(&replica.state)
@@ -250,14 +255,14 @@ impl Stored {
         Some(Self {
             has_changed: storage.last() != before,
             slot: slot.downgrade(),
-            turn,
+            place,
             answers,
             appended,
         })
     }
 
     fn sync(self, node: &Arc<Node>) {
-        let (Some(storage), replica) = (self.slot.as_ref(), &self.turn.replica) else {
+        let (Some(storage), replica) = (self.slot.as_ref(), &self.place.replica) else {
             return;
         };
         if self.has_changed

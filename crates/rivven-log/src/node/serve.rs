@@ -14,7 +14,7 @@ use rivven_cluster::{
 };
 use tokio::time::timeout;
 
-use self::led::{Led, NEW_LEADER_PATIENCE, Stop, respond};
+use self::led::{Led, NEW_LEADER_TIMEOUT, Stop, respond};
 use super::{
     state::{Node, lock},
     waiting_reads::WaitingReads,
@@ -104,7 +104,7 @@ async fn delete_before(node: &Arc<Node>, target: Target, offset: u64) -> Result<
 /// the known end must do then, if it covers `offset` or the caller asks for it with [`u64::MAX`].
 async fn deletable(led: &mut Led, offset: u64) -> Result<Range<u64>, Lapsed> {
     led.confirm().await?;
-    let current = timeout(NEW_LEADER_PATIENCE, led.until(|known| known.is_current)).await;
+    let current = timeout(NEW_LEADER_TIMEOUT, led.until(|known| known.is_current)).await;
     let known_end = led.status.borrow().watermark.offset;
     match current.map_err(|_| Lapsed::Unconfirmed)? {
         Err(Lapsed::TooFewInSync) if offset <= known_end || offset == u64::MAX => {}

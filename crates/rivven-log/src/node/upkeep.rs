@@ -245,7 +245,7 @@ async fn tidy(
         state.leading.as_mut()?.core.handle_trimmed(summary.start);
         Some(())
     };
-    node.patiently(&replica, work).await?
+    node.exclusively_untimed(&replica, work).await?
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec, unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog, Sequence};
 
-use crate::rig::{PATIENCE, Rig, append, check, until};
+use crate::rig::{Rig, TIMEOUT, append, check, until};
 
 /// Whether the checkpoint of a replica names no producer. It has 20 bytes then, and over 30 with one.
 fn has_no_producer(rig: &Rig, node: NodeId, log: &PartitionLog) -> bool {
@@ -22,7 +22,7 @@ async fn idle_handles_go_on_after_they_were_forgotten_also_beside_new_ones_in_on
     .await;
     let spec = TopicSpec::new(32).replication_factor(1);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
-    let client = LogClient::from(&rig.client).with_timeout(PATIENCE);
+    let client = LogClient::from(&rig.client).with_timeout(TIMEOUT);
     let logs = client.partitions("log").await.unwrap();
     let idle = || logs.iter().step_by(2);
     for log in idle() {
@@ -38,8 +38,8 @@ async fn idle_handles_go_on_after_they_were_forgotten_also_beside_new_ones_in_on
 async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored() {
     let mut rig = Rig::start_with(3, |options| {
         options.producer_expiry = Duration::from_millis(300);
-        options.lag_limit = PATIENCE;
-        options.stall_limit = PATIENCE;
+        options.lag_limit = TIMEOUT;
+        options.stall_limit = TIMEOUT;
     })
     .await;
     let log = rig.create(&[]).await;
@@ -162,7 +162,7 @@ async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
     };
     until("a start need not read the records", is_saved).await;
     rig.stop(1).await;
-    rig.options.scrub_interval = Some(10 * PATIENCE);
+    rig.options.scrub_interval = Some(10 * TIMEOUT);
     rig.options.scrub_bytes_per_second = 500_000;
     rig.boot(1).await;
     let file = rig.store_dir(1).join("scrub");

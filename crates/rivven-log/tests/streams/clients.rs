@@ -11,7 +11,7 @@ use rivven_cluster::{
 use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Sequence};
 use tokio::time::{sleep, timeout};
 
-use crate::rig::{PATIENCE, Rig, append, check, record, until};
+use crate::rig::{Rig, TIMEOUT, append, check, record, until};
 
 fn code<T>(result: Result<T, LogError>) -> String {
     let error = result.err().unwrap();
@@ -74,7 +74,7 @@ async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() 
 async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room_for_them() {
     let rig = Rig::start(1).await;
     let log = rig.create(&[]).await;
-    let readers = join_all((0..400).map(|_| log.read(0, 0, PATIENCE)));
+    let readers = join_all((0..400).map(|_| log.read(0, 0, TIMEOUT)));
     let writers = async {
         assert!(
             log.read(0, 0, Duration::from_millis(300))
@@ -113,7 +113,7 @@ async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
     for _ in 0..400 {
         readers.push(LogClient::from(&rig.client).partition("log", 0).await.unwrap());
     }
-    let reads = join_all(readers.iter().map(|log| log.read(0, 0, PATIENCE)));
+    let reads = join_all(readers.iter().map(|log| log.read(0, 0, TIMEOUT)));
     let (reads, ()) = tokio::join!(reads, write_beside_readers(&rig, &log));
     assert!(reads.into_iter().all(|read| read.unwrap().records.len() == 1));
 }
@@ -141,7 +141,7 @@ async fn idle_readers_on_a_node_leave_slots_for_its_replication() {
     log.append("before").await.unwrap();
     tokio::select! {
         biased;
-        _ = join_all(readers.iter().map(|log| log.read(0, 0, PATIENCE))) => panic!("the readers have ended"),
+        _ = join_all(readers.iter().map(|log| log.read(0, 0, TIMEOUT))) => panic!("the readers have ended"),
         () = write_beside_readers(&rig, &log) => {}
     }
 }
@@ -161,7 +161,7 @@ async fn idle_readers_of_an_earlier_release_leave_slots_too() {
     let follow = async |_| {
         let read = || {
             rig.client
-                .call_leader::<Read>("log", 0, &request, CallCtx::timeout(PATIENCE))
+                .call_leader::<Read>("log", 0, &request, CallCtx::timeout(TIMEOUT))
         };
         while read().await.unwrap().unwrap().1 != Some(1) {}
     };
@@ -197,7 +197,7 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
         MAX_RECORD_BYTES
     );
     for offset in [3, u64::MAX] {
-        let error = log.read(offset, 0, PATIENCE).await.unwrap_err().to_string();
+        let error = log.read(offset, 0, TIMEOUT).await.unwrap_err().to_string();
         assert!(error.contains("begins at 0 and ends at 2"), "{error}");
     }
     let numbered =
@@ -241,7 +241,7 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, is_forgotten).await.unwrap();
+    timeout(TIMEOUT, is_forgotten).await.unwrap();
     let again = rig.create(&[]).await;
     assert_eq!(code(log.append("x").await), "unknown-topic");
     check(&again, 0..0).await;

@@ -63,7 +63,7 @@ async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
     let [leader, follower, starting] = rig.whole(100).await;
     rig.stop(starting).await;
     let starting = Cluster::start(rig.config(starting).clone()).await.unwrap();
-    starting.wait_ready(crate::rig::PATIENCE).await.unwrap();
+    starting.wait_ready(crate::rig::TIMEOUT).await.unwrap();
     // Beside an earlier release, which cannot supply single batches, damage fails a replica.
     [leader, follower]
         .iter()
@@ -201,7 +201,7 @@ async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted()
     }
     rig.nodes[&follower]
         .cluster
-        .wait_ready(crate::rig::PATIENCE)
+        .wait_ready(crate::rig::TIMEOUT)
         .await
         .unwrap();
     unreadable().await;

@@ -12,7 +12,7 @@ use rivven_cluster::{
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
 
-use crate::rig::{PATIENCE, Rig, append, check, record, until};
+use crate::rig::{Rig, TIMEOUT, append, check, record, until};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -40,14 +40,14 @@ fn mount(dir: &Path) {
 
 /// Waits until the partition has no leader because of missing storage, and returns the message.
 async fn lack(rig: &Rig) -> String {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let lacking = || {
         let map = rig.any().partitions().assignments();
         (map.partition("log", 0)?.lacking().count() > 0).then_some(())
     };
     until("a replica lacks data", lacking).await;
     for node in rig.nodes.values() {
-        node.cluster.wait_ready(PATIENCE).await.unwrap();
+        node.cluster.wait_ready(TIMEOUT).await.unwrap();
     }
     loop {
         let health = rig.any().health().await;
@@ -67,7 +67,7 @@ async fn lack(rig: &Rig) -> String {
 }
 
 async fn open(rig: &Rig, timeout: Duration) -> PartitionLog {
-    rig.any().wait_ready(PATIENCE).await.unwrap();
+    rig.any().wait_ready(TIMEOUT).await.unwrap();
     let client = LogClient::from(rig.any()).with_timeout(timeout);
     client.partition("log", 0).await.unwrap()
 }
@@ -105,7 +105,7 @@ async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
             rig.stop(node).await;
             mount(&rig.store_dir(node));
             rig.boot(node).await;
-            rig.nodes[&node].cluster.wait_ready(PATIENCE).await.unwrap();
+            rig.nodes[&node].cluster.wait_ready(TIMEOUT).await.unwrap();
         }
         rig.whole(20).await;
         check(&log, 0..20).await;
@@ -143,7 +143,7 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
         .elect_unclean("log", 0, 1, "gone")
         .await
         .unwrap();
-    let log = open(&rig, PATIENCE).await;
+    let log = open(&rig, TIMEOUT).await;
     assert_eq!(log.append("new").await.unwrap(), 0);
     rig.whole(1).await;
 
@@ -194,7 +194,7 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
     let mut rig = Rig::plain(3).await;
     let spec = TopicSpec::new(1).replication_factor(2);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
-    append(&open(&rig, PATIENCE).await, 0..10).await;
+    append(&open(&rig, TIMEOUT).await, 0..10).await;
     let both = || <[NodeId; 2]>::try_from(rig.in_sync()).ok();
     let [emptied, replaced] = until("two replicas are in sync", both).await;
     rig.kill_all().await;
@@ -203,8 +203,8 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
     rig.boot_all().await;
     let member = &rig.nodes[&emptied].cluster;
     let change = MemberChange::Replace { node: replaced };
-    member.wait_ready(PATIENCE).await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    member.wait_ready(TIMEOUT).await.unwrap();
+    let deadline = Instant::now() + TIMEOUT;
     let options = MemberOptions {
         force: Some("lost".into()),
         ..MemberOptions::default()
@@ -229,7 +229,7 @@ async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_uncle
     rig.stop(best).await;
     rig.boot(behind).await;
     let cluster = rig.nodes[&behind].cluster.clone();
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     cluster
         .partitions()
         .elect_unclean("log", 0, behind, "gone")
@@ -263,7 +263,7 @@ async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_o
     fs::remove_file(rig.segments(1)[0].with_file_name("state")).unwrap();
     (2..=3).for_each(|node| unmount(&rig.store_dir(node)));
     rig.boot_all().await;
-    rig.nodes[&2].cluster.wait_ready(PATIENCE).await.unwrap();
+    rig.nodes[&2].cluster.wait_ready(TIMEOUT).await.unwrap();
     until("the replica has failed", || rig.problem("replica-failed")).await;
     let is_recorded = || {
         rig.nodes[&2]
@@ -275,13 +275,13 @@ async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_o
             .next()
     };
     until("the failure is recorded", is_recorded).await;
-    rig.nodes[&3].cluster.wait_ready(PATIENCE).await.unwrap();
+    rig.nodes[&3].cluster.wait_ready(TIMEOUT).await.unwrap();
     rig.any()
         .partitions()
         .elect_unclean("log", 0, 2, "gone")
         .await
         .unwrap();
-    open(&rig, PATIENCE).await.append("new").await.unwrap();
+    open(&rig, TIMEOUT).await.append("new").await.unwrap();
     let message = until("the replica is kept", || rig.problem("plane-impaired")).await;
     assert!(message.contains("rivven-node store salvage"), "{message}");
     rig.stop(1).await;
@@ -301,7 +301,7 @@ async fn a_store_that_is_newer_than_all_data_directories_is_refused() {
     rig.stop(1).await;
     copy(&data, &away(&data));
     rig.boot(1).await;
-    rig.any().wait_ready(PATIENCE).await.unwrap();
+    rig.any().wait_ready(TIMEOUT).await.unwrap();
     append(&rig.create(&[]).await, 0..1).await;
     rig.stop(1).await;
     mount(&data);
@@ -323,7 +323,7 @@ async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
     rig.stop(3).await;
     dirs.iter().for_each(|dir| copy(dir, &away(dir)));
     rig.boot(3).await;
-    rig.nodes[&3].cluster.wait_ready(PATIENCE).await.unwrap();
+    rig.nodes[&3].cluster.wait_ready(TIMEOUT).await.unwrap();
     append(&log, 10..20).await;
     rig.whole(20).await;
     rig.kill_all().await;
@@ -340,7 +340,7 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
     append(&ours.create(&[("x-retention-bytes", "1")]).await, 0..1).await;
     let spec = TopicSpec::new(1).replication_factor(2);
     theirs.any().partitions().create_topic("log", spec).await.unwrap();
-    append(&open(&theirs, PATIENCE).await, 0..100).await;
+    append(&open(&theirs, TIMEOUT).await, 0..100).await;
     tokio::join!(ours.stop_all(), theirs.stop_all());
     let store = ours.store_dir(1);
     let segments = theirs.segments(1).len();
@@ -362,7 +362,7 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
 
     mount(&store);
     ours.boot(1).await;
-    check(&open(&ours, PATIENCE).await, 0..1).await;
+    check(&open(&ours, TIMEOUT).await, 0..1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -371,7 +371,7 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
-    let mut backup = rig.any().backup(PATIENCE).await.unwrap();
+    let mut backup = rig.any().backup(TIMEOUT).await.unwrap();
     let mut bytes = Vec::new();
     while let Some(chunk) = backup.next().await.unwrap() {
         bytes.extend(chunk);
@@ -418,7 +418,7 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         .elect_unclean("log", 0, 1, "restore")
         .await
         .unwrap();
-    let log = open(&rig, PATIENCE).await;
+    let log = open(&rig, TIMEOUT).await;
     append(&log, 150..160).await;
     check(&log, 0..160).await;
 }
@@ -462,7 +462,7 @@ async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_stays_open_after_an_append_has_failed_to_create_one() {
-    let rig = Rig::start_as(1, true, |options| options.upkeep_interval = 10 * PATIENCE).await;
+    let rig = Rig::start_as(1, true, |options| options.upkeep_interval = 10 * TIMEOUT).await;
     let log = rig.create(&[]).await;
     let dir = rig.store_dir(1);
     // The first segment is full then.
@@ -485,11 +485,11 @@ async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_lo
     lack(&rig).await;
     let partitions = rig.any().partitions();
     partitions.elect_unclean("log", 0, 1, "gone").await.unwrap();
-    append(&open(&rig, PATIENCE).await, 0..10).await;
+    append(&open(&rig, TIMEOUT).await, 0..10).await;
     rig.stop(1).await;
     mount(&rig.store_dir(1));
     rig.boot(1).await;
-    rig.any().wait_ready(PATIENCE).await.unwrap();
+    rig.any().wait_ready(TIMEOUT).await.unwrap();
     let message = lack(&rig).await;
     assert!(message.contains("from offset 0 on"), "{message}");
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration}
 use rivven_cluster::{MemberChange, MemberOptions, TopicChange};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rig::{PATIENCE, Rig, append, check, until};
+use crate::rig::{Rig, TIMEOUT, append, check, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_continue() {
@@ -48,7 +48,7 @@ async fn the_data_of_a_removed_node_is_copied_to_another() {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    let (removal, ()) = tokio::join!(timeout(PATIENCE, removal), append(&log, 50..100));
+    let (removal, ()) = tokio::join!(timeout(TIMEOUT, removal), append(&log, 50..100));
     removal.unwrap();
     assert!(!rig.whole(100).await.contains(&leader));
     removed.cluster.kill().await;
@@ -74,7 +74,7 @@ async fn the_data_of_a_replaced_node_is_copied_to_its_new_disk() {
             sleep(Duration::from_millis(200)).await;
         }
     };
-    timeout(PATIENCE, replacement).await.unwrap();
+    timeout(TIMEOUT, replacement).await.unwrap();
     let holders = || Vec::from_iter((1..=3).filter(|node| *node != kept && !rig.segments(*node).is_empty()));
     until("there is a second copy", || holders().pop()).await;
     let map = member.partitions().assignments();

@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 /// Maximum wait for any condition; typically a second or two.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Rig {
     pub(crate) dir: TempDir,
@@ -103,7 +103,7 @@ impl Rig {
             );
         }
         for node in nodes.values() {
-            node.cluster.wait_ready(PATIENCE).await.unwrap();
+            node.cluster.wait_ready(TIMEOUT).await.unwrap();
         }
         let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
             .await
@@ -123,7 +123,7 @@ impl Rig {
     }
 
     pub(crate) async fn has_level_7(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for node in self.nodes.values() {
             while !node.cluster.has_feature_level(7).await {
                 assert!(Instant::now() < deadline, "the feature level is never finalised");
@@ -143,7 +143,7 @@ impl Rig {
             .fold(spec, |spec, (key, value)| spec.setting(*key, *value));
         self.any().partitions().create_topic("log", spec).await.unwrap();
         LogClient::from(&self.client)
-            .with_timeout(PATIENCE)
+            .with_timeout(TIMEOUT)
             .partition("log", 0)
             .await
             .unwrap()
@@ -155,7 +155,7 @@ impl Rig {
             .replication_factor(2)
             .setting("min-in-sync-replicas", "1");
         self.any().partitions().create_topic("log", spec).await.unwrap();
-        let log = LogClient::from(&self.client).with_timeout(PATIENCE);
+        let log = LogClient::from(&self.client).with_timeout(TIMEOUT);
         let log = log.partition("log", 0).await.unwrap();
         append(&log, offsets).await;
         let both = || <[NodeId; 2]>::try_from(self.in_sync()).ok();
@@ -166,7 +166,7 @@ impl Rig {
     pub(crate) async fn elect_on_return(&mut self, node: NodeId) {
         self.boot(node).await;
         let cluster = &self.nodes[&node].cluster;
-        cluster.wait_ready(PATIENCE).await.unwrap();
+        cluster.wait_ready(TIMEOUT).await.unwrap();
         let partitions = cluster.partitions();
         let is_leaderless = || {
             partitions
@@ -315,7 +315,7 @@ pub(crate) fn flip_a_bit(file: &Path) {
 }
 
 pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = found() {
             return found;

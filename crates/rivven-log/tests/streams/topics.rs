@@ -7,7 +7,7 @@ use rivven_cluster::{Position, TopicSpec, hashring::key_partition, unix_ms};
 use rivven_log::{LogClient, LogError, NewRecord, Reader, Sequence};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rig::{PATIENCE, Rig, append, check, until};
+use crate::rig::{Rig, TIMEOUT, append, check, until};
 
 const PARTITIONS: u32 = 60;
 const KEYS: u64 = 200;
@@ -27,7 +27,7 @@ async fn check_topic(client: &LogClient, count: u64) {
         reader.insert(&log, Position::EMPTY);
     }
     while next.iter().any(|number| *number < count) {
-        let ((_, partition), fetched) = timeout(PATIENCE, reader.next()).await.unwrap();
+        let ((_, partition), fetched) = timeout(TIMEOUT, reader.next()).await.unwrap();
         for record in fetched.unwrap().records {
             let number = record.producer_time_ms.unwrap();
             let sent = numbered(number);
@@ -49,7 +49,7 @@ async fn records_of_a_key_stay_in_order_over_many_partitions_through_kills_of_on
     rig.has_level_7().await;
     let spec = TopicSpec::new(PARTITIONS).setting("min-in-sync-replicas", "2");
     rig.any().partitions().create_topic("log", spec).await.unwrap();
-    let client = LogClient::from(&rig.client).with_timeout(PATIENCE);
+    let client = LogClient::from(&rig.client).with_timeout(TIMEOUT);
     let producer = client.producer("log").await.unwrap();
     let produce = async {
         for first in (0..COUNT).step_by(500) {
@@ -167,17 +167,17 @@ async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
         30..1_000,
     )
     .await;
-    assert!(began.elapsed() < PATIENCE);
+    assert!(began.elapsed() < TIMEOUT);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_partition_leads_without_its_last_records_after_a_crash_and_the_removal_of_the_journal() {
-    let mut rig = Rig::start_as(1, true, |options| options.upkeep_interval = PATIENCE).await;
+    let mut rig = Rig::start_as(1, true, |options| options.upkeep_interval = TIMEOUT).await;
     rig.has_level_7().await;
     let spec = TopicSpec::new(PARTITIONS).replication_factor(1);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     let producer = LogClient::from(&rig.client)
-        .with_timeout(PATIENCE)
+        .with_timeout(TIMEOUT)
         .producer("log")
         .await
         .unwrap();

@@ -232,7 +232,7 @@ fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(user) = user {
         out.line(format_args!("the files belong to {user}"));
     }
-    if let Some(warning) = doubt(restored.signature.as_ref()) {
+    if let Some(warning) = origin_warning(restored.signature.as_ref()) {
         tracing::warn!("{warning}");
     }
     out.line(format_args!(
@@ -263,8 +263,8 @@ fn file_near(data_dir: &Path) -> Result<NamedTempFile, Failure> {
     partial_file(Path::new(&name))
 }
 
-/// Reason to doubt who wrote a backup; `None` if that is proven.
-fn doubt(signature: Option<&BackupSignature>) -> Option<&'static str> {
+/// Reason why the author of a backup is not proven; `None` if it is.
+fn origin_warning(signature: Option<&BackupSignature>) -> Option<&'static str> {
     match signature {
         None => Some(
             "the backup has no signature, as earlier releases write them, so nothing proves who wrote it; trust its \
@@ -279,7 +279,7 @@ fn doubt(signature: Option<&BackupSignature>) -> Option<&'static str> {
     }
 }
 
-/// Doubt about a signature under an authority that was replaced.
+/// Warning about a signature under an authority that was replaced.
 const EARLIER_AUTHORITY: &str = "the authority that certified the node that signed it was replaced since; if its key was \
                                  stolen, the thief can have written the backup: then delete ca-old.pem, and such backups are \
                                  refused";
@@ -362,9 +362,9 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
         let date = date_text(signature.at_s);
         out.line(format_args!("signed    by {signer}, {date}"));
     }
-    match doubt(report.signature.as_ref()) {
+    match origin_warning(report.signature.as_ref()) {
         Some(EARLIER_AUTHORITY) => out.line(format_args!("origin    proven, but {EARLIER_AUTHORITY}")),
-        Some(doubt) => out.line(format_args!("origin    unproven: {doubt}")),
+        Some(warning) => out.line(format_args!("origin    unproven: {warning}")),
         None => out.line("origin    proven: the authority has certified the node that signed it"),
     }
     out.line(format_args!("last      {}", report.last));

@@ -1,4 +1,4 @@
-//! Health of a cluster in trouble, as an operator sees it. One cluster goes through several states.
+//! Health of a cluster with failures, as an operator sees it. One cluster goes through several states.
 
 use rivven_cluster::HealthState;
 use rivven_node::harness::Harness;

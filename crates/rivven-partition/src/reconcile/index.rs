@@ -54,7 +54,7 @@ impl Index {
         let mut keys = std::mem::take(&mut self.waiting);
         for (slot, seen) in view.seen.iter().enumerate() {
             let before = self.seen.get(slot);
-            if before.is_some_and(|before| seen == before || seen.is_only_doubted(*before)) {
+            if before.is_some_and(|before| seen == before || seen.is_only_suspected(*before)) {
                 continue;
             }
             let held = self.held.get(slot).into_iter().flatten();

@@ -81,13 +81,13 @@ fn leaders_of_a_dead_node_move_in_one_command_under_higher_epochs() {
 
 #[test]
 fn a_suspect_or_unknown_node_keeps_its_leaders_and_gains_none() {
-    for doubt in [Liveness::Suspect, Liveness::Unknown] {
+    for uncertain in [Liveness::Suspect, Liveness::Unknown] {
         let (mut state, mut members) = with_orders(&[""; 3], 12, 2);
-        members.insert(2, doubt);
+        members.insert(2, uncertain);
         assert_eq!(reconcile(&state, &members, 0), []);
         members.insert(1, Liveness::Dead);
         settle(&mut state, &members, 0);
-        assert_eq!(state.map().leaders_per_node().get(&2), Some(&4), "{doubt:?}");
+        assert_eq!(state.map().leaders_per_node().get(&2), Some(&4), "{uncertain:?}");
         // Partitions only on the dead and the suspected node wait until the suspicion is resolved.
         let waiting = leaders(&state).iter().filter(|leader| **leader == 0).count();
         assert!(waiting > 0);

@@ -40,7 +40,7 @@ pub(super) struct NodeView {
 impl NodeView {
     /// Whether the only difference to `before` is that the node may have failed. It then keeps its partitions and gains
     /// none, so no partition needs a change that needed none before.
-    pub(super) fn is_only_doubted(self, before: Self) -> bool {
+    pub(super) fn is_only_suspected(self, before: Self) -> bool {
         let availability = Availability::Uncertain { leaving: false };
         before.availability == Availability::Available
             && self

@@ -5,15 +5,15 @@
 //! earlier history.
 
 mod asking;
-mod doubt;
+mod dial_backoff;
 mod explain;
 mod follower;
 mod history;
+mod leader_check;
 mod question;
 mod seeds;
 #[cfg(test)]
 mod tests;
-mod turns;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,10 +23,10 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use self::{
-    doubt::{Doubt, Due},
+    dial_backoff::{Dial, DialBackoff},
+    leader_check::{Due, LeaderCheck},
     question::Asked,
     seeds::Seeds,
-    turns::{Dial, Turns},
 };
 
 pub(super) use self::question::{MIN_PAUSE, Question};
@@ -38,9 +38,9 @@ const MAX_MEMBERS: usize = 10_000;
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Time that the leader gets to answer before another node is used, in addition to four round trips.
-const PATIENCE: Duration = Duration::from_millis(200);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Longest queue by which a client doubts the leader later. Clients rarely all call at once.
+/// Longest queue by which a client delays its check of the leader. Clients rarely all call at once.
 const MAX_AWAITED_QUEUE: Duration = Duration::from_secs(2);
 
 /// Pause after a follower has failed to reach the leader.
@@ -106,7 +106,7 @@ struct Member {
 }
 
 impl Member {
-    fn trouble(&self) -> Option<&str> {
+    fn failure(&self) -> Option<&str> {
         match &self.standing {
             Standing::Leaderless(cause) | Standing::Unusable(cause) => Some(cause),
             Standing::Unknown | Standing::Names(_) => None,
@@ -120,8 +120,9 @@ impl Member {
         }
     }
 
-    fn is_silent(&self, now: Instant, patience: Duration) -> bool {
-        self.silent_since.is_some_and(|since| now >= since + patience)
+    fn is_silent(&self, now: Instant, silence_timeout: Duration) -> bool {
+        self.silent_since
+            .is_some_and(|since| now >= since + silence_timeout)
     }
 }
 
@@ -136,10 +137,10 @@ struct Search {
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     route: Option<Route>,
-    doubt: Doubt,
+    leader_check: LeaderCheck,
     members: BTreeMap<NodeId, Member>,
     seeds: Seeds,
-    turns: Turns,
+    dial_backoff: DialBackoff,
     /// Random number of this client.
     lot: u64,
     search: Option<Search>,
@@ -161,7 +162,7 @@ impl Routes {
     /// `lot` is a random number of this client.
     pub(super) fn new(seeds: &[PeerAddr], lot: u64) -> Self {
         Self {
-            turns: Turns::new(lot),
+            dial_backoff: DialBackoff::new(lot),
             lot,
             seeds: Seeds::new(seeds),
             ..Self::default()
@@ -174,21 +175,21 @@ impl Routes {
             return Vec::new();
         }
         self.last_round = Some(now);
-        let pause = match (self.route, self.doubt.due(self.slack(), now)) {
+        let pause = match (self.route, self.leader_check.due(self.slack(), now)) {
             (None, _) => (self.continue_search(now) / 16).clamp(MIN_PAUSE, MAX_PAUSE),
             (Some(route), _) if route.is_relayed() => MAX_PAUSE,
             (Some(_), Due::Nothing { .. }) => return Vec::new(),
             (Some(Route { node, .. }), Due::AskLeader) => {
-                return Vec::from_iter(self.doubt.ask(now).then_some(Question::StillLeads(node)));
+                return Vec::from_iter(self.leader_check.ask(now).then_some(Question::StillLeads(node)));
             }
             (Some(_), Due::AskOthers { pause }) => pause,
         };
         // In a crowd, a slow handshake means a busy node. A second one would add to the cause.
         let is_dialled =
             |(node, member): (&NodeId, &Member)| member.asked == Asked::InFlight && !is_connected(*node);
-        let dial = match self.turns.had_one() && self.members.iter().any(is_dialled) {
+        let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
             true => Dial::Nothing,
-            false => self.turns.take(self.queue, now),
+            false => self.dial_backoff.take(self.queue, now),
         };
         let mut questions = self.ask_members(now, pause, dial, is_connected);
         if let (Some(search), None, Dial::Seeds | Dial::All) = (self.search, self.route, dial) {
@@ -212,12 +213,12 @@ impl Routes {
 
     /// Time after which a request that has just been sent is late.
     pub(super) fn late_after(&self) -> Duration {
-        self.doubt.patience(self.slack())
+        self.leader_check.answer_timeout(self.slack())
     }
 
     /// Time at which a late request looks for due [questions](Self::questions) again.
     pub(super) fn next_check(&self, now: Instant) -> Instant {
-        match self.route.map(|_| self.doubt.due(self.slack(), now)) {
+        match self.route.map(|_| self.leader_check.due(self.slack(), now)) {
             Some(Due::Nothing { until }) => until,
             Some(Due::AskOthers { pause }) => now + pause.max(self.min_pause()) / 2,
             Some(Due::AskLeader) | None => now + self.min_pause(),
@@ -227,18 +228,18 @@ impl Routes {
     /// Records that `node` has answered a request as the leader.
     pub(super) fn served(&mut self, node: NodeId, took: Duration, now: Instant) {
         if self.route == Some(Route::to(node)) {
-            self.doubt.served(took, now);
-            self.turns.end();
+            self.leader_check.served(took, now);
+            self.dial_backoff.end();
         }
     }
 
     /// Records the end of [`Question::StillLeads`], with the leader that `node` names. A missing answer is no failure,
     /// because it may wait behind large requests.
-    pub(super) fn doubt_ended(&mut self, node: NodeId, leader: Option<NodeId>, now: Instant) {
+    pub(super) fn leader_check_ended(&mut self, node: NodeId, leader: Option<NodeId>, now: Instant) {
         if self.route == Some(Route::to(node)) {
-            self.doubt.asked(leader == Some(node), now);
+            self.leader_check.asked(leader == Some(node), now);
             if leader == Some(node) {
-                self.turns.end();
+                self.dial_backoff.end();
             }
         }
     }
@@ -378,20 +379,20 @@ impl Routes {
             return self.route;
         }
         let searched = now - self.search?.since;
-        let patience = self.patience();
+        let silence_timeout = self.silence_timeout();
         // The state of a member without a leader may be very old, so every other node gets its time first.
         let is_awaited = |member: &Member| {
             member.standing == Standing::Unknown
                 && member.asked == Asked::InFlight
-                && !member.is_silent(now, patience)
+                && !member.is_silent(now, silence_timeout)
         };
         let takes_any =
-            need == Need::Member && searched >= 2 * patience && !self.members.values().any(is_awaited);
+            need == Need::Member && searched >= 2 * silence_timeout && !self.members.values().any(is_awaited);
         let usable = self
             .members
             .iter()
             .filter_map(|(node, member)| match member.standing {
-                Standing::Names(_) => (searched >= patience).then_some((false, *node)),
+                Standing::Names(_) => (searched >= silence_timeout).then_some((false, *node)),
                 Standing::Leaderless(_) => takes_any.then_some((true, *node)),
                 Standing::Unknown | Standing::Unusable(_) => None,
             });
@@ -431,7 +432,7 @@ impl Routes {
         self.round_trip.unwrap_or_default()
     }
 
-    /// Sets the time that the leader may need if all its clients call at once. The client doubts it later and asks less
+    /// Sets the time that the leader may need if all its clients call at once. The client checks it later and asks less
     /// often, so that the questions of all clients together have about the same rate however many there are.
     pub(super) const fn expect_queue(&mut self, queue: Duration) {
         self.queue = queue;
@@ -442,8 +443,8 @@ impl Routes {
         2 * self.round_trip() + self.queue.min(MAX_AWAITED_QUEUE) / 2
     }
 
-    fn patience(&self) -> Duration {
-        PATIENCE + 4 * self.round_trip()
+    fn silence_timeout(&self) -> Duration {
+        SILENCE_TIMEOUT + 4 * self.round_trip()
     }
 
     fn add(&mut self, node: NodeId) -> Option<&mut Member> {
@@ -463,9 +464,9 @@ impl Routes {
             _ => {}
         }
         if self.route != before {
-            self.doubt = Doubt::default();
+            self.leader_check = LeaderCheck::default();
             if self.route.is_some() {
-                self.turns.end();
+                self.dial_backoff.end();
             }
         }
         let member = self.members.get_mut(&node);

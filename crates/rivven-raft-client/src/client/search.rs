@@ -198,7 +198,7 @@ impl Search {
         let began = Instant::now();
         let mut check = began + CHECK_INTERVAL;
         loop {
-            if let Some(cause) = answers.borrow_and_update().trouble(node) {
+            if let Some(cause) = answers.borrow_and_update().failure(node) {
                 return cause;
             }
             if timeout_at(check, answers.changed()).await.is_err() {
@@ -410,7 +410,7 @@ impl Search {
             for (node, addr) in moved.into_iter().flatten() {
                 self.transport.set_address(node, addr);
             }
-            routes.doubt_ended(node, leader, now);
+            routes.leader_check_ended(node, leader, now);
             routes.has_news()
         });
     }

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
-use rivven_raft_proto::watch::wire::{PollWatches, Turn, WatchAnswer, WatchPoll, WatchResults};
+use rivven_raft_proto::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
 use rivven_transport_rpc::{CallCtx, CallError, Transport, internal::lock};
 use rivven_types::NodeId;
 use tokio::{
@@ -143,7 +143,7 @@ impl Watches {
             let end = match self.choose(&search, assigned.take()).await {
                 Ok(node) => {
                     let replaces = sessions.remove(&node);
-                    let open = Turn::Open {
+                    let open = PollPosition::Open {
                         may_redirect,
                         replaces,
                     };
@@ -197,14 +197,14 @@ impl Watches {
         &self,
         (search, transport): (&Arc<Search>, &Transport),
         node: NodeId,
-        open: Turn,
+        open: PollPosition,
         id: &mut Option<u64>,
     ) -> End {
-        let call = |turn, number, wait: Duration| {
+        let call = |position, number, wait: Duration| {
             let (wanted, ended) = lock(&self.table).send(number);
             let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
             let poll = WatchPoll {
-                turn,
+                position,
                 wait_ms,
                 wanted,
                 ended,
@@ -258,7 +258,7 @@ impl Watches {
                 Some(session) if calls.is_empty() || (has_news && calls.len() < 2) => {
                     sent += 1;
                     calls.push_back(call(
-                        Turn::Next {
+                        PollPosition::Next {
                             session,
                             number: sent,
                         },

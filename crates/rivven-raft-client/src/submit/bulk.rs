@@ -24,8 +24,8 @@ pub struct Bulk(usize);
 impl Proposal {
     /// Size of `proposals`, if they are bulk.
     pub fn bulk(proposals: &[Self]) -> Option<Bulk> {
-        let patient = proposals.iter().filter(|proposal| !proposal.is_urgent);
-        let sizes = || patient.clone().map(|proposal| proposal.body.len());
+        let not_urgent = proposals.iter().filter(|proposal| !proposal.is_urgent);
+        let sizes = || not_urgent.clone().map(|proposal| proposal.body.len());
         let bytes = sizes().sum();
         (bytes >= LARGE_MESSAGE_BYTES || sizes().any(|size| size >= LARGE_BYTES)).then_some(Bulk(bytes))
     }

@@ -27,7 +27,7 @@ methods! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchPoll {
     /// Session, and the place of this call in it.
-    pub turn: Turn,
+    pub position: PollPosition,
     /// Longest delay of the answer in milliseconds.
     pub wait_ms: u32,
     /// Watches that want their next result.
@@ -51,7 +51,7 @@ impl WatchPoll {
 
 /// Place of a call in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum PollPosition {
     /// The call opens a session, has the number 0, and is answered at once.
     Open {
         /// Whether the node may answer [`WatchAnswer::Elsewhere`].
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn polls_and_answers_have_their_documented_bytes() {
         let poll = WatchPoll {
-            turn: Turn::Next {
+            position: PollPosition::Next {
                 session: 9,
                 number: 2,
             },

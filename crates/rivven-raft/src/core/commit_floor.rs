@@ -37,7 +37,7 @@ pub(crate) async fn run(raft: CoreHandle, transport: Transport, senders: Arc<Sen
     let last = move || async move { Some(raft.log_end().await.ok()??.last()) };
     let follow = |node: NodeId| async move {
         let mut pauses = PAUSES;
-        // An entry from a leader ends the doubt.
+        // Asking ends once a leader has sent an entry.
         while last().await == at_start {
             let answer = transport
                 .call::<AskCommitted>(node, &(), CallCtx::timeout(CALL_TIMEOUT))

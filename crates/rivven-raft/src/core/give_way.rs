@@ -68,12 +68,12 @@ fn is_silent(reached: bool, lasted: Duration, lease: Duration) -> bool {
 fn unconfirmed(metrics: &Metrics, lease: Duration) -> Option<(u64, Membership)> {
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
-    let in_doubt = metrics.state == ServerState::Leader
+    let is_unconfirmed = metrics.state == ServerState::Leader
         && metrics
             .last_quorum_acked
             .is_none_or(|acked| acked.elapsed() >= lease)
         && !is_quorum(membership, |voter| voter == metrics.id);
-    in_doubt.then(|| (metrics.current_term, membership.clone()))
+    is_unconfirmed.then(|| (metrics.current_term, membership.clone()))
 }
 
 /// Sets `silence` as long as the core runs.
@@ -101,12 +101,12 @@ async fn ask_voters(
     let step = lease.max(MIN_STEP);
     let is_far = |voter| transport.link(voter).is_some_and(|link| link.round_trip >= step);
     // A far voter counts for a short time only, in which a burst of traffic would pass.
-    let patience = |voter| match is_far(voter) {
+    let answer_timeout = |voter| match is_far(voter) {
         true => step * 3,
         false => transport.patience(voter, step * 2),
     };
     let ask = |voter| async move {
-        let ctx = CallCtx::timeout(patience(voter));
+        let ctx = CallCtx::timeout(answer_timeout(voter));
         let answer = transport.call::<QuorumAge>(voter, &(), ctx).await;
         // The first release does not know the request.
         (
@@ -120,8 +120,9 @@ async fn ask_voters(
     let mut since = begun;
     let mut next = begun;
     while let Some((_, members)) = unconfirmed(metrics, lease).filter(|(now, _)| *now == term) {
-        let is_heard =
-            |voter| voter == local || answered.get(&voter).unwrap_or(&begun).elapsed() < patience(voter);
+        let is_heard = |voter| {
+            voter == local || answered.get(&voter).unwrap_or(&begun).elapsed() < answer_timeout(voter)
+        };
         if is_quorum(&members, is_heard) != reached {
             (reached, since) = (!reached, Instant::now());
             if !reached {

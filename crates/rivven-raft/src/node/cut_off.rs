@@ -37,14 +37,14 @@ pub(crate) struct CutOff {
     source: Arc<StatusSource>,
     /// Time of the next check. Locked by the waiting watch that makes the checks.
     next_check: Mutex<Instant>,
-    /// Result of the last check. Receivers are notified of each check that finds trouble.
-    found: watch::Sender<Option<Trouble>>,
+    /// Result of the last check. Receivers are notified of each check that finds a stall.
+    found: watch::Sender<Option<Stall>>,
 }
 
-struct Trouble {
+struct Stall {
     cause: String,
     has_leader: bool,
-    /// Applied index at which the trouble began, and its time.
+    /// Applied index at which the stall began, and its time.
     since: (Option<u64>, Instant),
 }
 
@@ -59,24 +59,24 @@ impl CutOff {
 
     /// Completes with the reason once the node has been cut off for [`GRACE`], but not before `earliest`.
     pub(crate) async fn detect(&self, earliest: Instant) -> String {
-        self.until(|trouble| Instant::now() >= earliest.max(trouble.since.1 + GRACE))
+        self.until(|stall| Instant::now() >= earliest.max(stall.since.1 + GRACE))
             .await
     }
 
     /// Completes with the reason once clients should watch on another node.
     pub(crate) async fn suspect(&self) -> String {
-        self.until(|trouble| !trouble.has_leader || trouble.since.1.elapsed() >= STUCK_TIME)
+        self.until(|stall| !stall.has_leader || stall.since.1.elapsed() >= STUCK_TIME)
             .await
     }
 
-    async fn until(&self, is_due: impl Fn(&Trouble) -> bool) -> String {
+    async fn until(&self, is_due: impl Fn(&Stall) -> bool) -> String {
         let mut found = self.found.subscribe();
         let due = async {
             loop {
                 // The sender is part of `self`.
                 let _ = found.changed().await;
-                if let Some(trouble) = found.borrow().as_ref().filter(|trouble| is_due(trouble)) {
-                    return trouble.cause.clone();
+                if let Some(stall) = found.borrow().as_ref().filter(|stall| is_due(stall)) {
+                    return stall.cause.clone();
                 }
             }
         };
@@ -98,9 +98,9 @@ impl CutOff {
             let is_continued = now < *next_check + GRACE;
             *next_check = now + CHECK_INTERVAL;
             self.found.send_if_modified(|found| {
-                let since = found.take().map(|trouble| trouble.since);
+                let since = found.take().map(|stall| stall.since);
                 let since = since.filter(|(applied, _)| is_continued && *applied == status.applied_index);
-                *found = trouble(&status).map(|cause| Trouble {
+                *found = stall_cause(&status).map(|cause| Stall {
                     cause: format!("node {} {cause}", status.node_id),
                     has_leader: without_leader(&status).is_none(),
                     since: since.unwrap_or((status.applied_index, now)),
@@ -111,7 +111,7 @@ impl CutOff {
     }
 }
 
-fn trouble(status: &RaftStatus) -> Option<String> {
+fn stall_cause(status: &RaftStatus) -> Option<String> {
     // Nothing is committed without the only voter.
     if status.voters.iter().eq([&status.node_id]) {
         return None;

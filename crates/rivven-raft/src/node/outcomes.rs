@@ -226,10 +226,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_count_while_they_wait_and_for_three_seconds_after_their_end() {
         let recorder = Recorder::default();
-        let [quick, impatient, slow, abandoned, refused] = [1; 5].map(|term| recorder.begin(term));
+        let [quick, timed_out, slow, abandoned, refused] = [1; 5].map(|term| recorder.begin(term));
         advance(Duration::from_millis(100)).await;
         quick.end(End::Answered);
-        impatient.end(End::Unanswered);
+        timed_out.end(End::Unanswered);
         advance(Duration::from_millis(1_400)).await;
         assert_eq!(numbers(&recorder, 1), [1, 0, 100_000, 1_250]);
         slow.end(End::Answered);

@@ -83,12 +83,12 @@ enum Notice {
 
 /// Receiver of a waiter. If it is dropped after the waiter was told to send the next request, another waiter is
 /// told instead.
-struct TurnGuard<'a> {
+struct WaiterGuard<'a> {
     batcher: &'a ReadIndexBatcher,
     notice: oneshot::Receiver<Notice>,
 }
 
-impl Drop for TurnGuard<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.notice.close();
         if let Ok(Notice::StartBatch) = self.notice.try_recv() {
@@ -125,7 +125,7 @@ impl ReadIndexBatcher {
         ask: impl FnOnce(Instant) -> F,
     ) -> IndexResult {
         if let Some(notice) = self.wait(deadline) {
-            let mut guard = TurnGuard {
+            let mut guard = WaiterGuard {
                 batcher: self,
                 notice,
             };
@@ -223,15 +223,15 @@ mod tests {
         let batcher = ReadIndexBatcher::default();
         let made = AtomicU64::new(0);
         let given_up = timeout(Duration::from_millis(5), batcher.join(soon(), |_| ask(&made)));
-        let patient = async {
+        let long_wait = async {
             sleep(Duration::from_millis(1)).await;
             batcher.join(soon(), |_| ask(&made)).await
         };
-        let impatient = async {
+        let short_wait = async {
             sleep(Duration::from_millis(1)).await;
             timeout(Duration::from_millis(5), batcher.join(soon(), |_| ask(&made))).await
         };
-        let (first, second, third) = tokio::join!(given_up, patient, impatient);
+        let (first, second, third) = tokio::join!(given_up, long_wait, short_wait);
         assert!(first.is_err() && third.is_err());
         // Two requests were dropped before the one that served this read.
         assert_eq!(second.unwrap(), 2);

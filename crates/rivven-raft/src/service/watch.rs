@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rivven_kv::KvAnswer;
 use rivven_raft_proto::{
     machine::not_allowed,
-    watch::wire::{Turn, WatchAnswer, WatchPoll, WatchResults},
+    watch::wire::{PollPosition, WatchAnswer, WatchPoll, WatchResults},
 };
 use rivven_transport_rpc::{Caller, Rejection, identity::Principal};
 use rivven_types::NodeId;
@@ -106,15 +106,15 @@ async fn enter(node: &Inner, poll: &WatchPoll, most: usize) -> Result<(Arc<Sessi
     let sessions = &node.shared.readers.sessions;
     let client = Principal::current();
     let name = client.as_ref().map_or("a member", |client| &client.name);
-    let may_redirect = match poll.turn {
-        Turn::Open {
+    let may_redirect = match poll.position {
+        PollPosition::Open {
             may_redirect,
             replaces,
         } => {
             replaces.inspect(|id| sessions.abandon(*id, name, Instant::now()));
             may_redirect
         }
-        Turn::Next { session, number } => {
+        PollPosition::Next { session, number } => {
             let session = sessions
                 .resume(session, name, Instant::now())
                 .ok_or(WatchAnswer::Closed)?;

@@ -24,7 +24,7 @@ use crate::{
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Longest time that a candidate gets before this node stands.
-const MAX_PATIENCE: Duration = Duration::from_secs(2);
+const MAX_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps the leader in the group's view true, and stands for election when it is gone. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
@@ -34,28 +34,28 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let cluster = local.node.raft.started().await.watch();
     let timeout = Duration::from_millis(context.config.election_timeout_ms.start);
     let mut pauses = PAUSES;
-    let mut turn = None::<Turn>;
+    let mut timer = None::<ElectionTimer>;
     loop {
         let seen = (own.leadership(), cluster.leadership());
-        group.doubt.take();
+        group.leader_check.take();
         let leader = check(group, raft, timeout).await;
         report_loss(group).await;
         let is_current = group.view.borrow().start_index.is_some();
         let pause = match leader {
             // The node has not caught up yet.
             Some(_) if !is_current => {
-                turn = None;
+                timer = None;
                 pauses.advance()
             }
             Some(_) => {
-                (pauses, turn) = (PAUSES, None);
+                (pauses, timer) = (PAUSES, None);
                 timeout * 2
             }
             None => {
                 let is_first = local.controller() == Some(local.me());
-                let turn = turn.get_or_insert_with(|| Turn::new(own.leadership().term, timeout));
-                if turn.is_due(own.leadership().term, local.me(), is_first) && may_win(group, raft).await {
-                    turn.wait_again();
+                let timer = timer.get_or_insert_with(|| ElectionTimer::new(own.leadership().term, timeout));
+                if timer.is_due(own.leadership().term, local.me(), is_first) && may_win(group, raft).await {
+                    timer.wait_again();
                     tracing::debug!(node_id = local.me(), state = local.name, "standing for election");
                     raft.stand().await;
                 }
@@ -68,7 +68,7 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
             _ = own.leadership_changed(seen.0) => {}
             _ = cluster.leadership_changed(seen.1) => {}
             () = sleep(pause), if !is_vouched_for => {}
-            () = doubted(group, timeout), if is_vouched_for => {}
+            () = leader_check_requested(group, timeout), if is_vouched_for => {}
         }
     }
 }
@@ -95,13 +95,13 @@ async fn report_loss(group: &Group) {
     }
 }
 
-/// Waits for a doubt, but at least `pause`: every waiting caller may have one.
-async fn doubted(group: &Group, pause: Duration) {
+/// Waits until a check of the leader is requested, but at least `pause`: every waiting caller may request one.
+async fn leader_check_requested(group: &Group, pause: Duration) {
     sleep(pause).await;
     let local = &group.local;
     let signal = async {
-        while !group.doubt.take() {
-            group.doubt.wake.notified().await;
+        while !group.leader_check.take() {
+            group.leader_check.wake.notified().await;
         }
     };
     tokio::select! {
@@ -165,19 +165,19 @@ fn known_index(group: &Group) -> Option<u64> {
 }
 
 /// Time at which this node may stand. The cluster's leader goes first, and each candidate gets longer than the last.
-struct Turn {
+struct ElectionTimer {
     term: u64,
     since: Instant,
-    patience: Duration,
+    candidate_timeout: Duration,
     is_first_round: bool,
 }
 
-impl Turn {
-    fn new(term: u64, patience: Duration) -> Self {
+impl ElectionTimer {
+    fn new(term: u64, candidate_timeout: Duration) -> Self {
         Self {
             term,
             since: Instant::now(),
-            patience,
+            candidate_timeout,
             is_first_round: true,
         }
     }
@@ -189,14 +189,16 @@ impl Turn {
     fn is_due(&mut self, term: u64, me: NodeId, is_first: bool) -> bool {
         if term != self.term {
             self.term = term;
-            self.patience = self.patience.max((self.patience * 3 / 2).min(MAX_PATIENCE));
+            self.candidate_timeout = self
+                .candidate_timeout
+                .max((self.candidate_timeout * 3 / 2).min(MAX_CANDIDATE_TIMEOUT));
             self.wait_again();
         }
         let random = u32::from(xxh3_64_with_seed(&term.to_le_bytes(), me).to_le_bytes()[0]);
         let wait = match (is_first, self.is_first_round) {
             (true, true) => Duration::ZERO,
-            (true, false) => self.patience,
-            (false, _) => self.patience + self.patience * (128 + random) / 256,
+            (true, false) => self.candidate_timeout,
+            (false, _) => self.candidate_timeout + self.candidate_timeout * (128 + random) / 256,
         };
         self.since.elapsed() >= wait
     }

@@ -46,7 +46,7 @@ async fn claim_when_needed(local: &Local) {
                 || founder_runs(local, &record).await
             {
                 waited = (record.generation, Instant::now());
-            } else if waited.1.elapsed() >= patience(local, &record) {
+            } else if waited.1.elapsed() >= takeover_delay(local, &record) {
                 claim(local, &record).await;
                 sleep(LATE_INTERVAL).await;
             }
@@ -93,7 +93,7 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
-fn patience(local: &Local, record: &StateRecord) -> Duration {
+fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
         (None, false) => HEAD_START,

@@ -164,7 +164,7 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
             "could not change the group of a state"
         ),
     }
-    group.doubt();
+    group.request_leader_check();
     taken.is_ok()
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct View {
     /// Reason why the node has stopped for good: the leader lacks entries that it has.
     pub(crate) contradiction: Option<String>,
     /// Reason why the node takes no part.
-    pub(crate) trouble: Option<String>,
+    pub(crate) log_failure: Option<String>,
 }
 
 impl View {
@@ -74,7 +74,7 @@ pub(crate) struct Group {
     pub(super) local: Arc<Local>,
     pub(crate) view: watch::Sender<View>,
     /// The leader may be gone.
-    pub(super) doubt: Signal,
+    pub(super) leader_check: Signal,
     /// A node waits for a change of the members.
     pub(super) request: Signal,
     /// The replica needs the log again.
@@ -88,7 +88,7 @@ impl Group {
         Self {
             local: Arc::clone(local),
             view: watch::Sender::default(),
-            doubt: Signal::default(),
+            leader_check: Signal::default(),
             request: Signal::default(),
             replay: Notify::new(),
             editing: Mutex::default(),
@@ -100,8 +100,8 @@ impl Group {
     }
 
     /// Has the node check its leader.
-    pub(crate) fn doubt(&self) {
-        self.doubt.set();
+    pub(crate) fn request_leader_check(&self) {
+        self.leader_check.set();
     }
 
     /// Empties the queue, and restarts the Raft node, which then fills it from its last snapshot on.

@@ -87,7 +87,7 @@ struct Line {
     seen: u64,
     limit: BatchLimit,
     /// Last failure of the batch that is being sent.
-    trouble: Option<StateError>,
+    last_failure: Option<StateError>,
 }
 
 impl Line {
@@ -190,7 +190,7 @@ impl Batcher {
         };
         answered.try_recv().unwrap_or_else(|_| {
             Err(line
-                .trouble
+                .last_failure
                 .clone()
                 .unwrap_or_else(late)
                 .not_done()
@@ -294,7 +294,7 @@ impl Batcher {
         let proposals = || commands.iter().map(|command| &command.proposal);
         let version = proposals().next().map_or(0, |first| first.command.version);
         let keyed = proposals().map(|proposal| Some((proposal.key?, proposal.command.bytes.clone())));
-        lock(&self.line).trouble = None;
+        lock(&self.line).last_failure = None;
         match keyed.collect() {
             Some(commands) => {
                 self.send_keyed(Commands::Keyed { version, commands }, deadline)
@@ -312,7 +312,7 @@ impl Batcher {
             caller: None,
             commands,
         });
-        let failed = |error: &StateError| lock(&self.line).trouble = Some(error.clone());
+        let failed = |error: &StateError| lock(&self.line).last_failure = Some(error.clone());
         let call = self
             .route
             .call::<Submit, _>(&request, Use::Typed(Half::Commands), deadline, failed);
@@ -351,7 +351,7 @@ impl Batcher {
                 request.body.number = line.batches;
                 request.body.since = line.seen;
             }
-            let failed = |error: &StateError| lock(&self.line).trouble = Some(error.clone());
+            let failed = |error: &StateError| lock(&self.line).last_failure = Some(error.clone());
             let call = self
                 .route
                 .call::<Propose, _>(&request, Use::Typed(Half::Commands), deadline, failed);

@@ -162,10 +162,10 @@ fn register_members(router: &Router, host: &Weak<Replicas>) {
     serve::<AskOrigin, _>(router, host, |host, _, name| async move {
         Some(host.all.get(&name)?.origin())
     });
-    serve::<AskReport, _>(router, host, |host, _, (name, has_doubts)| async move {
+    serve::<AskReport, _>(router, host, |host, _, (name, checks_leader)| async move {
         let replica = host.all.get(&name)?;
-        if has_doubts {
-            replica.group.doubt();
+        if checks_leader {
+            replica.group.request_leader_check();
         }
         Some(replica.report().await)
     });

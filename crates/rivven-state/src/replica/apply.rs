@@ -46,7 +46,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 
 /// Reason why a replica cannot go on.
 #[derive(Clone, Debug)]
-pub(super) enum Trouble {
+pub(super) enum Interruption {
     /// It has no data of this state, for this reason.
     NoData(String),
     /// The log no longer has the commands that it lacks.
@@ -135,9 +135,9 @@ impl Applier {
                 Some(index) => self.follow(index).await,
                 None => self.open().await,
             };
-            if let Err(trouble) = step {
+            if let Err(interruption) = step {
                 self.replica.local.queue.set_mode(Mode::Holding);
-                Box::pin(self.mend(trouble)).await;
+                Box::pin(self.mend(interruption)).await;
             }
         }
     }
@@ -173,7 +173,7 @@ impl Applier {
     }
 
     /// Takes the newest record.
-    pub(super) fn update_record(&mut self) -> Result<(), Trouble> {
+    pub(super) fn update_record(&mut self) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if let Some(record) = local
             .record()
@@ -182,13 +182,13 @@ impl Applier {
             self.record = record;
         }
         match self.record.version > local.version {
-            true => Err(Trouble::TooOld(self.record.version)),
+            true => Err(Interruption::TooOld(self.record.version)),
             false => Ok(()),
         }
     }
 
     /// Applies commands to the data, which is at `index`, until it is closed.
-    async fn follow(&mut self, mut index: u64) -> Result<(), Trouble> {
+    async fn follow(&mut self, mut index: u64) -> Result<(), Interruption> {
         let replica = Arc::clone(&self.replica);
         let queue = &replica.local.queue;
         let mut outvoted = replica.outvoted.subscribe();
@@ -197,7 +197,7 @@ impl Applier {
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
         // The data may be ahead of the log.
-        replica.group.doubt();
+        replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
                 records.mark_unchanged();
@@ -207,7 +207,7 @@ impl Applier {
             if let (number, majority) = &*outvoted.borrow_and_update()
                 && *number == self.data_number
             {
-                return Err(Trouble::Outvoted(majority.clone()));
+                return Err(Interruption::Outvoted(majority.clone()));
             }
             let next = queue.next(self.record.generation, index, self.run_length(index));
             if index >= self.careful_until && self.failed.is_none() && !matches!(next, Next::Gap { .. }) {
@@ -224,7 +224,7 @@ impl Applier {
                 Next::Compare(id) => self.compare(id).await,
                 Next::Sync(request) => drop(request.done.send(self.sync(request.is_forced).await?)),
                 Next::Gap { is_in_log: true } => replica.group.replay(self.record.generation),
-                Next::Gap { is_in_log: false } => return Err(Trouble::Gap),
+                Next::Gap { is_in_log: false } => return Err(Interruption::Gap),
                 Next::Wait => tokio::select! {
                     biased;
                     () = queue.arrival() => {}
@@ -251,7 +251,7 @@ impl Applier {
     }
 
     /// Syncs a state on disk, and one in memory that has shrunk.
-    async fn sync_by_time(&mut self) -> Result<(), Trouble> {
+    async fn sync_by_time(&mut self) -> Result<(), Interruption> {
         let is_due = !self.replica.opener.is_in_memory() || self.shrink_check.run(&self.replica).await;
         if is_due && !self.sync(true).await? {
             self.shrink_check.schedule();
@@ -299,7 +299,7 @@ impl Applier {
         }
     }
 
-    async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Trouble> {
+    async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Interruption> {
         let count = commands.len();
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
@@ -316,7 +316,7 @@ impl Applier {
             && commands.first().is_some_and(|command| command.index() == index)
         {
             self.sync(true).await?;
-            return Err(Trouble::Failed(failure, Some(index)));
+            return Err(Interruption::Failed(failure, Some(index)));
         }
         let mut hash = self.answers.unwrap_or_default();
         let bytes: usize = commands.iter().map(|command| command.bytes.len() + 8).sum();
@@ -369,7 +369,7 @@ impl Applier {
     }
 
     /// Raises the bound of the acknowledged commands to `index`. Must precede the progress that lets callers see it.
-    async fn allow_acknowledging(&mut self, index: u64) -> Result<(), Trouble> {
+    async fn allow_acknowledging(&mut self, index: u64) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if !local.acknowledged.raise(self.record.generation, index) {
             return Ok(());
@@ -381,7 +381,7 @@ impl Applier {
         let failure = Failure::of_file(&local.dir, error);
         self.index = None;
         self.replica.close().await;
-        Err(Trouble::Failed(failure, None))
+        Err(Interruption::Failed(failure, None))
     }
 
     fn applied(&mut self, last: u64, bytes: u64, hash: u64) {
@@ -411,7 +411,7 @@ impl Applier {
     }
 
     /// Makes the data durable. Returns `false` if the log must keep its commands.
-    async fn sync(&mut self, is_forced: bool) -> Result<bool, Trouble> {
+    async fn sync(&mut self, is_forced: bool) -> Result<bool, Interruption> {
         let Some((bytes, _)) = self.unsynced else {
             return Ok(true);
         };
@@ -444,7 +444,7 @@ impl Applier {
             Some(Err(failure)) => {
                 self.index = None;
                 self.replica.close().await;
-                return Err(Trouble::Failed(failure, None));
+                return Err(Interruption::Failed(failure, None));
             }
         }
         Ok(self.unsynced.is_none())

@@ -1,4 +1,4 @@
-//! Ways of a replica out of a [`Trouble`]: it opens its data, begins the state, gets an image, or tries again.
+//! Ways of a replica out of an [`Interruption`]: it opens its data, begins the state, gets an image, or tries again.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     answers::Answers,
-    apply::{Applier, Trouble},
+    apply::{Applier, Interruption},
     files,
     history::Risk,
     transfer::NotRefilled,
@@ -30,17 +30,17 @@ const LASTING: Duration = Duration::from_millis(800);
 
 impl Applier {
     /// Opens the newest data.
-    pub(super) async fn open(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn open(&mut self) -> Result<(), Interruption> {
         self.update_record()?;
         let expected = self.mark(0);
         let opened = self.replica.write(move |replica, data| {
-            let failed = |failure| Trouble::Failed(failure, None);
+            let failed = |failure| Interruption::Failed(failure, None);
             let dir = files::current(&replica.local.dir).map_err(failed)?;
-            let dir = dir.ok_or_else(|| Trouble::NoData("it has no data".into()))?;
+            let dir = dir.ok_or_else(|| Interruption::NoData("it has no data".into()))?;
             if let Some(what) = types::changed(&replica.local.dir, expected.id, &replica.program.shapes) {
-                return Err(Trouble::OtherType(what));
+                return Err(Interruption::OtherType(what));
             }
-            let lacks = |what| Trouble::NoData(format!("{} has {what}", dir.display()));
+            let lacks = |what| Interruption::NoData(format!("{} has {what}", dir.display()));
             let Open { machine, mark } = replica
                 .opener
                 .open(&dir)
@@ -62,33 +62,34 @@ impl Applier {
     }
 
     /// Returns when the replica can try to go on.
-    pub(super) async fn mend(&mut self, trouble: Trouble) {
+    pub(super) async fn mend(&mut self, interruption: Interruption) {
         let began = Instant::now();
         let replica = Arc::clone(&self.replica);
         let local = &replica.local;
         let mut pauses = PAUSES;
-        let mut own_failure = self.own_failure(&trouble);
+        let mut own_failure = self.own_failure(&interruption);
         let mut retry_at = began + self.retry.advance();
         let mut refill_at = began;
         for attempt in 0.. {
             let _ = self.update_record();
-            if self.may_go_on(&trouble, retry_at) {
+            if self.may_go_on(&interruption, retry_at) {
                 return;
             }
             // A restart must not make the command look acknowledged.
-            if matches!(trouble, Trouble::Failed(_, Some(_))) {
+            if matches!(interruption, Interruption::Failed(_, Some(_))) {
                 replica.store_acknowledged().await;
             }
             let reports = local.ask_all().await;
-            self.note_applied(&trouble, &reports);
-            let sources = self.sources(&trouble, &reports);
-            let is_due = Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&trouble));
+            self.note_applied(&interruption, &reports);
+            let sources = self.sources(&interruption, &reports);
+            let is_due =
+                Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&interruption));
             let source = sources.get(attempt % sources.len().max(1)).copied();
             let begins = *local.claimed.borrow() == self.record.generation && !self.record.is_founded;
             let result = match source {
-                _ if is_due && begins && self.index.is_none() => Some(self.begin(&trouble).await),
+                _ if is_due && begins && self.index.is_none() => Some(self.begin(&interruption).await),
                 Some(source) if is_due && replica.group.view.borrow().leader.is_some() => {
-                    Some(self.refill(&trouble, source, own_failure.is_some()).await)
+                    Some(self.refill(&interruption, source, own_failure.is_some()).await)
                 }
                 _ => None,
             };
@@ -111,67 +112,73 @@ impl Applier {
                     .iter()
                     .all(|(node, report)| *node == local.me() || report.is_stopped || report.index.is_none());
             match &own_failure {
-                Some(cause) if is_decided => self.stop(&trouble, cause, &reports, &sources).await,
+                Some(cause) if is_decided => self.stop(&interruption, cause, &reports, &sources).await,
                 Some(_) => {}
-                None => self.wait(&trouble, &reports),
+                None => self.wait(&interruption, &reports),
             }
             sleep(pauses.advance()).await;
         }
     }
 
     /// Remembers that another replica has applied the failed command, in case that its node is lost.
-    fn note_applied(&self, trouble: &Trouble, reports: &Reports) {
+    fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);
         let highest = current.filter_map(|report| report.index).max();
-        if let (Trouble::Failed(_, Some(_)), Some(highest)) = (trouble, highest) {
+        if let (Interruption::Failed(_, Some(_)), Some(highest)) = (interruption, highest) {
             // The next round writes the file again.
             self.replica.local.acknowledged.raise(generation, highest);
         }
     }
 
-    fn own_failure(&self, trouble: &Trouble) -> Option<String> {
-        match trouble {
-            Trouble::Failed(failure, _) => Some(failure.to_string()),
-            Trouble::TooOld(needed) => Some(format!(
+    fn own_failure(&self, interruption: &Interruption) -> Option<String> {
+        match interruption {
+            Interruption::Failed(failure, _) => Some(failure.to_string()),
+            Interruption::TooOld(needed) => Some(format!(
                 "it needs version {needed}, and this program has {}",
                 self.replica.local.version
             )),
-            Trouble::OtherType(what) => Some(types::refusal(what, self.replica.local.version)),
+            Interruption::OtherType(what) => Some(types::refusal(what, self.replica.local.version)),
             _ => None,
         }
     }
 
-    fn is_lasting(&self, trouble: &Trouble) -> bool {
-        !matches!(trouble, Trouble::Failed(failure, _) if !failure.is_panic) || self.retry.pause() >= LASTING
+    fn is_lasting(&self, interruption: &Interruption) -> bool {
+        !matches!(interruption, Interruption::Failed(failure, _) if !failure.is_panic)
+            || self.retry.pause() >= LASTING
     }
 
     /// Whether the command was skipped, or it is time to repeat what has failed with an error or found no data.
-    fn may_go_on(&mut self, trouble: &Trouble, retry_at: Instant) -> bool {
-        let may = match trouble {
-            Trouble::Failed(_, Some(index)) if self.record.skipped.contains(index) => true,
-            Trouble::Failed(failure, _) => !failure.is_panic && Instant::now() >= retry_at,
+    fn may_go_on(&mut self, interruption: &Interruption, retry_at: Instant) -> bool {
+        let may = match interruption {
+            Interruption::Failed(_, Some(index)) if self.record.skipped.contains(index) => true,
+            Interruption::Failed(failure, _) => !failure.is_panic && Instant::now() >= retry_at,
             // An operator may have put it back.
-            Trouble::NoData(_) => Instant::now() >= retry_at,
-            Trouble::Gap | Trouble::Outvoted(_) | Trouble::TooOld(_) | Trouble::OtherType(_) => false,
+            Interruption::NoData(_) => Instant::now() >= retry_at,
+            Interruption::Gap
+            | Interruption::Outvoted(_)
+            | Interruption::TooOld(_)
+            | Interruption::OtherType(_) => false,
         };
-        if may && matches!(trouble, Trouble::Failed(_, Some(_))) {
+        if may && matches!(interruption, Interruption::Failed(_, Some(_))) {
             self.failed = None;
         }
         may
     }
 
     /// Nodes that have an image which helps, the leader last.
-    fn sources(&self, trouble: &Trouble, reports: &Reports) -> Vec<NodeId> {
+    fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let local = &self.replica.local;
-        let needed = if let Trouble::Failed(_, Some(index)) = trouble {
+        let needed = if let Interruption::Failed(_, Some(index)) = interruption {
             *index
         } else {
             0
         };
         let able = reports.iter().filter(|(node, report)| {
-            let is_trusted = !matches!(trouble, Trouble::Outvoted(majority) if !majority.contains(node));
-            let is_readable = report.version <= local.version || matches!(trouble, Trouble::TooOld(_));
+            let is_trusted =
+                !matches!(interruption, Interruption::Outvoted(majority) if !majority.contains(node));
+            let is_readable =
+                report.version <= local.version || matches!(interruption, Interruption::TooOld(_));
             let has_data = report.generation == self.record.generation && report.index >= Some(needed);
             **node != local.me() && is_trusted && is_readable && has_data
         });
@@ -180,7 +187,7 @@ impl Applier {
         able.into_iter().map(|(node, _)| *node).collect()
     }
 
-    fn wait(&self, trouble: &Trouble, reports: &Reports) {
+    fn wait(&self, interruption: &Interruption, reports: &Reports) {
         let versions = reports
             .values()
             .filter(|report| report.index.is_some())
@@ -192,12 +199,15 @@ impl Applier {
             }
             None => "it waits for a replica with the data".to_owned(),
         };
-        self.set_phase(Phase::Refilling(format!("{}, and {obstacle}", reason(trouble))));
+        self.set_phase(Phase::Refilling(format!(
+            "{}, and {obstacle}",
+            reason(interruption)
+        )));
     }
 
-    async fn stop(&self, trouble: &Trouble, cause: &str, reports: &Reports, sources: &[NodeId]) {
+    async fn stop(&self, interruption: &Interruption, cause: &str, reports: &Reports, sources: &[NodeId]) {
         let local = &self.replica.local;
-        let index = if let Trouble::Failed(_, index) = trouble {
+        let index = if let Interruption::Failed(_, index) = interruption {
             *index
         } else {
             None
@@ -206,14 +216,14 @@ impl Applier {
         let is_alone = reports
             .iter()
             .any(|(node, report)| *node != local.me() && is_ahead(report));
-        let remedy = match (trouble, index.filter(|_| !is_alone)) {
-            (Trouble::TooOld(_), _) => "deploy the newer program".to_owned(),
-            (Trouble::OtherType(_), _) => "the data is unchanged".to_owned(),
+        let remedy = match (interruption, index.filter(|_| !is_alone)) {
+            (Interruption::TooOld(_), _) => "deploy the newer program".to_owned(),
+            (Interruption::OtherType(_), _) => "the data is unchanged".to_owned(),
             (_, Some(index)) => {
                 let risk = self.replica.risk(self.record.generation, index).await;
                 let remedy = remedy_for_command(&local.name, index, risk);
-                match trouble {
-                    Trouble::Failed(failure, _) if failure.migration.is_some() => {
+                match interruption {
+                    Interruption::Failed(failure, _) if failure.migration.is_some() => {
                         format!("{remedy}. A skipped migration is left out for good")
                     }
                     _ => remedy,
@@ -253,14 +263,14 @@ impl Applier {
     }
 
     /// Creates the data of a group that this node begins: the initial state, or that of a restore.
-    async fn begin(&mut self, trouble: &Trouble) -> Result<(), NotRefilled> {
+    async fn begin(&mut self, interruption: &Interruption) -> Result<(), NotRefilled> {
         let mark = self.mark(0);
         let local = &self.replica.local;
         let restored = self
             .record
             .has_data
             .then(|| restored_path(&local.node.context.config.data_dir, &local.name));
-        let old = self.replaced_data(trouble).await;
+        let old = self.replaced_data(interruption).await;
         let created = self.replica.write(move |replica, data| {
             let create = |migrated, image: Option<&mut ImageReader<'_>>| {
                 let mark = Mark { migrated, ..mark };
@@ -288,27 +298,27 @@ impl Applier {
 
     async fn refill(
         &mut self,
-        trouble: &Trouble,
+        interruption: &Interruption,
         source: NodeId,
         is_stopped: bool,
     ) -> Result<(), NotRefilled> {
         let local = &self.replica.local;
-        if let Trouble::TooOld(_) | Trouble::OtherType(_) = trouble {
+        if let Interruption::TooOld(_) | Interruption::OtherType(_) = interruption {
             return Err(NotRefilled::There("the program cannot read the data".into()));
         }
         local.queue.set_mode(Mode::Holding);
-        let needed = if let Trouble::Failed(_, Some(index)) = trouble {
+        let needed = if let Interruption::Failed(_, Some(index)) = interruption {
             *index
         } else {
             0
         };
         // Before its version is in use, a replica is outvoted only to align it.
-        let aligns = matches!(trouble, Trouble::Outvoted(_)) && local.is_upgrading();
+        let aligns = matches!(interruption, Interruption::Outvoted(_)) && local.is_upgrading();
         let reason = match aligns {
-            true => format!("after the upgrade, {}", reason(trouble)),
-            false => reason(trouble),
+            true => format!("after the upgrade, {}", reason(interruption)),
+            false => reason(interruption),
         };
-        let old = self.replaced_data(trouble).await;
+        let old = self.replaced_data(interruption).await;
         if !is_stopped {
             self.set_phase(Phase::Refilling(format!(
                 "{reason}, so it receives an image from node {source}"
@@ -335,10 +345,10 @@ impl Applier {
 
     /// Directory that new data makes useless. Data that is damaged, differs or is another's is kept, unless this process
     /// has received it itself and keeps an earlier one.
-    async fn replaced_data(&self, trouble: &Trouble) -> Option<PathBuf> {
+    async fn replaced_data(&self, interruption: &Interruption) -> Option<PathBuf> {
         let dir = self.replica.local.dir.clone();
         let is_received = self.is_received;
-        let is_outdated = matches!(trouble, Trouble::Gap);
+        let is_outdated = matches!(interruption, Interruption::Gap);
         let old = move || {
             files::current(&dir)
                 .ok()?
@@ -374,13 +384,13 @@ fn remedy_for_command(name: &str, index: u64, risk: Option<Risk>) -> String {
     }
 }
 
-fn reason(trouble: &Trouble) -> String {
-    match trouble {
-        Trouble::NoData(cause) => cause.clone(),
-        Trouble::Gap => "the log no longer has the commands that it lacks".into(),
-        Trouble::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
-        Trouble::Failed(failure, _) => failure.to_string(),
-        Trouble::TooOld(needed) => format!("it needs version {needed}"),
-        Trouble::OtherType(what) => format!("the program has another {what}"),
+fn reason(interruption: &Interruption) -> String {
+    match interruption {
+        Interruption::NoData(cause) => cause.clone(),
+        Interruption::Gap => "the log no longer has the commands that it lacks".into(),
+        Interruption::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
+        Interruption::Failed(failure, _) => failure.to_string(),
+        Interruption::TooOld(needed) => format!("it needs version {needed}"),
+        Interruption::OtherType(what) => format!("the program has another {what}"),
     }
 }

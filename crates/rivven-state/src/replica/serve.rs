@@ -38,7 +38,7 @@ impl Replica {
         );
         if !has_data {
             self.current_raft()?;
-            return Err(self.trouble(&progress));
+            return Err(self.not_serving(&progress));
         }
         let shapes = &self.program.shapes;
         Ok((known != Some(shapes.messages_hash)).then(|| Shapes::clone(shapes)))
@@ -89,7 +89,7 @@ impl Replica {
             Freshness::Linearizable => {
                 let raft = self.current_raft()?;
                 let read = raft.read_within(Consistency::Linearizable, remaining(deadline), Sequencer::last);
-                let read = timeout_at(deadline, self.doubting(read)).await;
+                let read = timeout_at(deadline, self.with_leader_checks(read)).await;
                 let read = read.map_err(|_| {
                     self.unavailable("no leader has answered in time, or this replica is far behind")
                 })?;
@@ -105,7 +105,7 @@ impl Replica {
                 is_alone: false,
                 ..
             } if progress.index >= needed => Ok(needed),
-            _ => Err(self.trouble(&progress)),
+            _ => Err(self.not_serving(&progress)),
         }
     }
 
@@ -151,7 +151,7 @@ impl Replica {
         }
         let raft = view.raft.clone().filter(|_| view.start_index.is_some());
         let cause = || {
-            view.trouble
+            view.log_failure
                 .clone()
                 .unwrap_or_else(|| "this replica has not caught up with a leader since its start".into())
         };
@@ -165,20 +165,20 @@ impl Replica {
     }
 
     /// Runs a request to the leader, and has that leader checked whenever the answer is overdue.
-    pub(super) async fn doubting<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn with_leader_checks<T>(&self, request: impl Future<Output = T>) -> T {
         let overdue = Duration::from_millis(self.local.node.context.config.election_timeout_ms.end);
         let mut request = pin!(request);
         loop {
             tokio::select! {
                 biased;
                 result = &mut request => return result,
-                () = sleep(overdue) => self.group.doubt(),
+                () = sleep(overdue) => self.group.request_leader_check(),
             }
         }
     }
 
     /// Error for a request that the replica cannot serve at `progress`.
-    pub(super) fn trouble(&self, progress: &Progress) -> StateError {
+    pub(super) fn not_serving(&self, progress: &Progress) -> StateError {
         match &progress.phase {
             Phase::Stopped {
                 cause,

@@ -18,7 +18,7 @@ use crate::{
 
 /// Time after which a state that is not founded, or has no leader, no longer keeps its node from being ready: it may wait for nodes that a
 /// rolling deployment starts only then.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READINESS_GRACE: Duration = Duration::from_secs(5);
 
 impl Replica {
     pub(crate) async fn report(&self) -> Report {
@@ -87,7 +87,7 @@ impl Replica {
                 let has_waited = lock(&self.notes)
                     .founding
                     .as_ref()
-                    .is_some_and(|(since, _)| since.elapsed() >= PATIENCE);
+                    .is_some_and(|(since, _)| since.elapsed() >= READINESS_GRACE);
                 (StateCondition::Founding, Some(self.founding_cause()), has_waited)
             }
             _ if view.lost.is_some() || view.contradiction.is_some() => {
@@ -95,11 +95,10 @@ impl Replica {
             }
             Phase::Refilling(cause) => (
                 StateCondition::Refilling,
-                Some(
-                    view.trouble
-                        .as_ref()
-                        .map_or_else(|| cause.clone(), |trouble| format!("{cause}; also, {trouble}")),
-                ),
+                Some(view.log_failure.as_ref().map_or_else(
+                    || cause.clone(),
+                    |log_failure| format!("{cause}; also, {log_failure}"),
+                )),
                 false,
             ),
             _ => match self.delay(&view, &progress) {
@@ -128,10 +127,10 @@ impl Replica {
     fn delay(&self, view: &View, progress: &Progress) -> Option<(String, bool)> {
         let me = self.local.me();
         let raft = view.raft.as_ref().map(|raft| raft.status());
-        let trouble = raft
+        let suspension = raft
             .as_ref()
             .and_then(|raft| raft.suspended.clone().or_else(|| raft.refilling.clone()));
-        if let Some(cause) = view.trouble.clone().or(trouble) {
+        if let Some(cause) = view.log_failure.clone().or(suspension) {
             return Some((cause, false));
         }
         if matches!(progress.phase, Phase::Opening | Phase::Searching) {
@@ -140,7 +139,8 @@ impl Replica {
         if view.leader.is_none() {
             return Some((
                 "its Raft group has no leader; a majority of its voters must run the state".into(),
-                view.unled_since.is_some_and(|since| since.elapsed() >= PATIENCE),
+                view.unled_since
+                    .is_some_and(|since| since.elapsed() >= READINESS_GRACE),
             ));
         }
         if view.start_index.is_none_or(|start| progress.index < start) {

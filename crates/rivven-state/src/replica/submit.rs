@@ -148,7 +148,7 @@ impl Replica {
         };
         let found = raft.read_within(Consistency::Linearizable, remaining(deadline), find);
         let found = self
-            .doubting(found)
+            .with_leader_checks(found)
             .await
             .map_err(|error| self.unavailable(error))?;
         let place = |earlier: Option<Placement>| {
@@ -186,7 +186,7 @@ impl Replica {
         }
         let progress = local.progress.borrow().clone();
         if progress.phase != Phase::Applying {
-            return Err(self.trouble(&progress));
+            return Err(self.not_serving(&progress));
         }
         Ok(Admitted {
             raft,
@@ -245,7 +245,7 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Sequenced, StateError> {
         let options = ProposeOptions::within(remaining(deadline));
-        let sequenced = self.doubting(raft.propose_with(entry, options)).await;
+        let sequenced = self.with_leader_checks(raft.propose_with(entry, options)).await;
         sequenced.map_err(|error: ProposeError| {
             self.unavailable(&error)
                 .or_acted(error.outcome() == Outcome::Unknown)
@@ -263,7 +263,7 @@ impl Replica {
         let first = indexes.clone().min();
         let last = indexes.max().unwrap_or(0);
         let progress = self.await_index(last, deadline).await;
-        let failure = (progress.index < last).then(|| self.trouble(&progress).or_acted(true));
+        let failure = (progress.index < last).then(|| self.not_serving(&progress).or_acted(true));
         if let Some(error) = failure.clone().filter(StateError::is_passing) {
             return Err(error);
         }

@@ -338,12 +338,12 @@ async fn a_change_of_gossip_keys_causes_no_suspicion() {
     for (node, keys) in (1..).zip(&keys) {
         let seed: Vec<SocketAddr> = nodes.first().map(SwimNode::local_addr).into_iter().collect();
         // Long enough to avoid suspicions on a busy machine.
-        let patient = SwimConfig {
+        let slow_config = SwimConfig {
             protocol_period_ms: 400,
             suspect_timeout_ms: 4_000,
             ..config(any_port(), &seed)
         };
-        let builder = SwimNode::builder(patient).identity(local(node, 1)).key(keys);
+        let builder = SwimNode::builder(slow_config).identity(local(node, 1)).key(keys);
         nodes.push(builder.start().await.unwrap());
     }
     let full = || {

@@ -122,11 +122,11 @@ impl Swim {
     /// Adds the state of `node` to a payload for `node` itself, unless it is alive, so that it can refute at once
     /// (Lifeguard's buddy system, section IV-C).
     pub(super) fn push_update_unless_alive(&self, now: Time, payload: &mut Payload, node: NodeId) {
-        let doubted = self
+        let is_not_alive = self
             .members
             .get(node)
             .is_some_and(|m| m.state != MemberState::Alive);
-        if doubted {
+        if is_not_alive {
             self.push_update(now, payload, node);
         }
     }

@@ -262,8 +262,8 @@ impl Swim {
 
     /// Counts a refuted suspicion or death.
     fn count_flap(&mut self, now: Time, node: NodeId, before: MemberState) {
-        let doubters = self.suspicions.get(&node).map_or(0, |s| s.accusers().len());
-        let grave = before == MemberState::Dead || doubters >= FLAP_ACCUSERS;
+        let accuser_count = self.suspicions.get(&node).map_or(0, |s| s.accusers().len());
+        let grave = before == MemberState::Dead || accuser_count >= FLAP_ACCUSERS;
         let has_space = self.flaps.contains_key(&node) || self.flaps.len() < MAX_FLAPS;
         if !grave || !has_space {
             return;

@@ -57,7 +57,7 @@ pub struct FlowPermit {
 }
 
 /// Position of a waiting message: its arrival, delayed by its size, and a serial number.
-type Turn = (Instant, u64);
+type QueuePosition = (Instant, u64);
 
 #[derive(Debug, Default)]
 struct Window {
@@ -74,30 +74,30 @@ struct Window {
 /// Waiting messages of one sender.
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: BTreeMap<Turn, (u32, oneshot::Sender<FlowPermit>)>,
+    waiting: BTreeMap<QueuePosition, (u32, oneshot::Sender<FlowPermit>)>,
     /// Time at which its last admitted message will probably end. The next one counts as arrived no earlier.
     busy_until: Option<Instant>,
 }
 
 impl Window {
-    /// Takes the message whose turn it is, if the limit allows that.
+    /// Takes the next message, if the limit allows that.
     fn next(&mut self, now: Instant) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
         let first = |(number, queue): (&u64, &Queue)| {
-            let (turn, (bytes, _)) = queue.waiting.first_key_value()?;
+            let (position, (bytes, _)) = queue.waiting.first_key_value()?;
             let earliest = queue.busy_until.map(|until| until + WAIT_PER_BYTE * *bytes);
-            Some((earliest.max(Some(turn.0)), *turn, *number, *bytes))
+            Some((earliest.max(Some(position.0)), *position, *number, *bytes))
         };
-        let (_, turn, number, bytes) = self.queues.iter().filter_map(first).min()?;
+        let (_, position, number, bytes) = self.queues.iter().filter_map(first).min()?;
         if !self.take(bytes.into(), now) {
             return None;
         }
         self.queues.get_mut(&number)?.busy_until = Some(now + self.latency);
-        self.remove(number, turn)
+        self.remove(number, position)
     }
 
-    fn remove(&mut self, number: u64, turn: Turn) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
+    fn remove(&mut self, number: u64, position: QueuePosition) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
         let waiting = &mut self.queues.get_mut(&number)?.waiting;
-        let removed = waiting.remove(&turn);
+        let removed = waiting.remove(&position);
         if waiting.is_empty() {
             self.queues.remove(&number);
         }
@@ -129,7 +129,7 @@ impl Window {
 impl FlowControl {
     /// Waits until a message of `bytes` may be sent. Choose a `period` above the usual time of one message.
     ///
-    /// Cancel safe: a dropped call gives up its turn.
+    /// Cancel safe: a dropped call leaves the queue.
     pub async fn admit(&self, bytes: usize, period: Duration) -> FlowPermit {
         self.admit_from(0, bytes, period).await
     }
@@ -140,19 +140,19 @@ impl FlowControl {
         let now = Instant::now();
         let size = u32::try_from(bytes).unwrap_or(u32::MAX);
         let (admit, admitted) = oneshot::channel();
-        let turn = {
+        let position = {
             let mut window = lock(&self.0);
             window.period = period;
             if window.queues.is_empty() && window.take(size.into(), now) {
                 return self.permit(size.into());
             }
             window.serial += 1;
-            let turn = (now + WAIT_PER_BYTE * size, window.serial);
+            let position = (now + WAIT_PER_BYTE * size, window.serial);
             let queue = window.queues.entry(number).or_default();
-            queue.waiting.insert(turn, (size, admit));
-            turn
+            queue.waiting.insert(position, (size, admit));
+            position
         };
-        let _waiting = Waiting(self, number, turn);
+        let _waiting = Waiting(self, number, position);
         self.admit_waiting();
         // The sender is removed only to send a permit, or by `Waiting`.
         admitted.await.unwrap_or_else(|_| self.permit(0))
@@ -199,7 +199,7 @@ impl FlowControl {
 }
 
 /// Removes a message from the queue when its caller stops waiting.
-struct Waiting<'a>(&'a FlowControl, u64, Turn);
+struct Waiting<'a>(&'a FlowControl, u64, QueuePosition);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {

@@ -343,14 +343,14 @@ impl Network for MemoryTransport {
     }
 
     /// A host without a node refuses datagrams at once: the node has left the network or never joined.
-    fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
+    fn refused(&self, node: NodeId, time_limit: Duration) -> BoxFuture<'_, bool> {
         let refused = {
             let hub = lock(&self.network);
             hub.refuses_probe(self.node(), node, hub.endpoints.contains_key(&node))
         };
         async move {
             if !refused {
-                tokio::time::sleep(patience).await;
+                tokio::time::sleep(time_limit).await;
             }
             refused
         }

@@ -296,12 +296,12 @@ impl<'a> Sender<'a> {
                 let all_held = state.complete && state.window.held() == state.window.sent();
                 (state.moved, all_held)
             });
-            let patience = if all_held {
+            let idle_timeout = if all_held {
                 self.ctx.finish.max(self.ctx.idle)
             } else {
                 self.ctx.idle
             };
-            let until = self.ctx.until(later(moved, patience));
+            let until = self.ctx.until(later(moved, idle_timeout));
             sleep_until(until).await;
             let now = Instant::now();
             let late = self.ctx.deadline.is_some_and(|deadline| deadline <= now);

@@ -28,7 +28,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which a starting node looks for newer keys before it uses its own. Without an answer, it assumes
 /// that the whole cluster is starting.
-const START_PATIENCE: Duration = Duration::from_secs(1);
+const START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between fetches of a starting node.
 const START_INTERVAL: Duration = Duration::from_millis(50);
@@ -297,7 +297,7 @@ impl KeyRingStore {
     ) {
         let mut turn = usize::try_from(transport.local().node).unwrap_or_default();
         let start = Instant::now();
-        while !alone && self.keys.ring().is_none() && start.elapsed() < START_PATIENCE {
+        while !alone && self.keys.ring().is_none() && start.elapsed() < START_TIMEOUT {
             if self.ask_some(&transport, &peers(), &mut turn).await {
                 break;
             }

@@ -100,8 +100,8 @@ pub fn plan(
     let elapsed = Duration::from_millis(now_ms.abs_diff(ring.since_ms()));
     let held = Answer::Holds(ring.version());
     let all_live = members.iter().all(|m| !m.alive || m.answer == held);
-    let out_of_patience = ring.urgent() && elapsed >= policy.urgent_wait;
-    if !most(members, held) || !(all_live || out_of_patience) {
+    let is_overdue = ring.urgent() && elapsed >= policy.urgent_wait;
+    if !most(members, held) || !(all_live || is_overdue) {
         return None;
     }
     if ring.next().is_some() {

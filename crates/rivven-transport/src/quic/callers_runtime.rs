@@ -180,30 +180,30 @@ mod tests {
         (runtime, seen)
     }
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn a_driver_is_polled_by_the_thread_that_sends_and_otherwise_by_its_runtime() {
         let (_runtime, seen) = driver();
-        let (worker, waker) = seen.recv_timeout(PATIENCE).unwrap();
+        let (worker, waker) = seen.recv_timeout(TIMEOUT).unwrap();
         assert_ne!(worker, thread::current().id());
         // The runtime polls the driver again if it was still polling it.
         let here = (0..1_000).any(|_| {
             send_now(|| waker.wake_by_ref());
-            seen.recv_timeout(PATIENCE).unwrap().0 == thread::current().id()
+            seen.recv_timeout(TIMEOUT).unwrap().0 == thread::current().id()
         });
         assert!(here);
         waker.wake();
-        assert_eq!(seen.recv_timeout(PATIENCE).unwrap().0, worker);
+        assert_eq!(seen.recv_timeout(TIMEOUT).unwrap().0, worker);
     }
 
     #[test]
     fn without_a_standby_a_driver_ends_with_its_runtime_although_its_waker_is_held() {
         let (runtime, seen) = driver();
-        let (_, waker) = seen.recv_timeout(PATIENCE).unwrap();
-        runtime.shutdown_timeout(PATIENCE);
+        let (_, waker) = seen.recv_timeout(TIMEOUT).unwrap();
+        runtime.shutdown_timeout(TIMEOUT);
         send_now(|| waker.wake());
-        assert!(seen.recv_timeout(PATIENCE).is_err(), "polled after its end");
+        assert!(seen.recv_timeout(TIMEOUT).is_err(), "polled after its end");
     }
 
     #[test]
@@ -212,12 +212,12 @@ mod tests {
         let standby = Standby::new(own.handle().clone());
         let runtime = CallersRuntime::new(callers.handle().clone(), Some(Arc::clone(&standby)));
         let _socket = runtime.wrap_udp_socket(std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
-        callers.shutdown_timeout(PATIENCE);
+        callers.shutdown_timeout(TIMEOUT);
         let (polled, seen) = channel();
         runtime.spawn(Box::pin(async move { polled.send(()).unwrap() }));
         let ticks = Ticks::starting_at(tokio::time::Instant::now());
-        own.spawn(watch(standby, ticks, PATIENCE));
-        seen.recv_timeout(PATIENCE).unwrap();
+        own.spawn(watch(standby, ticks, TIMEOUT));
+        seen.recv_timeout(TIMEOUT).unwrap();
     }
 
     #[test]
@@ -235,9 +235,9 @@ mod tests {
             std::future::pending().await
         }));
         // The runtime has a single worker thread, so it has dropped the first driver before it polls the second one.
-        second.recv_timeout(PATIENCE).unwrap();
+        second.recv_timeout(TIMEOUT).unwrap();
         assert!(!standby.has_runtime_ended());
-        callers.shutdown_timeout(PATIENCE);
+        callers.shutdown_timeout(TIMEOUT);
         assert!(standby.has_runtime_ended());
     }
 }

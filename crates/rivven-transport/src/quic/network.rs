@@ -343,7 +343,7 @@ impl Network for QuicNetwork {
         self.shared.tcp_client.is_none().then_some(self.shared.local_addr)
     }
 
-    fn refused(&self, node: NodeId, patience: Duration) -> BoxFuture<'_, bool> {
+    fn refused(&self, node: NodeId, time_limit: Duration) -> BoxFuture<'_, bool> {
         async move {
             let Some(peer) = self.shared.peer(node).filter(|_| !self.shared.is_denied(node)) else {
                 return false;
@@ -353,7 +353,7 @@ impl Network for QuicNetwork {
                 return false;
             };
             let local = self.shared.local_addr;
-            let asking = async move { peer.port.refuses(local, remote, patience).await };
+            let asking = async move { peer.port.refuses(local, remote, time_limit).await };
             let asking = self.shared.tasks.spawn(asking);
             asking.await.ok().flatten().unwrap_or(false)
         }

@@ -40,9 +40,9 @@ struct LastProbe {
 }
 
 impl PortProbe {
-    /// Whether the host of `remote` reports a closed port within `patience`, or has reported one recently.
+    /// Whether the host of `remote` reports a closed port within `time_limit`, or has reported one recently.
     /// Silence does not count as closed. `local` is the address of this node.
-    pub(super) async fn refuses(&self, local: SocketAddr, remote: SocketAddr, patience: Duration) -> bool {
+    pub(super) async fn refuses(&self, local: SocketAddr, remote: SocketAddr, time_limit: Duration) -> bool {
         let mut last = self.0.lock().await;
         let is_recent = |last: &LastProbe| last.refused.is_none_or(|at| at.elapsed() < PORT_REPORT_TTL);
         if !last
@@ -60,7 +60,7 @@ impl PortProbe {
         }
         let Some(last) = last.as_mut() else { return false };
         if last.refused.is_none() {
-            let refused = is_refused(&last.socket, patience).await;
+            let refused = is_refused(&last.socket, time_limit).await;
             last.refused = refused.then(Instant::now);
         }
         last.refused.is_some()
@@ -85,19 +85,19 @@ impl PortProbe {
     }
 }
 
-/// Whether the host of `remote` reports within `patience` that the port is closed.
-pub(super) async fn is_port_closed(remote: SocketAddr, patience: Duration) -> bool {
+/// Whether the host of `remote` reports within `time_limit` that the port is closed.
+pub(super) async fn is_port_closed(remote: SocketAddr, time_limit: Duration) -> bool {
     let any = (Ipv4Addr::UNSPECIFIED, 0).into();
-    PortProbe::default().refuses(any, remote, patience).await
+    PortProbe::default().refuses(any, remote, time_limit).await
 }
 
-async fn is_refused(socket: &UdpSocket, patience: Duration) -> bool {
+async fn is_refused(socket: &UdpSocket, time_limit: Duration) -> bool {
     let told = async {
         socket.send(PACKET).await?;
         // Any received packet means that the port is open.
         socket.recv(&mut [0; 1]).await
     };
-    let told = timeout(patience, told).await;
+    let told = timeout(time_limit, told).await;
     told.is_ok_and(|told| told.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
 }
 
@@ -108,12 +108,12 @@ mod tests {
     #[tokio::test]
     async fn only_a_port_without_a_listener_is_reported_as_closed() {
         let probe = PortProbe::default();
-        let patience = Duration::from_secs(5);
+        let time_limit = Duration::from_secs(5);
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let addr = socket.local_addr().unwrap();
         assert!(!probe.refuses(addr, addr, Duration::from_millis(50)).await);
         drop(socket);
-        assert!(probe.refuses(addr, addr, patience).await);
+        assert!(probe.refuses(addr, addr, time_limit).await);
         // The report remains valid for a while, even with an open port, until a connection clears it.
         let socket = UdpSocket::bind(addr).await.unwrap();
         assert!(probe.refuses(addr, addr, Duration::ZERO).await);

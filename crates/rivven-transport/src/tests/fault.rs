@@ -40,7 +40,7 @@ on_both_networks! { each_fault_has_its_effect }
 
 async fn each_fault_has_its_effect(start: Start) {
     // A call must take far less.
-    let patience_ms = 500;
+    let timeout_ms = 500;
     let counted = Arc::default();
     let [one, _two] = start([Router::new(), router(&counted)]);
     let faults = FaultLayer::seeded(1);
@@ -55,7 +55,7 @@ async fn each_fault_has_its_effect(start: Start) {
     };
     for (profile, counts) in [(lossy(1.0, 0.0, 0.0), 1), (lossy(0.0, 1.0, 0.0), 2)] {
         faults.profile(1, 2, profile);
-        let error = count(&one, patience_ms).await.unwrap_err();
+        let error = count(&one, timeout_ms).await.unwrap_err();
         assert_eq!((error.code(), error.outcome()), ("deadline", Outcome::Unknown));
         assert_eq!(counted.load(Ordering::Relaxed), counts);
     }
@@ -66,7 +66,7 @@ async fn each_fault_has_its_effect(start: Start) {
     faults.profile(1, 2, FaultProfile::default());
     for (from, to, counts) in [(1, 2, 4), (2, 1, 5)] {
         faults.cut(from, to);
-        assert_eq!(count(&one, patience_ms).await.unwrap_err().code(), "deadline");
+        assert_eq!(count(&one, timeout_ms).await.unwrap_err().code(), "deadline");
         faults.heal();
         assert_eq!(counted.load(Ordering::Relaxed), counts);
     }

@@ -36,7 +36,7 @@ use crate::{
     tests::{self, Echo, Events, echo, from_issued, identity, quic},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn authority(cluster: u8) -> CertificateAuthority {
     CertificateAuthority::generate(ClusterId::from_bytes([cluster; 16])).unwrap()
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     async fn refused(&self, token: &JoinToken) -> String {
-        let error = join(token, &self.dir("refused"), PATIENCE).await.unwrap_err();
+        let error = join(token, &self.dir("refused"), TIMEOUT).await.unwrap_err();
         assert!(!self.dir("refused").join(CERT_FILE).exists());
         error.code().to_owned()
     }
@@ -133,7 +133,7 @@ async fn ask(cluster: &Cluster, token: &JoinToken, request: Vec<u8>) -> Result<(
         request,
     };
     let body = postcard::to_allocvec(&asked).unwrap();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     call_issuer(
         (&cluster.addr(), &Lookups::default()),
         token.authority(),
@@ -158,16 +158,16 @@ fn code(error: &JoinCallError) -> &str {
 async fn joining_creates_a_complete_directory_for_a_member() {
     let cluster = Cluster::new();
     let dir = cluster.dir("node-4");
-    join(&cluster.token(4), &dir, PATIENCE).await.unwrap();
+    join(&cluster.token(4), &dir, TIMEOUT).await.unwrap();
     let identity = NodeIdentity::load(&dir).unwrap();
     assert_eq!((identity.cluster(), identity.node()), (cluster.ca.cluster(), 4));
     let gossip_key = GossipKey::load(&dir.join(GOSSIP_KEY_FILE)).unwrap();
     assert_eq!(gossip_key.to_text(), GossipKey::from_bytes([9; 32]).to_text());
     let four = member(identity, &Router::new());
     four.set_address(1, cluster.addr());
-    assert_eq!(echo(&four, 1, CallCtx::timeout(PATIENCE)).await.unwrap().0, 4);
+    assert_eq!(echo(&four, 1, CallCtx::timeout(TIMEOUT)).await.unwrap().0, 4);
     // A complete directory is never overwritten.
-    let error = join(&cluster.token(4), &dir, PATIENCE).await.unwrap_err();
+    let error = join(&cluster.token(4), &dir, TIMEOUT).await.unwrap_err();
     assert_eq!(error.code(), "identity-exists", "{error}");
 }
 
@@ -184,7 +184,7 @@ async fn each_kind_of_invalid_token_is_refused_with_its_own_code() {
     cluster.ledger.issue(others.id(), 5, now_s() + 600).unwrap();
     assert_eq!(cluster.refused(&others).await, "join-token-other-node");
     let token = cluster.token(4);
-    join(&token, &cluster.dir("first"), PATIENCE).await.unwrap();
+    join(&token, &cluster.dir("first"), TIMEOUT).await.unwrap();
     assert_eq!(cluster.refused(&token).await, "join-token-used");
 }
 
@@ -230,7 +230,7 @@ async fn the_secret_is_not_sent_to_a_server_of_another_authority() {
     ] {
         let (transport, heard) = impostor(identity);
         let token = cluster.unknown(4, vec![transport.local_addr().unwrap().into()]);
-        let error = join(&token, &cluster.dir("node-4"), PATIENCE).await.unwrap_err();
+        let error = join(&token, &cluster.dir("node-4"), TIMEOUT).await.unwrap_err();
         assert_eq!(error.code(), "join-other-authority", "{error}");
         assert_eq!(*heard.lock().unwrap(), 0);
     }
@@ -245,7 +245,7 @@ async fn the_secret_is_not_sent_to_a_server_of_another_authority() {
     let other = JoinToken::generate(spec).unwrap();
     assert_eq!(cluster.refused(&other).await, "join-other-authority");
     // The key created for the failed attempts is used by the successful one.
-    join(&cluster.token(4), &cluster.dir("node-4"), PATIENCE)
+    join(&cluster.token(4), &cluster.dir("node-4"), TIMEOUT)
         .await
         .unwrap();
 }
@@ -256,7 +256,7 @@ async fn of_two_nodes_with_the_same_token_one_joins() {
     for round in 0..2 {
         let token = cluster.token(4);
         let dirs = ["a", "b", "c"].map(|name| cluster.dir(&format!("{name}-{round}")));
-        let joins = dirs.iter().map(|dir| join(&token, dir, PATIENCE));
+        let joins = dirs.iter().map(|dir| join(&token, dir, TIMEOUT));
         let outcomes = futures_util::future::join_all(joins).await;
         let refused = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         let codes: Vec<_> = refused.map(|error| error.code().to_owned()).collect();
@@ -274,7 +274,7 @@ async fn a_refused_request_does_not_spend_the_token() {
         .await
         .unwrap_err();
     assert_eq!(code(&error), "request-too-large");
-    join(&token, &cluster.dir("node-4"), PATIENCE).await.unwrap();
+    join(&token, &cluster.dir("node-4"), TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
@@ -289,7 +289,7 @@ async fn after_a_lost_answer_the_same_directory_can_use_the_token_again() {
     let key = SigningKey::from_pem(&std::fs::read_to_string(dir.join(KEY_FILE)).unwrap()).unwrap();
     ask(&cluster, &token, make_request(&key).unwrap()).await.unwrap();
     assert_eq!(cluster.refused(&token).await, "join-token-used");
-    join(&token, &dir, PATIENCE).await.unwrap();
+    join(&token, &dir, TIMEOUT).await.unwrap();
     assert_eq!(NodeIdentity::load(&dir).unwrap().node(), 4);
     assert!(dir.join(CA_FILE).exists());
 }
@@ -313,7 +313,7 @@ async fn joining_retries_while_the_issuer_is_temporarily_unavailable() {
     let cluster = Cluster::with_ledger(authority(1), Arc::clone(&ledger) as _);
     let token = cluster.unknown(4, vec![cluster.addr()]);
     ledger.0.issue(token.id(), 4, token.expires_s()).unwrap();
-    join(&token, &cluster.dir("node-4"), PATIENCE).await.unwrap();
+    join(&token, &cluster.dir("node-4"), TIMEOUT).await.unwrap();
     assert_eq!(ledger.1.load(Ordering::Relaxed), 3);
 }
 
@@ -324,7 +324,7 @@ async fn joining_tries_the_next_address_if_one_does_not_answer() {
     let absent = "127.0.0.1:9".parse().unwrap();
     let token = cluster.unknown(4, vec![absent, cluster.addr()]);
     ledger.issue(token.id(), 4, token.expires_s()).unwrap();
-    join(&token, &cluster.dir("node-4"), PATIENCE).await.unwrap();
+    join(&token, &cluster.dir("node-4"), TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
@@ -346,7 +346,7 @@ async fn after_several_wrong_tokens_requests_are_refused_unread() {
         "{codes:?}"
     );
     // Calls of members are not limited.
-    let own = echo(&cluster.transport, 1, CallCtx::timeout(PATIENCE)).await;
+    let own = echo(&cluster.transport, 1, CallCtx::timeout(TIMEOUT)).await;
     assert_eq!(own.unwrap().0, 1);
 }
 
@@ -354,7 +354,7 @@ async fn after_several_wrong_tokens_requests_are_refused_unread() {
 async fn a_caller_without_a_certificate_can_only_join_and_only_if_that_is_served() {
     let cluster = Cluster::new();
     let pin = cluster.ca.fingerprint();
-    let until = || Instant::now() + PATIENCE;
+    let until = || Instant::now() + TIMEOUT;
     let greeted = call_issuer(
         (&cluster.addr(), &Lookups::default()),
         &pin,
@@ -390,7 +390,7 @@ async fn members_renew_and_do_not_join() {
     let two = member(identity(&cluster.ca, 2), &Router::new());
     two.set_address(1, cluster.addr());
     let error = two
-        .call::<Join>(1, &asked, CallCtx::timeout(PATIENCE))
+        .call::<Join>(1, &asked, CallCtx::timeout(TIMEOUT))
         .await
         .unwrap_err();
     assert_eq!(error.code(), "role-not-allowed", "{error}");
@@ -419,7 +419,7 @@ async fn joining_works_with_another_name_template() {
     let token = JoinToken::generate(spec).unwrap();
     ledger.issue(token.id(), 4, token.expires_s()).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    join(&token, dir.path(), PATIENCE).await.unwrap();
+    join(&token, dir.path(), TIMEOUT).await.unwrap();
     assert_eq!(NodeIdentity::load_with(dir.path(), &template).unwrap().node(), 4);
     assert!(!dir.path().join(GOSSIP_KEY_FILE).exists());
 }

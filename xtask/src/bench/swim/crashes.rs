@@ -21,7 +21,7 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(40);
 /// Results of many crashes: sorted times in seconds.
 #[derive(Debug, Default)]
 pub(super) struct Crashes {
-    first_doubt: Vec<f64>,
+    first_suspicion: Vec<f64>,
     first_death: Vec<f64>,
     all_know: Vec<f64>,
     /// Number of pairs of crash and observer in which the observer did not learn of the crash.
@@ -40,7 +40,7 @@ impl Crashes {
         let mut add = |metric, times: &[f64], permille| {
             report.add(case, metric, (quantile(times, permille), "s"), &[]);
         };
-        add("1st suspicion p50", &self.first_doubt, 500);
+        add("1st suspicion p50", &self.first_suspicion, 500);
         add("1st dead p50", &self.first_death, 500);
         add("all know p50", &self.all_know, 500);
         add("all know max", &self.all_know, 1_000);
@@ -48,7 +48,11 @@ impl Crashes {
     }
 
     fn sort(&mut self) {
-        for times in [&mut self.first_doubt, &mut self.first_death, &mut self.all_know] {
+        for times in [
+            &mut self.first_suspicion,
+            &mut self.first_death,
+            &mut self.all_know,
+        ] {
             times.sort_by(f64::total_cmp);
         }
     }
@@ -84,8 +88,8 @@ pub(super) fn measure(args: &Args, report: &mut Report) -> Result<()> {
             let base = quantile(pick(&reference), permille);
             report.add(case.as_str(), metric, (value, "s"), &[(name, base)]);
         };
-        add("1st suspicion p50", |c| &c.first_doubt, 500);
-        add("1st suspicion max", |c| &c.first_doubt, 1_000);
+        add("1st suspicion p50", |c| &c.first_suspicion, 500);
+        add("1st suspicion max", |c| &c.first_suspicion, 1_000);
         add("1st dead p50", |c| &c.first_death, 500);
         add("all know p50", |c| &c.all_know, 500);
         add("all know max", |c| &c.all_know, 1_000);
@@ -148,13 +152,13 @@ pub(super) fn crash<C: Protocol>(sim: &mut Sim<C>, host: Host, result: &mut Cras
     let mut unaware: BTreeSet<Host> = sim.up().collect();
     let mut read = 0;
     let mut last = crashed_at;
-    let mut doubted = None;
+    let mut suspected = None;
     let mut died = None;
     sim.run_until(Duration::from_millis(50), DETECTION_TIMEOUT, |sim| {
         for news in sim.news.iter().skip(read).filter(|news| news.subject == subject) {
             match news.verdict {
                 Verdict::Doubted => {
-                    doubted.get_or_insert(news.at);
+                    suspected.get_or_insert(news.at);
                 }
                 Verdict::Dead => {
                     died.get_or_insert(news.at);
@@ -170,8 +174,8 @@ pub(super) fn crash<C: Protocol>(sim: &mut Sim<C>, host: Host, result: &mut Cras
     });
     result.missed += unaware.len();
     result
-        .first_doubt
-        .extend(doubted.map(|at| seconds(at, crashed_at)));
+        .first_suspicion
+        .extend(suspected.map(|at| seconds(at, crashed_at)));
     result.first_death.extend(died.map(|at| seconds(at, crashed_at)));
     if unaware.is_empty() {
         result.all_know.push(seconds(last, crashed_at));

@@ -32,10 +32,10 @@ pub(super) fn join(args: &Args, report: &mut Report) -> Result<()> {
     } else {
         &[(100, 300), (1_000, 900)]
     };
-    for (size, patience) in sizes {
+    for (size, time_limit) in sizes {
         let case = format!("newcomer, N={size}");
-        let mine = newcomer::<Ours>(*size, secs(*patience), args.seed)?;
-        let reference = newcomer::<Theirs>(*size, secs(*patience), args.seed)?;
+        let mine = newcomer::<Ours>(*size, secs(*time_limit), args.seed)?;
+        let reference = newcomer::<Theirs>(*size, secs(*time_limit), args.seed)?;
         let name = Theirs::NAME;
         report.add(
             case.as_str(),
@@ -59,7 +59,7 @@ pub(super) fn join(args: &Args, report: &mut Report) -> Result<()> {
 }
 
 /// Times until a new member knows all others, and until all others know it.
-fn newcomer<C: Protocol>(size: u32, patience: Duration, seed: u64) -> Result<(f64, f64)> {
+fn newcomer<C: Protocol>(size: u32, time_limit: Duration, seed: u64) -> Result<(f64, f64)> {
     let mut sim = cluster::<C>(size, seed)?;
     let host = size + 1;
     let begun = sim.now();
@@ -74,7 +74,7 @@ fn newcomer<C: Protocol>(size: u32, patience: Duration, seed: u64) -> Result<(f6
         let mut others = (1..=size).filter_map(|other| sim.machine(other));
         others.all(|other| other.considers_alive(host))
     };
-    let knew = sim.run_until(STEP / 5, patience, |sim| {
+    let knew = sim.run_until(STEP / 5, time_limit, |sim| {
         if known_at.is_none() && known(sim) {
             known_at = Some(sim.now());
         }
@@ -108,10 +108,10 @@ pub(super) fn merge(args: &Args, report: &mut Report) -> Result<()> {
     } else {
         &[(20, 300), (100, 300), (1_000, 800)]
     };
-    for (size, patience) in sizes {
+    for (size, time_limit) in sizes {
         let case = format!("merge after 120 s, N={size}");
-        let mine = halves::<Ours>(*size, secs(*patience), args.seed)?;
-        let reference = halves::<Theirs>(*size, secs(*patience), args.seed)?;
+        let mine = halves::<Ours>(*size, secs(*time_limit), args.seed)?;
+        let reference = halves::<Theirs>(*size, secs(*time_limit), args.seed)?;
         let name = Theirs::NAME;
         report.add(
             case.as_str(),
@@ -128,13 +128,13 @@ pub(super) fn merge(args: &Args, report: &mut Report) -> Result<()> {
 }
 
 /// Duration of the merge, and numbers of renewed identities and of evicted live members.
-fn halves<C: Protocol>(size: u32, patience: Duration, seed: u64) -> Result<(f64, f64, f64)> {
+fn halves<C: Protocol>(size: u32, time_limit: Duration, seed: u64) -> Result<(f64, f64, f64)> {
     let mut sim = cluster::<C>(size, seed)?;
     sim.split(|host| host % 2);
     sim.run(secs(120));
     sim.news.clear();
     sim.merge();
-    let took = sim.run_until(STEP * 4, patience, all_consider_alive);
+    let took = sim.run_until(STEP * 4, time_limit, all_consider_alive);
     let count = |verdict| sim.news.iter().filter(|news| news.verdict == verdict).count() as f64;
     Ok((or_never(took), count(Verdict::Renewed), count(Verdict::Dead)))
 }

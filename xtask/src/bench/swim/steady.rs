@@ -22,7 +22,7 @@ const SAME_EVICTION: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 struct Steady {
     node_hours: f64,
-    doubts: f64,
+    suspicions: f64,
     evictions: f64,
     renewals: f64,
     load: Load,
@@ -63,7 +63,7 @@ pub(super) fn measure(args: &Args, report: &mut Report) -> Result<()> {
                 &[(name, pick(&reference))],
             );
         };
-        add("suspicions", "/node-h", |s| s.doubts / s.node_hours);
+        add("suspicions", "/node-h", |s| s.suspicions / s.node_hours);
         add("evictions", "/node-h", |s| s.evictions / s.node_hours);
         add("renewals", "/node-h", |s| s.renewals / s.node_hours);
         add("datagrams", "/node-s", |s| {
@@ -90,7 +90,7 @@ fn stay<C: Protocol>(size: u32, loss: u64, seconds: u64, seed: u64) -> Result<St
     let node_seconds = f64::from(size) * seconds as f64;
     Ok(Steady {
         node_hours: node_seconds / 3_600.0,
-        doubts: first_of_each(&sim, Verdict::Doubted) as f64,
+        suspicions: first_of_each(&sim, Verdict::Doubted) as f64,
         evictions: first_of_each(&sim, Verdict::Dead) as f64,
         renewals: count(Verdict::Renewed),
         load: sim.load,

@@ -66,7 +66,7 @@ impl Mixed {
         for id in self.harness.ids() {
             self.verify(id).await?;
         }
-        patiently(async || Ok(self.client(WRITER)?.transfer_leader(WRITER).await?)).await?;
+        with_retries(async || Ok(self.client(WRITER)?.transfer_leader(WRITER).await?)).await?;
         self.harness.node_mut(RECEIVER)?.kill()?;
         let sent = self.write_until_purged().await?;
         self.harness.node_mut(WRITER)?.kill()?;
@@ -86,7 +86,7 @@ impl Mixed {
             let key = format!("key-{}", write % KEYS);
             let words = std::iter::repeat_with(|| self.random.below(u64::MAX).to_le_bytes());
             let value: Bytes = words.flatten().take(VALUE_BYTES).collect();
-            patiently(async || Ok(self.client(WRITER)?.put(&key, value.clone()).await?)).await?;
+            with_retries(async || Ok(self.client(WRITER)?.put(&key, value.clone()).await?)).await?;
             self.values.insert(key, value);
             let missed = *first.get_or_insert(self.client(WRITER)?.status().await?.commit_index);
             let mut newer = self.snapshots(SENDER)?;
@@ -100,9 +100,9 @@ impl Mixed {
 
     /// Waits until a node is ready, and has the acknowledged values in its own state.
     async fn verify(&self, id: NodeId) -> Result<()> {
-        patiently(async || self.harness.wait_ready(&[id], Duration::ZERO).await).await?;
+        with_retries(async || self.harness.wait_ready(&[id], Duration::ZERO).await).await?;
         for (key, value) in &self.values {
-            patiently(async || {
+            with_retries(async || {
                 let found = self.client(id)?.get(key, ReadLevel::Stale).await?;
                 ensure!(
                     found.is_some_and(|found| found.value == value),
@@ -131,7 +131,7 @@ impl Mixed {
 }
 
 /// Repeats `attempt` until it succeeds, or the time is up.
-async fn patiently<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+async fn with_retries<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + LIMIT;
     loop {
         match attempt().await {

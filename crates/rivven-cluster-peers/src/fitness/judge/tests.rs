@@ -85,17 +85,17 @@ fn check(nodes: &[Node], ms: u64, expected: &[Fitness]) {
 }
 
 #[test]
-fn a_node_without_renewals_is_doubtful_after_a_lease_and_unfit_after_one_and_a_half() {
+fn a_node_without_renewals_is_suspect_after_a_lease_and_unfit_after_one_and_a_half() {
     for sick in [Silent, Lapsed] {
         check(&[Well, sick, Well], 1_200, &[Fit, Fit, Fit]);
-        check(&[Well, sick, Well], 1_800, &[Fit, Doubtful, Fit]);
+        check(&[Well, sick, Well], 1_800, &[Fit, Suspect, Fit]);
         check(&[Well, sick, Well], 1_900, &[Fit, LeaseLapsed, Fit]);
     }
     check(&[Well, Silent, Lapsed], 1_900, &[Fit, LeaseLapsed, LeaseLapsed]);
 }
 
 #[test]
-fn only_a_node_without_a_sign_of_trouble_is_asked_less_often() {
+fn only_a_node_without_a_sign_of_failure_is_asked_less_often() {
     for (node, ms, can_wait) in [
         (Well, 1_000, true),
         (Silent, 300, false),
@@ -110,7 +110,7 @@ fn only_a_node_without_a_sign_of_trouble_is_asked_less_often() {
 #[test]
 fn a_lapse_that_the_controller_or_most_voters_share_counts_against_nobody() {
     check(&[Lapsed, Lapsed, Silent], 9_000, &[Unknown, Unknown, Unknown]);
-    check(&[Well, Lapsed, Lapsed], 9_000, &[Fit, Doubtful, Doubtful]);
+    check(&[Well, Lapsed, Lapsed], 9_000, &[Fit, Suspect, Suspect]);
 }
 
 #[test]
@@ -130,9 +130,9 @@ fn no_other_controller_is_sought_for_a_node_that_catches_up() {
 #[test]
 fn a_disk_counts_against_its_node_only_if_those_of_most_voters_are_much_faster() {
     check(&[Well, Hung, Well], 700, &[Fit, Fit, Fit]);
-    check(&[Well, Hung, Well], 1_400, &[Fit, Doubtful, Fit]);
+    check(&[Well, Hung, Well], 1_400, &[Fit, Suspect, Fit]);
     check(&[Well, Hung, Well], 1_500, &[Fit, DiskHung, Fit]);
-    check(&[Well, Slow(2_000), Well], 4_100, &[Fit, Doubtful, Fit]);
+    check(&[Well, Slow(2_000), Well], 4_100, &[Fit, Suspect, Fit]);
     check(
         &[Hung, Well, Hung, Well, Well],
         1_500,

@@ -14,7 +14,7 @@ use rivven_cluster::{
 use tempfile::TempDir;
 
 /// Maximum wait for any condition; typically a second or two.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Directories and addresses of the nodes 1 to `n`.
 pub(crate) struct Nodes {
@@ -112,7 +112,7 @@ impl Nodes {
 /// Waits until every node is ready.
 pub(crate) async fn ready(nodes: &[Cluster]) {
     for node in nodes {
-        if let Err(error) = node.wait_ready(PATIENCE).await {
+        if let Err(error) = node.wait_ready(TIMEOUT).await {
             panic!("node {}: {error}\n{:?}", node.node_id(), node.status());
         }
     }
@@ -120,7 +120,7 @@ pub(crate) async fn ready(nodes: &[Cluster]) {
 
 /// Waits until `holds` returns `true`; panics with `what` and the status of every node after the timeout.
 pub(crate) async fn eventually(nodes: &[Cluster], what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !holds() {
         if tokio::time::Instant::now() >= deadline {
             for node in nodes {

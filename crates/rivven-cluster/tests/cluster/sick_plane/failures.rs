@@ -140,9 +140,7 @@ async fn the_last_copy_leads_again_after_a_panic_and_a_close_is_repeated() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(crate::common::PATIENCE, named)
-        .await
-        .unwrap();
+    tokio::time::timeout(crate::common::TIMEOUT, named).await.unwrap();
     plane.disk().faults.remove("lead");
     group.served(1).await;
     node.partitions().delete_topic("t").await.unwrap();

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Time after which a request is sent again, and after which it fails.
-const PATIENCE: u64 = 4 * TICK;
+const RESEND_INTERVAL: u64 = 4 * TICK;
 const TIMEOUT: u64 = SESSION;
 
 pub(super) struct Process {
@@ -133,7 +133,7 @@ impl World {
             }
             // Further attempts do not wait at the coordinator.
             Some((request, sent))
-                if (self.now - sent).is_multiple_of(PATIENCE) && process.cut_until <= self.now =>
+                if (self.now - sent).is_multiple_of(RESEND_INTERVAL) && process.cut_until <= self.now =>
             {
                 let mut request = request.clone();
                 let call = (index, process.calls);

@@ -39,10 +39,10 @@ const APPEND_OVERHEAD: usize = 512;
 pub(super) const LARGE_APPEND_BYTES: usize = 4 << 10;
 
 /// Time for which a batch waits for the earlier ones of its producer to arrive.
-const REORDER_PATIENCE: Duration = Duration::from_millis(500);
+const REORDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Shortest time for which the first result of a call with many appends waits for the others.
-const GATHER_PATIENCE: Duration = Duration::from_millis(250);
+const MIN_GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Appends side by side. A partition that is much slower than the others does not delay their results.
 pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) -> Vec<Gathered> {
@@ -63,7 +63,7 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
     });
     let mut appends: FuturesUnordered<_> = appends.collect();
     appends.next().await;
-    let _ = timeout(GATHER_PATIENCE.max(2 * began.elapsed()), appends.count()).await;
+    let _ = timeout(MIN_GATHER_TIMEOUT.max(2 * began.elapsed()), appends.count()).await;
     results
 }
 
@@ -127,7 +127,7 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
             Call::Shared => None,
         },
     };
-    let waits_until = Instant::now() + REORDER_PATIENCE;
+    let waits_until = Instant::now() + REORDER_TIMEOUT;
     let mut arrival = node.arrivals.add(led.replica.key, sequence);
     loop {
         arrival.wait_for_earlier().await;
@@ -148,7 +148,7 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
             Attempt::OutOfSequence { expected: 0, .. } if call == Call::Shared => {
                 return Err(Refusal::OutOfSequence { expected: 0 }.into());
             }
-            // The batch has overtaken another. It waits without a turn, because the other one needs that.
+            // The batch has overtaken another. It waits without a permit, because the other one needs that.
             Attempt::OutOfSequence { mut written, .. } => {
                 arrival = node.arrivals.add(led.replica.key, sequence);
                 let _ = timeout_at(waits_until, written.changed()).await;

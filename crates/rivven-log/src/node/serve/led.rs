@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
-pub(super) const NEW_LEADER_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// End of a call without its result.
 pub(super) enum Stop {
@@ -110,7 +110,7 @@ impl Led {
     pub(super) async fn confirm(&self) -> Result<(), Lapsed> {
         match self.lead.check() {
             Err(Lapsed::NotOpen | Lapsed::Unconfirmed) => {
-                let ready = timeout(NEW_LEADER_PATIENCE, self.lead.ready()).await;
+                let ready = timeout(NEW_LEADER_TIMEOUT, self.lead.ready()).await;
                 ready.unwrap_or(Err(Lapsed::Unconfirmed)).map(drop)
             }
             checked => checked.map(drop),

@@ -9,7 +9,7 @@ use futures_util::{
 use rivven_cluster::{Lapsed, transport::admission::idle};
 use tokio::time::timeout;
 
-use super::led::{Led, NEW_LEADER_PATIENCE, Stop};
+use super::led::{Led, NEW_LEADER_TIMEOUT, Stop};
 use crate::{
     Batch,
     error::Refusal,
@@ -25,7 +25,7 @@ use crate::{
 const MIN_SHARE_BYTES: usize = 32 << 10;
 
 /// Time after which such a call leaves a partition to a call of its own.
-const READ_PATIENCE: Duration = Duration::from_secs(1);
+const SHARED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until any of the partitions has news, and reads those that have.
 pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
@@ -98,7 +98,7 @@ async fn beyond(led: &mut Led, offset: u64) {
 
 async fn read_part(node: Arc<Node>, index: u32, request: Option<ReadRequest>) -> (u32, Option<ReadResponse>) {
     let response = async {
-        timeout(READ_PATIENCE, Box::pin(read(&node, request?)))
+        timeout(SHARED_READ_TIMEOUT, Box::pin(read(&node, request?)))
             .await
             .ok()?
             .ok()
@@ -114,7 +114,7 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     if offset >= watermark.offset {
         led.confirm().await?;
         let current = timeout(
-            NEW_LEADER_PATIENCE,
+            NEW_LEADER_TIMEOUT,
             led.until(|known| known.is_current || offset < known.offset),
         );
         watermark = current.await.map_err(|_| Lapsed::Unconfirmed)??;

@@ -88,7 +88,7 @@ impl List {
     }
 }
 
-/// The end has a checksum, because a wrong one would put all replicas in doubt.
+/// The end has a checksum, because a wrong one would make all replicas suspect a loss of records.
 fn line(name: Name, end: u64) -> String {
     let text = format!("{name} {:08x}", end.min(u32::MAX.into()));
     format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))

@@ -203,7 +203,7 @@ fn a_file_that_is_emptied_under_a_running_store_costs_no_batch() {
 }
 
 #[test]
-fn a_damaged_end_in_the_list_puts_no_replica_in_doubt() {
+fn a_damaged_end_in_the_list_makes_no_replica_suspect_a_loss() {
     for at in 46..63 {
         let disk = SimulatedFiles::mount(0);
         write_rounds(&mut open_all(&SegmentStore::open(disk.path()).unwrap(), 2), 0..3);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Question, Routes, question::Asked, turns::Dial};
+use super::{Question, Routes, dial_backoff::Dial, question::Asked};
 
 /// Number of members asked in one round, besides the leaders that they name.
 const ASKED_PER_ROUND: usize = 8;
@@ -20,13 +20,13 @@ impl Routes {
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Question> {
         let pause = pause.max(self.min_pause());
-        let patience = self.patience();
+        let silence_timeout = self.silence_timeout();
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
-        // Members with trouble come last, and take turns.
+        // Members that have failed come last, the least recently asked first.
         order.sort_by_key(|(_, member)| {
-            (member.trouble().is_some() || member.is_silent(now, patience)).then_some(member.asked)
+            (member.failure().is_some() || member.is_silent(now, silence_timeout)).then_some(member.asked)
         });
         let chosen = order.into_iter().take(ASKED_PER_ROUND);
         let chosen: Vec<_> = chosen.map(|(node, member)| (*node, member.named())).collect();
@@ -45,9 +45,9 @@ impl Routes {
             let Some(member) = self.members.get(&leader) else {
                 continue;
             };
-            let is_silent = member.is_silent(now, patience);
-            // The first attempt continues the turn that has found the leader.
-            if may_ask(self, leader) || (member.trouble().is_none() && self.turns.had_one()) {
+            let is_silent = member.is_silent(now, silence_timeout);
+            // The first call belongs to the dial attempt that has found the leader.
+            if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }
             if is_silent {

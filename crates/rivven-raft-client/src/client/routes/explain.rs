@@ -9,9 +9,9 @@ const MAX_EXPLAINED: usize = 5;
 
 impl Routes {
     /// Reason why `node` receives no changes, or cannot be used.
-    pub(crate) fn trouble(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn failure(&self, node: NodeId) -> Option<String> {
         match self.members.get(&node) {
-            Some(member) => member.trouble().map(str::to_owned),
+            Some(member) => member.failure().map(str::to_owned),
             None => Some(format!("node {node} is no longer a member")),
         }
     }

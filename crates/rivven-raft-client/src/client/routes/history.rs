@@ -62,7 +62,7 @@ impl Routes {
         self.members.values().find_map(|member| {
             let recovered = member.is_abandoned.then_some(CLUSTER_RECOVERED);
             let code = recovered.or(member.is_foreign.then_some(OTHER_FOUNDING))?;
-            Some(Refusal::new(code, member.trouble()?))
+            Some(Refusal::new(code, member.failure()?))
         })
     }
 }

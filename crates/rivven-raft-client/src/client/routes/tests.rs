@@ -46,29 +46,29 @@ fn a_large_cluster_is_known_whole_and_asked_in_part() {
     routes.answered(2, names(Some(250), 300), ms(0), now);
     assert_eq!(routes.due(now), [Question::Leader(250)]);
     // Silent members make room for others, and the follower of a silent leader is asked to relay.
-    let later = routes.due(now + PATIENCE);
+    let later = routes.due(now + SILENCE_TIMEOUT);
     assert!(
         later.contains(&Question::Relay(2)) && later.contains(&Question::Leader(9)),
         "{later:?}"
     );
-    routes.answered(250, names(Some(250), 260), ms(0), now + PATIENCE);
+    routes.answered(250, names(Some(250), 260), ms(0), now + SILENCE_TIMEOUT);
     assert_eq!(routes.route(), Some(Route::to(250)));
     assert!(!routes.knows(300), "the leader knows who was removed");
 }
 
 #[test]
-fn the_more_clients_a_leader_has_the_later_each_doubts_it() {
-    for (queue, patience) in [(0, 25), (256, 153), (2_000, 1_025)] {
+fn the_more_clients_a_leader_has_the_later_each_checks_it() {
+    for (queue, check_delay) in [(0, 25), (256, 153), (2_000, 1_025)] {
         let mut routes = Routes::new(&[], 7);
         let now = Instant::now();
         routes.answered(1, names(Some(1), 3), ms(0), now);
         routes.expect_queue(ms(queue));
-        let due = now + ms(patience);
+        let due = now + ms(check_delay);
         assert_eq!(routes.due(due - MIN_PAUSE), []);
         assert_eq!(routes.due(due), [Question::StillLeads(1)]);
-        assert_eq!(routes.due(due + ms(patience) - MIN_PAUSE), []);
-        let others =
-            (0..=queue / 10).flat_map(|step| routes.due(due + ms(patience + step * 10 + step.min(1) * 10)));
+        assert_eq!(routes.due(due + ms(check_delay) - MIN_PAUSE), []);
+        let others = (0..=queue / 10)
+            .flat_map(|step| routes.due(due + ms(check_delay + step * 10 + step.min(1) * 10)));
         assert!(
             others.collect::<Vec<_>>().contains(&Question::Leader(2)),
             "{queue}"
@@ -104,7 +104,7 @@ fn a_crowd_without_a_leader_dials_a_few_members_at_a_time_and_still_tries_every_
         let mut all = [1, 2, 3].map(Question::Leader).into_iter().chain([seed]);
         assert!(all.all(|question| asked.contains(&question)), "{asked:?}");
     }
-    // Without turns, each of them dials twelve times a second.
+    // Without the backoff, each of them dials twelve times a second.
     assert!(
         dials.iter().all(|count| *count <= 200) && dials[10..].iter().all(|count| *count <= 60),
         "{dials:?}"
@@ -120,8 +120,12 @@ fn a_name_whose_first_node_is_of_no_use_is_asked_at_all_its_addresses() {
     routes.seed_answered(&addr(1), &Ok(vec![1]), now);
     assert_eq!(routes.due(now), [Question::Leader(1)]);
     routes.answered(1, names(None, 0), ms(0), now);
-    assert!(routes.due(now + PATIENCE).contains(&seed(true)));
-    assert_eq!(routes.pick(Need::Member, now + PATIENCE), None, "it has no state");
+    assert!(routes.due(now + SILENCE_TIMEOUT).contains(&seed(true)));
+    assert_eq!(
+        routes.pick(Need::Member, now + SILENCE_TIMEOUT),
+        None,
+        "it has no state"
+    );
 }
 
 #[test]
@@ -135,10 +139,14 @@ fn a_member_without_a_leader_serves_stale_reads_and_no_watch() {
         [Need::Leader, Need::Changes, Need::Member].map(|need| routes.pick(need, at).map(|route| route.node))
     };
     assert_eq!(picked(&routes, now), [None; 3], "the leader may still answer");
-    assert_eq!(picked(&routes, now + PATIENCE), [None; 3], "so may a follower");
-    assert_eq!(picked(&routes, now + 2 * PATIENCE), [None, None, Some(1)]);
+    assert_eq!(
+        picked(&routes, now + SILENCE_TIMEOUT),
+        [None; 3],
+        "so may a follower"
+    );
+    assert_eq!(picked(&routes, now + 2 * SILENCE_TIMEOUT), [None, None, Some(1)]);
     routes.answered(3, names(Some(2), 3), ms(0), now);
-    assert_eq!(picked(&routes, now + PATIENCE), [None, Some(3), Some(3)]);
+    assert_eq!(picked(&routes, now + SILENCE_TIMEOUT), [None, Some(3), Some(3)]);
     let causes = "node 1 knows no leader, node 2 does not answer, node 3 follows node 2";
     assert_eq!(routes.explain(), causes);
 }
@@ -166,7 +174,7 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
     }
     routes.due(now);
     routes.answered(1, leads(1, 0), ms(0), now);
-    assert_eq!(routes.pick(Need::Member, now + 2 * PATIENCE), None);
+    assert_eq!(routes.pick(Need::Member, now + 2 * SILENCE_TIMEOUT), None);
     assert!(
         routes
             .abandonment()
@@ -183,7 +191,7 @@ fn a_client_follows_a_recovery_and_never_goes_back() {
 }
 
 #[test]
-fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_leader_in_its_turn() {
+fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_leader_after_its_backoff() {
     let mut routes = Routes::new(&[], 7);
     let now = Instant::now();
     routes.answered(1, names(Some(1), 3), ms(0), now);

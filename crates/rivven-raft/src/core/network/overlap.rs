@@ -50,7 +50,7 @@ pub(super) async fn trim<F: Future<Output = Appended>>(
         (_, true, false) => (1, all),
         (_, false, false) => (0, 1),
     };
-    let is_large = |doubtful: &[_]| bytes_of(doubtful) > SMALL_APPEND_BYTES;
+    let is_large = |unsettled: &[_]| bytes_of(unsettled) > SMALL_APPEND_BYTES;
     while held + 1 < lacked && request.entries.get(held..lacked).is_some_and(is_large) {
         let middle = held.midpoint(lacked);
         if has(middle).await? {

@@ -8,7 +8,7 @@ use rivven_types::NodeId;
 use tokio::time::timeout;
 
 /// Time without an answer after which the next contact is asked too.
-const PATIENCE: Duration = Duration::from_secs(1);
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Asks the `contacts` of one group in order. Returns the first that admits or refuses, or else the last that fails,
 /// with its answer; `None` without contacts.
@@ -24,7 +24,7 @@ pub async fn ask_in_turn<F: Future<Output = Result<(), MemberError>>>(
             let answer = ask(contact);
             asked.push(async move { (contact, answer.await) });
         }
-        match timeout(PATIENCE, asked.next()).await {
+        match timeout(HEDGE_DELAY, asked.next()).await {
             // A refusal comes from replicated state, so other members would refuse as well.
             Ok(Some(answer @ (_, Ok(()) | Err(MemberError::Refused(_))))) => return Some(answer),
             Ok(Some(failed)) => last = Some(failed),

@@ -7,7 +7,7 @@ use rivven_transport_rpc::{MemoryNetwork, Router, TaskGroup};
 use super::{super::peers, *};
 
 /// Lets member 2 of three advertise an address with a closed port. Returns whether member 1 suspects it.
-async fn is_doubted_although_it_lives(streams: bool, limit: Duration) -> bool {
+async fn is_suspected_although_it_lives(streams: bool, limit: Duration) -> bool {
     let key = GossipKey::from_bytes([3; 32]);
     let network = MemoryNetwork::new();
     let mut nodes: Vec<SwimNode> = Vec::new();
@@ -29,25 +29,25 @@ async fn is_doubted_although_it_lives(streams: bool, limit: Duration) -> bool {
         nodes.push(builder.start().await.unwrap());
     }
     let mut events = nodes[0].events();
-    let doubt = async {
+    let suspicion = async {
         while let Some(event) = events.next().await {
             if matches!(event, MemberEvent::Suspect(view) if view.node == 2) {
                 return;
             }
         }
     };
-    let doubted = tokio::time::timeout(limit, doubt).await.is_ok();
-    assert!(doubted || sees(&nodes[0], 2, MemberState::Alive));
+    let suspected = tokio::time::timeout(limit, suspicion).await.is_ok();
+    assert!(suspected || sees(&nodes[0], 2, MemberState::Alive));
     for node in nodes {
         node.shutdown().await;
     }
-    doubted
+    suspected
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_datagrams_do_not_reach_lives_by_its_streams() {
-    assert!(is_doubted_although_it_lives(false, TIMEOUT).await);
-    assert!(!is_doubted_although_it_lives(true, Duration::from_secs(4)).await);
+    assert!(is_suspected_although_it_lives(false, TIMEOUT).await);
+    assert!(!is_suspected_although_it_lives(true, Duration::from_secs(4)).await);
 }
 
 #[tokio::test]

@@ -106,7 +106,7 @@ fn chaos(seed: u64) {
 }
 
 #[test]
-fn after_any_trouble_views_become_one() {
+fn after_any_faults_views_become_one() {
     for seed in 0..rounds(4, 12) as u64 {
         chaos(seed);
     }

@@ -5,7 +5,7 @@ use std::println;
 use super::*;
 use crate::MemberEvent;
 
-fn doubts(verdict: Verdict) -> bool {
+fn is_suspect_or_dead(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Doubted | Verdict::Dead)
 }
 
@@ -152,7 +152,7 @@ fn who_leaves_is_not_suspected() {
         cluster.run(secs(30));
         assert!(cluster.all_see(count, MemberState::Left));
         assert_eq!(
-            cluster.count(|verdict, _| doubts(verdict)),
+            cluster.count(|verdict, _| is_suspect_or_dead(verdict)),
             0,
             "{:?}",
             cluster.news

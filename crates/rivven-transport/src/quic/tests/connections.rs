@@ -103,12 +103,12 @@ async fn a_shutdown_under_load_leaves_no_call_with_an_unknown_outcome() {
                 loop {
                     number += 1;
                     // Calls after the shutdown cannot succeed, so they use a short timeout.
-                    let patience = if leaving.load(Ordering::SeqCst) {
+                    let time_limit = if leaving.load(Ordering::SeqCst) {
                         1_000
                     } else {
                         10_000
                     };
-                    match one.node.call::<Mark>(2, &number, ctx(patience)).await {
+                    match one.node.call::<Mark>(2, &number, ctx(time_limit)).await {
                         Ok(_) => {}
                         Err(error) => return (number, error),
                     }

@@ -40,13 +40,13 @@ async fn discovery_and_calls_try_every_address_of_a_name() {
     let addr = named("two.example", &two);
     let three = start_by(&ca, 3, addresses(&known));
     three.set_address(2, addr.clone());
-    let (patient, hurried, called) = tokio::join!(
+    let (unhurried, hurried, called) = tokio::join!(
         one.discover(addr.clone(), ctx(10_000)),
         // The last address is also reached if less time than for a full attempt is left.
         one.discover(addr, ctx(1_200)),
         echo(&three, 2, ctx(30_000)),
     );
-    assert_eq!((patient.unwrap().node, hurried.unwrap().node), (2, 2));
+    assert_eq!((unhurried.unwrap().node, hurried.unwrap().node), (2, 2));
     assert_eq!(called.unwrap().0, 3);
 }
 

@@ -128,7 +128,7 @@ impl World {
                     let _ = self.state.apply(generation, command);
                 }
             }
-            22 if self.chance.below(3) == 0 => self.trouble(node),
+            22 if self.chance.below(3) == 0 => self.restart_or_drain(node),
             23..26 => self.choose_lease(),
             26 => self.configure_lease(),
             27 => self.report(),
@@ -214,7 +214,7 @@ impl World {
     }
 
     /// Restarts or drains a process.
-    fn trouble(&mut self, node: NodeId) {
+    fn restart_or_drain(&mut self, node: NodeId) {
         let generation = self.state.generation() + 1;
         let boot = start(&self.state, node).boot_epoch.0;
         if self.chance.below(4) > 0 {

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 use super::question::Asked;
 
 /// Shortest time without an answer after which the leader is asked, in addition to two round trips.
-const MIN_DOUBT: Duration = Duration::from_millis(25);
+const MIN_CHECK_DELAY: Duration = Duration::from_millis(25);
 
 /// Longest such time.
-const MAX_DOUBT: Duration = Duration::from_secs(2);
+const MAX_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Latest signs of life of the leader in use.
 #[derive(Debug, Default)]
-pub(super) struct Doubt {
+pub(super) struct LeaderCheck {
     /// Twice the time of recent answers.
     expected: Duration,
     answered: Option<Instant>,
@@ -34,10 +34,10 @@ pub(super) enum Due {
     AskOthers { pause: Duration },
 }
 
-impl Doubt {
+impl LeaderCheck {
     /// Records an answer that only a leader gives.
     pub(super) fn served(&mut self, took: Duration, now: Instant) {
-        self.expected = (2 * took).max(self.expected / 2).min(MAX_DOUBT);
+        self.expected = (2 * took).max(self.expected / 2).min(MAX_CHECK_DELAY);
         (self.answered, self.silent_since) = (Some(now), None);
     }
 
@@ -56,23 +56,23 @@ impl Doubt {
     }
 
     /// Time that the leader has for an answer, of which `slack` is for the path and for other clients.
-    pub(super) fn patience(&self, slack: Duration) -> Duration {
+    pub(super) fn answer_timeout(&self, slack: Duration) -> Duration {
         self.pause() + slack
     }
 
     pub(super) fn due(&self, slack: Duration, now: Instant) -> Due {
         let since = self.silent_since.or(self.answered);
-        let until = since.map_or(now, |since| since + self.patience(slack));
+        let until = since.map_or(now, |since| since + self.answer_timeout(slack));
         match self.silent_since {
             _ if now < until => Due::Nothing { until },
             None => Due::AskLeader,
             Some(since) => Due::AskOthers {
-                pause: ((now - since) / 16).clamp(self.pause(), MAX_DOUBT),
+                pause: ((now - since) / 16).clamp(self.pause(), MAX_CHECK_DELAY),
             },
         }
     }
 
     fn pause(&self) -> Duration {
-        self.expected.clamp(MIN_DOUBT, MAX_DOUBT)
+        self.expected.clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY)
     }
 }

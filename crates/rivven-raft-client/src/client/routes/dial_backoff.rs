@@ -1,4 +1,4 @@
-//! [`Turns`]: spreads the handshakes of a crowd of clients that have lost their leader at the same time.
+//! [`DialBackoff`]: spreads the handshakes of a crowd of clients that have lost their leader at the same time.
 //!
 //! If each dialled all members at once, most handshakes would time out after their work was done, and begin again.
 
@@ -10,17 +10,17 @@ use tokio::time::Instant;
 /// Number of times that the bound of the pause doubles, from the queue of the last leader.
 const MAX_DOUBLINGS: u32 = 3;
 
-/// Longest pause between two turns.
+/// Longest pause between two attempts.
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 
-/// Number of turns of which one goes to the seeds.
+/// Number of attempts of which one goes to the seeds.
 const SEEDS_EVERY: u32 = 4;
 
 /// Times at which a client may dial, each after a random pause whose bound doubles.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct DialBackoff {
     random: SplitMix64,
-    /// Number of the next turn, and its time.
+    /// Number of the next attempt, and its time.
     next: Option<(u32, Instant)>,
 }
 
@@ -35,7 +35,7 @@ pub(super) enum Dial {
 }
 
 impl Dial {
-    /// Whether a member may be dialled, which uses up a turn.
+    /// Whether a member may be dialled, which uses up the attempt.
     pub(super) fn take_member(&mut self) -> bool {
         let may = matches!(self, Self::OneMember | Self::All);
         if *self == Self::OneMember {
@@ -45,13 +45,13 @@ impl Dial {
     }
 }
 
-impl Default for Turns {
+impl Default for DialBackoff {
     fn default() -> Self {
         Self::new(0)
     }
 }
 
-impl Turns {
+impl DialBackoff {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             random: SplitMix64::new(seed, 0),
@@ -59,7 +59,7 @@ impl Turns {
         }
     }
 
-    /// Takes the turn that is due, for a client of a leader with this `queue`.
+    /// Takes the attempt that is due, for a client of a leader with this `queue`.
     pub(super) fn take(&mut self, queue: Duration, now: Instant) -> Dial {
         if queue.is_zero() {
             return Dial::All;
@@ -75,8 +75,8 @@ impl Turns {
         dial
     }
 
-    /// Whether a turn was taken since a leader last answered.
-    pub(super) fn had_one(&self) -> bool {
+    /// Whether an attempt was made since a leader last answered.
+    pub(super) fn has_dialled(&self) -> bool {
         self.next.is_some_and(|(number, _)| number > 0)
     }
 
