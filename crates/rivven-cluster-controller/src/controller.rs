@@ -314,8 +314,13 @@ impl Controller<'_> {
             if id == local {
                 return (id, Liveness::Alive);
             }
-            let duty = (node.status, state.map().leaders_of(id) > 0);
-            (id, self.peers.report(id).service(start, duty, grace_over))
+            let leads = state.map().leaders_of(id) > 0;
+            (
+                id,
+                self.peers
+                    .report(id)
+                    .service(start, node.status, leads, grace_over),
+            )
         });
         let mut seen: BTreeMap<NodeId, Liveness> = seen.collect();
         // After a recovery the map may know only data directories that were given up.

@@ -1,7 +1,4 @@
 //! [`LinkWatch`]: decides when a node measures its link, and what the result means. Pure.
-//!
-//! Traffic shows only that a link is full, not whether that of another node would carry more. So a node with much
-//! traffic and a symptom measures its own link, and if that is full, asks the other voters to measure theirs.
 
 pub(crate) mod measure;
 mod stalls;
@@ -26,8 +23,8 @@ const FULL: u64 = 3;
 /// Pause before the measurement that confirms a low rate, or repeats a failed one. It ends before the next observation.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
-/// Failed measurements in a row that are repeated so soon. The first ones often fail, because a link that has just become
-/// slow loses many packets. Those of a distant node always do.
+/// Number of failed measurements in a row that are repeated after [`CONFIRM_PAUSE`]. The first ones often fail, because a
+/// link that has just become slow loses many packets. The number is limited, because those of a distant node always fail.
 const RETRIES: u32 = 6;
 
 /// Pause between the measurements of a slow link.
@@ -44,37 +41,83 @@ const USUAL_MEMORY: Duration = Duration::from_secs(10);
 const MEMORY: Duration = Duration::from_secs(60);
 
 /// State of the measurements of one node.
+///
+/// # Terms
+///
+/// - A *symptom* is a queue on the path to a quorum, a slow write, or a late renewal of the lease.
+/// - A link is *full* if its measured rate is below [`MAX_RATE`], and at most [`FULL`] times its traffic.
+/// - The *usual* rate is one that most voters reach when they measure their own links.
+/// - A rate is *low* if the usual rate is [`FASTER`] times as high.
+///
+/// # Rule
+///
+/// A node measures its link after two observations in a row with a symptom and at least [`MIN_TRAFFIC`]. If the link is
+/// full, the node also asks the other voters for the usual rate.
+///
+/// | Low rates in a row | [`Speed`] | Next measurement |
+/// |---|---|---|
+/// | none | `Normal` | while the symptom lasts, after a pause that doubles up to [`MAX_PAUSE`] |
+/// | one | `Suspect` | after [`CONFIRM_PAUSE`] |
+/// | two or more | `Slow` | every [`WATCH_PAUSE`], even without a symptom |
+///
+/// A link stays slow until it reaches more than half of the usual rate, or has not been full for [`MEMORY`].
+///
+/// # Reasons
+///
+/// Traffic shows only that a link is full, not whether the link of another node would carry more. A measurement shows
+/// that, but takes bandwidth from the traffic, so a healthy node makes none. A slow node loses its leaders and with them
+/// its symptoms, so the finding must outlast the symptoms.
 #[derive(Debug)]
 pub(crate) struct LinkWatch {
     /// Bytes per second that the node sends and receives: a peak that decays, since large messages come in bursts.
     traffic: u64,
+    /// Value of `traffic` at the last measurement.
+    measured_traffic: u64,
     /// Number of observations in a row with traffic and a symptom.
     symptoms: u32,
-    /// Last measurement if the link was full or slow, with the traffic at that time.
-    found: Option<Bandwidth>,
-    traffic_then: u64,
+    /// Whether the last observation has found a queue.
     has_queue: bool,
-    /// Number of measurements in a row that were much lower than those of the others.
-    lows: u32,
+    /// Last measurement, if the link was full or its rate was low.
+    found: Option<Bandwidth>,
+    speed: Speed,
     /// Number of measurements in a row that have failed.
     failures: u32,
+    /// Time of the last measurement that has found the link full.
     was_full: Instant,
-    /// Rate that most voters have reached since this link became slow, and the time of that.
-    usual: Option<(u64, Instant)>,
+    /// Usual rate. It is forgotten once the speed is normal, so that a later fault is not judged by an old figure.
+    usual: Option<UsualRate>,
+    /// Earliest time of the next measurement.
     next: Instant,
     /// Pause after the next measurement that finds no low rate.
     pause: Duration,
+}
+
+/// Conclusion from the latest measurements of the link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Speed {
+    Normal,
+    /// The last rate was low, and awaits a second measurement.
+    Suspect,
+    /// The last two rates were low.
+    Slow,
+}
+
+/// Rate that most voters reach.
+#[derive(Clone, Copy, Debug)]
+struct UsualRate {
+    bytes_per_second: u64,
+    measured: Instant,
 }
 
 impl LinkWatch {
     pub(crate) const fn new(now: Instant) -> Self {
         Self {
             traffic: 0,
+            measured_traffic: 0,
             symptoms: 0,
-            found: None,
-            traffic_then: 0,
             has_queue: false,
-            lows: 0,
+            found: None,
+            speed: Speed::Normal,
             failures: 0,
             was_full: now,
             usual: None,
@@ -86,83 +129,121 @@ impl LinkWatch {
     /// Records the `traffic`, and whether packets wait in a queue or requests are late. Returns whether a measurement is
     /// due.
     pub(crate) fn observe(&mut self, now: Instant, traffic: u64, has_queue: bool, is_late: bool) -> bool {
-        let has_emptied = std::mem::replace(&mut self.has_queue, has_queue) && !has_queue;
+        let has_queue_emptied = self.has_queue && !has_queue;
+        self.has_queue = has_queue;
         self.traffic = traffic.max(self.traffic / 4 * 3);
-        let counts = (has_queue || is_late) && self.traffic >= MIN_TRAFFIC;
-        self.symptoms = if counts {
+        let has_symptom = (has_queue || is_late) && self.traffic >= MIN_TRAFFIC;
+        self.symptoms = if has_symptom {
             self.symptoms.saturating_add(1)
         } else {
             0
         };
-        if self.lows > 0 {
+        if self.speed != Speed::Normal {
             return now >= self.next;
         }
+        // The symptom has ended, so the next one starts from the beginning.
         if self.symptoms == 0 && now >= self.next {
-            (self.found, self.pause, self.failures) = (None, MIN_PAUSE, 0);
+            self.found = None;
+            self.pause = MIN_PAUSE;
+            self.failures = 0;
         }
         // A link that has become slower, or is no longer full, does not wait for the end of a long pause.
-        if self.traffic < self.traffic_then / 2 || (has_emptied && self.found.is_some()) {
-            (self.next, self.pause) = (self.next.min(now + MIN_PAUSE), MIN_PAUSE);
+        if self.traffic < self.measured_traffic / 2 || (has_queue_emptied && self.found.is_some()) {
+            self.next = self.next.min(now + MIN_PAUSE);
+            self.pause = MIN_PAUSE;
         }
         self.symptoms >= 2 && now >= self.next
     }
 
     /// Rate at which a measurement may end, because it has shown that the link is neither full nor slow.
     pub(crate) fn sufficient_rate(&self) -> u64 {
-        match self.lows {
-            0 => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
-            _ => MAX_RATE,
+        match self.speed {
+            Speed::Normal => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
+            Speed::Suspect | Speed::Slow => MAX_RATE,
         }
     }
 
-    /// Whether the rate `own` needs a new measurement of the others.
+    /// Whether the other voters must measure their links before the rate `own` can be judged.
     pub(crate) fn needs_comparison(&self, now: Instant, own: u64) -> bool {
-        self.may_be_limited(own) && self.usual.is_none_or(|(_, at)| now >= at + USUAL_MEMORY)
+        self.may_be_limited(own)
+            && self
+                .usual
+                .is_none_or(|usual| now >= usual.measured + USUAL_MEMORY)
     }
 
     /// Records the rate that most voters reach; `None` if it is unknown, or not much higher.
     pub(crate) fn compared(&mut self, now: Instant, usual: Option<u64>) {
-        self.usual = usual.map(|usual| (usual, now));
+        self.usual = usual.map(|bytes_per_second| UsualRate {
+            bytes_per_second,
+            measured: now,
+        });
     }
 
-    /// Records a measurement of this node's link. A failed one changes no finding.
+    /// Records a measurement of this node's link; `None` if it has failed. A failed one changes no finding.
     pub(crate) fn measured(&mut self, now: Instant, own: Option<u64>) {
-        if let Some(own) = own {
-            self.judge(now, own);
+        match own {
+            Some(own) => {
+                self.failures = 0;
+                self.judge(now, own);
+            }
+            None => self.failures = self.failures.saturating_add(1),
         }
         if now >= self.was_full + MEMORY {
-            (self.found, self.lows) = (None, 0);
+            self.found = None;
+            self.speed = Speed::Normal;
         }
-        self.usual = self.usual.filter(|_| self.lows > 0);
-        self.failures = own.map_or(self.failures.saturating_add(1), |_| 0);
-        let pause;
-        (pause, self.pause) = match (self.lows, self.failures) {
-            (0, 1..=RETRIES) => (CONFIRM_PAUSE, self.pause),
-            (0, _) => (self.pause, MAX_PAUSE.min(self.pause * 2)),
-            (1, ..=RETRIES) => (CONFIRM_PAUSE, MIN_PAUSE),
-            (1, _) => (MIN_PAUSE, MIN_PAUSE),
-            _ => (WATCH_PAUSE, MIN_PAUSE),
-        };
-        (self.next, self.traffic_then) = (now + pause, self.traffic);
+        if self.speed == Speed::Normal {
+            self.usual = None;
+        }
+        self.measured_traffic = self.traffic;
+        self.next = now + self.advance_pause();
+    }
+
+    /// Returns the pause before the next measurement, and prepares the one after it.
+    fn advance_pause(&mut self) -> Duration {
+        if self.speed != Speed::Normal {
+            self.pause = MIN_PAUSE;
+        }
+        match self.speed {
+            Speed::Normal if (1..=RETRIES).contains(&self.failures) => CONFIRM_PAUSE,
+            Speed::Normal => {
+                let pause = self.pause;
+                self.pause = MAX_PAUSE.min(pause * 2);
+                pause
+            }
+            Speed::Suspect if self.failures <= RETRIES => CONFIRM_PAUSE,
+            Speed::Suspect => MIN_PAUSE,
+            Speed::Slow => WATCH_PAUSE,
+        }
     }
 
     fn judge(&mut self, now: Instant, own: u64) {
         let is_full = own < MAX_RATE && self.is_full(own);
-        self.was_full = if is_full { now } else { self.was_full };
-        // Half the factor ends a finding, so that one near the limit does not come and go.
-        let factor = u64::from(if self.lows > 1 { FASTER / 2 } else { FASTER });
-        let usual = self.usual.map(|(usual, _)| usual);
-        let of_others =
-            usual.filter(|usual| self.may_be_limited(own) && own.saturating_mul(factor) <= *usual);
-        self.lows = of_others.map_or(0, |_| self.lows.saturating_add(1));
-        self.found = (is_full || of_others.is_some()).then_some(Bandwidth {
+        if is_full {
+            self.was_full = now;
+        }
+        // Half the factor keeps a finding, so that a link near the threshold does not come and go.
+        let factor = u64::from(match self.speed {
+            Speed::Normal | Speed::Suspect => FASTER,
+            Speed::Slow => FASTER / 2,
+        });
+        let usual = self.usual.map(|usual| usual.bytes_per_second);
+        let is_low =
+            self.may_be_limited(own) && usual.is_some_and(|usual| own.saturating_mul(factor) <= usual);
+        self.speed = match self.speed {
+            _ if !is_low => Speed::Normal,
+            Speed::Normal => Speed::Suspect,
+            Speed::Suspect | Speed::Slow => Speed::Slow,
+        };
+        self.found = (is_full || is_low).then_some(Bandwidth {
             own,
-            of_others: of_others.filter(|_| self.lows > 1),
+            of_others: usual.filter(|_| self.speed == Speed::Slow),
         });
     }
 
-    const fn may_be_limited(&self, own: u64) -> bool {
-        own < MAX_RATE && (self.is_full(own) || self.lows > 0)
+    /// Whether the rate `own` is worth a comparison: the link is full, or its last rate was low.
+    fn may_be_limited(&self, own: u64) -> bool {
+        own < MAX_RATE && (self.is_full(own) || self.speed != Speed::Normal)
     }
 
     /// Last measurement, while the link is full or much slower than those of the others.

@@ -10,7 +10,7 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of samples that are kept.
 const SAMPLES: usize = 15;
 
-/// Number of the latest wake-ups that do not count. Single pauses are no starvation.
+/// Number of the longest wake-up delays that the mean leaves out, because single pauses are no starvation.
 const PAUSES: usize = 2;
 
 /// Mean delay of wake-ups from which a process counts as starved. A busy machine delays them by less.
@@ -20,7 +20,7 @@ pub(crate) const STARVED: Duration = Duration::from_millis(40);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
-    /// Time that a write to the disk has taken at least, in three quarters of the last 3 s.
+    /// Duration of a write to the disk: the lower quartile of the last 3 s.
     pub sync: Duration,
     /// Mean time by which the process has woken up late, or the stall that has made its link look slow.
     pub late: Duration,
@@ -49,7 +49,15 @@ impl Condition {
     }
 }
 
-/// One look of a node at itself.
+/// Last measurement of this node's link.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MeasuredLink {
+    pub(crate) bandwidth: Bandwidth,
+    /// Longest stall of the process, if stalls explain the low rate; otherwise zero.
+    pub(crate) stall: Duration,
+}
+
+/// Delays of this node at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sample {
     /// Latency of the disk.
@@ -78,15 +86,19 @@ impl Default for Samples {
 }
 
 impl Samples {
-    /// Replaces the oldest sample. The disk counts as slow from when three quarters of the samples reach `slow_sync`
-    /// until three quarters do not: one that stalls periodically is fast for the writes that come at the end of a stall.
+    /// Replaces the oldest sample.
+    ///
+    /// The disk counts as slow once three quarters of the samples reach `slow_sync`, and until three quarters do not. The
+    /// two thresholds differ because a disk that stalls periodically is fast for the writes at the end of each stall.
     pub(crate) fn push(&mut self, sample: Sample, slow_sync: Duration) {
         self.all.pop_front();
         self.all.push_back(sample);
         let syncs = self.sorted(|sample| sample.sync);
-        let [low, high] = [SAMPLES / 4, SAMPLES * 3 / 4].map(|at| syncs.clone().nth(at));
-        let latencies = [low, self.slow_disk.and(high)];
-        self.slow_disk = latencies.into_iter().flatten().find(|sync| *sync >= slow_sync);
+        let slow_at = |position| syncs.clone().nth(position).filter(|sync| *sync >= slow_sync);
+        let lower_quartile = slow_at(SAMPLES / 4);
+        let upper_quartile = slow_at(SAMPLES * 3 / 4);
+        let was_slow = self.slow_disk.is_some();
+        self.slow_disk = lower_quartile.or(upper_quartile.filter(|_| was_slow));
     }
 
     fn sorted(&self, field: fn(&Sample) -> Duration) -> std::vec::IntoIter<Duration> {
@@ -106,6 +118,7 @@ impl Samples {
             late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
             bandwidth,
             has_flapped: false,
+            // Most samples of the last second.
             are_writes_slow: latest.filter(|sample| sample.are_writes_slow).count() > SAMPLES / 6,
         }
     }

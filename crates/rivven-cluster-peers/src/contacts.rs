@@ -31,23 +31,24 @@ const MAX_REPEATS: u32 = 64;
 /// slow link that loses packets.
 const FAILED_CALLS_UNTIL_SILENT: u32 = 3;
 
-/// Time without an answer after which one failed call less suffices. Calls over a long link have long time limits.
+/// Time without an answer after which a member counts as silent one failed call earlier. Over a long link, each call takes
+/// long to fail.
 const SILENT_TIME: Duration = Duration::from_millis(3_500);
 
 /// Pause after an answer between two members of which one is a learner, for each member beyond [`FEW_MEMBERS`]. Their
 /// number of calls would otherwise grow with the square of the members.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(700);
 
-/// Number of members up to which each round calls all.
+/// Number of members up to which each round calls all of them.
 const FEW_MEMBERS: usize = 4;
 
-/// Longest pause of that kind.
+/// Upper bound of [`learner_pause`].
 const MAX_PAUSE: Duration = Duration::from_millis(3_500);
 
 /// Age up to which the answer to any other call replaces a call of a round.
 const RECENT_ANSWER: Duration = Duration::from_millis(400);
 
-/// Longest time for which calls are replaced, since only they compare the clocks.
+/// Longest time between two calls of a round to one member. Other answers show that it lives, but not its clock.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Request of [`PaddedClock`]: as many bytes as the smallest packet that QUIC needs to pass.
@@ -56,7 +57,7 @@ static PADDING: [u8; 1_200] = [0; 1_200];
 methods! {
     /// Call that returns the receiver's clock, in milliseconds since the Unix epoch.
     pub Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
-    /// The same with a request that fills a packet, as entries do.
+    /// Like [`Clock`], with a request that fills a packet, as log entries do.
     PaddedClock = 0x0226, "cluster.padded-clock", Control, 2 << 10 => 16, Bytes => u64;
 }
 
@@ -116,6 +117,13 @@ impl Contact {
     }
 }
 
+/// Size of the request of a call for the time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CallSize {
+    Small,
+    FullPacket,
+}
+
 /// State of a member, with its times.
 #[derive(Debug)]
 struct Known {
@@ -134,7 +142,8 @@ impl Known {
             return false;
         }
         self.heard = answered.map_or(self.heard, |answered| answered.max(self.heard));
-        // Rounds are quick while another member is silent. They are not to delay the first call to this one.
+        // Only an answer to some other call replaces the call of a round. Rounds are quick while another member is silent,
+        // and the answer to the last round would delay the first call that notices a failure of this member.
         let recent = if self.heard > self.asked {
             RECENT_ANSWER
         } else {
@@ -205,7 +214,7 @@ impl Contacts {
             }
         }
         let asking = members.into_iter().map(|node| async move {
-            let answer = ask(transport, (node, self.is_padding_due(node)), &self.clocks).await;
+            let answer = ask(transport, node, self.next_call_size(node), &self.clocks).await;
             let answers = answer.is_ok();
             let mut known = lock(&self.known);
             let before = known.get(&node);
@@ -225,13 +234,18 @@ impl Contacts {
         join_all(asking).await.into_iter().all(|answers| answers)
     }
 
-    /// Whether the next call to `node` fills a packet. Small packets can pass a path that carries no entries.
-    fn is_padding_due(&self, node: NodeId) -> bool {
+    /// Size of the next call to `node`. One call in each [`CLOCK_INTERVAL`] fills a packet, because a path may pass small
+    /// packets and drop those with log entries.
+    fn next_call_size(&self, node: NodeId) -> CallSize {
         let mut padded = lock(&self.padded);
         padded.retain(|_, at| at.elapsed() < CLOCK_INTERVAL);
         let is_due = !padded.contains_key(&node);
         padded.entry(node).or_insert_with(Instant::now);
-        is_due
+        if is_due {
+            CallSize::FullPacket
+        } else {
+            CallSize::Small
+        }
     }
 
     /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
@@ -251,7 +265,7 @@ impl Contacts {
         if !is_majority() {
             let calls = unread()
                 .into_iter()
-                .map(|node| ask(transport, (node, false), &self.clocks));
+                .map(|node| ask(transport, node, CallSize::Small, &self.clocks));
             join_all(calls).await;
         }
         is_majority().then(|| lock(&self.clocks).median(now()))
@@ -299,7 +313,8 @@ pub async fn call_repeatedly<M: Method>(
             (result, sent.elapsed())
         }));
     }
-    select_all(calls).await.0
+    let (first_to_end, _index, _others) = select_all(calls).await;
+    first_to_end
 }
 
 /// Times after which a call with the time limit `limit` is sent; at least one.
@@ -309,29 +324,34 @@ fn delays(limit: Duration) -> impl Iterator<Item = Duration> {
 }
 
 fn now() -> Now {
-    (Instant::now(), unix_ms())
+    Now {
+        monotonic: Instant::now(),
+        unix_ms: unix_ms(),
+    }
 }
 
 /// Difference of the local clock to that of `member`, or the reason why it does not answer.
 async fn ask(
     transport: &Transport,
-    (member, is_padded): (NodeId, bool),
+    member: NodeId,
+    size: CallSize,
     clocks: &Mutex<Clocks>,
 ) -> Result<Option<i64>, String> {
     let mut asked = unix_ms();
     let limit = transport.patience(member, ASK_TIMEOUT);
     let mut answer = None;
-    if is_padded {
+    if size == CallSize::FullPacket {
         let padding = Bytes::from_static(&PADDING);
-        let padded = call_repeatedly::<PaddedClock>(transport, member, &padding, limit).await;
+        let (padded, _took) = call_repeatedly::<PaddedClock>(transport, member, &padding, limit).await;
         // Earlier releases know only the small call.
-        answer = Some(padded.0).filter(|answer| !matches!(answer, Err(CallError::Rejected(_))));
+        answer = Some(padded).filter(|answer| !matches!(answer, Err(CallError::Rejected(_))));
     }
     let answer = match answer {
         Some(answer) => answer,
         None => {
             asked = unix_ms();
-            call_repeatedly::<Clock>(transport, member, &(), limit).await.0
+            let (answer, _took) = call_repeatedly::<Clock>(transport, member, &(), limit).await;
+            answer
         }
     };
     match answer {

@@ -1,4 +1,11 @@
 //! Detects round trips that are too long for the election timeout.
+//!
+//! The *distance* of a voter is its round trip to the farthest member of its nearest quorum. Its *limit* is the longest
+//! round trip that its own election timeout allows, or that of a voter with shorter timeouts which could lead.
+//!
+//! A voter reports the problem `link-too-slow` once its distance has been beyond the limit for [`RAISED_AFTER`], and until
+//! it has been within the limit for [`CLEARED_AFTER`]. Such a voter could not keep the leadership, so a leader with this
+//! problem hands over to a nearer voter.
 
 use std::{
     collections::BTreeMap,
@@ -30,16 +37,16 @@ const CLEARED_AFTER: Duration = Duration::from_millis(2_500);
 /// Interval of the calls that measure a link whose round trip has grown.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Duration of these calls after the last growth.
+/// Time after the last growth of a round trip for which its link is sampled.
 const SAMPLE_FOR: Duration = Duration::from_secs(1);
 
-/// Time limit of each of them, which bounds their number.
+/// Time limit of a sampling call, which bounds the number of calls in flight.
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Round trip to a quorum that every profile allows. A nearer voter does not ask for the limits of the others.
 const NEAR_MS: u64 = 30;
 
-/// Interval of these questions.
+/// Interval at which a distant voter asks the others for their limits.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 methods! {
@@ -54,6 +61,13 @@ pub(crate) struct Distance {
     pub(crate) round_trip_ms: u64,
     /// Longest round trip with which the voter can lead, in milliseconds.
     pub(crate) limit_ms: u64,
+}
+
+/// Estimated round trip to a voter. Sorts by time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RoundTrip {
+    time: Duration,
+    voter: NodeId,
 }
 
 /// Notes [`ProblemKind::LinkTooSlow`] while this node is a voter that is too far from a quorum. Never returns.
@@ -104,7 +118,8 @@ async fn learn_limit(context: &Context, raft: &RaftNode<ClusterState>, limit_ms:
 async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &AtomicU64) {
     let mut growth = Growth::default();
     let mut samples = FuturesUnordered::new();
-    let mut noted = false;
+    let mut is_noted = false;
+    // Last time at which a check has agreed with `is_noted`.
     let mut agreed = Instant::now();
     loop {
         let now = Instant::now();
@@ -115,11 +130,13 @@ async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &At
         let measured = round_trips(context, voters.iter().copied().filter(|_| is_voter));
         let grown = growth.observe(now, &measured, limit / 8);
         let farthest = farthest_of_quorum(measured, voters.len());
-        let slow = farthest.filter(|(time, _)| *time > limit);
-        if slow.is_some() == noted {
+        let slow = farthest.filter(|farthest| farthest.time > limit);
+        let change_after = if is_noted { CLEARED_AFTER } else { RAISED_AFTER };
+        if slow.is_some() == is_noted {
             agreed = now;
-        } else if now - agreed > if noted { CLEARED_AFTER } else { RAISED_AFTER } {
-            (noted, agreed) = (!noted, now);
+        } else if now - agreed > change_after {
+            is_noted = !is_noted;
+            agreed = now;
             let message = slow.map(|slow| message(context.local.node, slow, limit));
             context.problems.note(ProblemKind::LinkTooSlow, message);
         }
@@ -135,15 +152,19 @@ async fn measure(context: &Context, raft: &RaftNode<ClusterState>, limit_ms: &At
             SAMPLE_INTERVAL
         };
         let next = context.transport.ticks().after(pause);
-        while tokio::select! {
-            biased;
-            Some(_) = samples.next() => true,
-            () = sleep_until(next) => false,
-        } {}
+        // The answers are of no use here: the transport updates its estimate with each of them.
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = samples.next() => {}
+                () = sleep_until(next) => break,
+            }
+        }
     }
 }
 
-fn message(local: NodeId, (time, voter): (Duration, NodeId), limit: Duration) -> String {
+fn message(local: NodeId, farthest: RoundTrip, limit: Duration) -> String {
+    let RoundTrip { time, voter } = farthest;
     format!(
         "a round trip from node {local} to node {voter}, which it needs for a quorum, takes {} ms, and the election \
          timeout allows {} ms; {}",
@@ -157,44 +178,71 @@ fn message(local: NodeId, (time, voter): (Duration, NodeId), limit: Duration) ->
 pub(crate) fn to_quorum(context: &Context, raft: &RaftNode<ClusterState>) -> Option<Distance> {
     let voters = raft.status().voters;
     let measured = round_trips(context, voters.iter().copied());
-    let (time, _) = farthest_of_quorum(measured, voters.len())?;
+    let farthest = farthest_of_quorum(measured, voters.len())?;
     Some(Distance {
-        round_trip_ms: time.as_millis().try_into().ok()?,
+        round_trip_ms: farthest.time.as_millis().try_into().ok()?,
         limit_ms: context.config.max_round_trip_ms(),
     })
 }
 
 /// Estimated round trips to the connected ones among `voters`.
-fn round_trips(context: &Context, voters: impl Iterator<Item = NodeId>) -> Vec<(Duration, NodeId)> {
+fn round_trips(context: &Context, voters: impl Iterator<Item = NodeId>) -> Vec<RoundTrip> {
     let transport = &context.transport;
-    let round_trip = |voter: NodeId| match transport.status(voter) {
-        _ if voter == context.local.node => Some((Duration::ZERO, voter)),
-        PeerStatus::Up => Some((transport.link(voter)?.round_trip, voter)),
-        PeerStatus::Unknown | PeerStatus::Down => None,
+    let round_trip = |voter: NodeId| {
+        let time = match transport.status(voter) {
+            _ if voter == context.local.node => Duration::ZERO,
+            PeerStatus::Up => transport.link(voter)?.round_trip,
+            PeerStatus::Unknown | PeerStatus::Down => return None,
+        };
+        Some(RoundTrip { time, voter })
     };
     voters.filter_map(round_trip).collect()
 }
 
-/// For each voter, the lowest round trip since its last growth, and the end of the calls that measure it.
+/// Finds the links whose round trip grows, and which therefore need more samples.
 #[derive(Debug, Default)]
-struct Growth(BTreeMap<NodeId, (Duration, Instant)>);
+struct Growth {
+    links: BTreeMap<NodeId, Baseline>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Baseline {
+    /// Lowest round trip since the last growth.
+    lowest: Duration,
+    sample_until: Instant,
+}
 
 impl Growth {
     /// Returns the voters whose round trip has grown by more than `step` within [`SAMPLE_FOR`].
-    fn observe(&mut self, now: Instant, measured: &[(Duration, NodeId)], step: Duration) -> Vec<NodeId> {
-        let observed = measured.iter().map(|&(time, voter)| match self.0.get(&voter) {
-            Some(&(lowest, _)) if time > lowest + step => (voter, (time, now + SAMPLE_FOR)),
-            Some(&(lowest, until)) => (voter, (lowest.min(time), until)),
-            None => (voter, (time, now)),
+    fn observe(&mut self, now: Instant, measured: &[RoundTrip], step: Duration) -> Vec<NodeId> {
+        let observed = measured.iter().map(|&RoundTrip { time, voter }| {
+            let baseline = match self.links.get(&voter) {
+                Some(before) if time > before.lowest + step => Baseline {
+                    lowest: time,
+                    sample_until: now + SAMPLE_FOR,
+                },
+                Some(before) => Baseline {
+                    lowest: before.lowest.min(time),
+                    sample_until: before.sample_until,
+                },
+                None => Baseline {
+                    lowest: time,
+                    sample_until: now,
+                },
+            };
+            (voter, baseline)
         });
-        self.0 = observed.collect();
-        let grown = self.0.iter().filter(|(_, (_, until))| *until > now);
+        self.links = observed.collect();
+        let grown = self
+            .links
+            .iter()
+            .filter(|(_, baseline)| baseline.sample_until > now);
         grown.map(|(voter, _)| *voter).collect()
     }
 }
 
-/// Round trip and id of the voter that completes the nearest majority of `voters`; `None` if too few are connected.
-fn farthest_of_quorum(mut measured: Vec<(Duration, NodeId)>, voters: usize) -> Option<(Duration, NodeId)> {
+/// Round trip to the voter that completes the nearest majority of `voters`; `None` if too few are connected.
+fn farthest_of_quorum(mut measured: Vec<RoundTrip>, voters: usize) -> Option<RoundTrip> {
     measured.sort_unstable();
     measured.get(voters / 2).copied()
 }
@@ -218,7 +266,7 @@ mod tests {
             (1_750, 1, vec![]),
             (2_000, 45, vec![2]),
         ] {
-            let round_trips = [(ms(to_2_ms), 2), (ms(200), 3)];
+            let round_trips = [(ms(to_2_ms), 2), (ms(200), 3)].map(|(time, voter)| RoundTrip { time, voter });
             assert_eq!(
                 growth.observe(began + ms(at_ms), &round_trips, ms(40)),
                 measured,

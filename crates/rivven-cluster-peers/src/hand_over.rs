@@ -47,7 +47,7 @@ pub struct HandOver<'a> {
     reason: Reason,
     /// Voters that are asked to take over, the best first.
     pub successors: Vec<NodeId>,
-    /// Whether voters are willing, and only their links are in the way.
+    /// Whether some voters could lead, but none of them has good enough links.
     pub is_blocked_by_links: bool,
 }
 
@@ -129,7 +129,7 @@ impl HandOver<'_> {
         let reason = self.reason;
         let mut result = HandedOver::default();
         let node_id = self.peers.context.local.node;
-        // The leader is sick, and clients wait.
+        // With these reasons clients wait, so a successor that loses its connection is given up at once.
         let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
             if is_urgent {

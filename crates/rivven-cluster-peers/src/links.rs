@@ -47,7 +47,7 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
     ranked(peers, voters, None, |_, _| true).await
 }
 
-/// Voters with more links than this node, the best first. So leadership comes to rest while the cuts stay the same.
+/// Voters with more links than this node, the best first. An equal number is not enough, so that leadership does not circle.
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
     ranked(peers, voters, Some(local), |links, own| links > own).await
@@ -91,12 +91,13 @@ async fn ranked(
     leader: Option<NodeId>,
     qualify: fn(Option<u64>, Option<u64>) -> bool,
 ) -> Vec<NodeId> {
-    let ask = |voter| async move { (Reverse(links_of(peers, voter).await), voter) };
+    let ask = |voter| async move { (voter, links_of(peers, voter).await) };
     let own = async { links_of(peers, leader?).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
-    others.retain(|(Reverse(links), _)| qualify(*links, own));
-    others.sort_unstable_by_key(|(links, voter)| (links.0 == Some(0), *links, *voter));
-    others.into_iter().map(|(_, voter)| voter).collect()
+    others.retain(|&(_, links)| qualify(links, own));
+    // A voter that does not answer comes last, even after those whose release cannot count its links.
+    others.sort_unstable_by_key(|&(voter, links)| (links == Some(0), Reverse(links), voter));
+    others.into_iter().map(|(voter, _)| voter).collect()
 }
 
 /// Number of links of `node`: 0 if it does not answer, `None` if its release does not count them.

@@ -19,7 +19,8 @@ use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 pub use self::controller::as_controller;
 use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
 
-/// Observations of a lapsed lease in a row that are no problem: after an outage, the quorum returns before the lease.
+/// Number of observations in a row that may find the lease lapsed before that is reported. After an outage, the quorum
+/// returns a moment before the lease is renewed.
 const LAPSES: u32 = 2;
 
 /// Intervals of the samples of a busy node, in percent of the usual one.
@@ -87,7 +88,8 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
 async fn sample(peers: &Peers, node: &RaftNode<ClusterState>) {
     for share in BUSY_INTERVALS.into_iter().cycle() {
         let is_busy = node.log_activity().idle_for().is_some_and(|idle| idle < BUSY_FOR);
-        // A CPU quota has a period too, and may let the process run at each of the common ticks.
+        // A CPU quota is periodic too, and could let the process run at exactly the regular ticks. A busy node therefore
+        // samples at irregular times. An idle node shares the ticks of its other timers, to save wake-ups.
         let due = match is_busy {
             true => Instant::now() + SAMPLE_INTERVAL * share / 100,
             false => peers.context.transport.ticks().after(SAMPLE_INTERVAL),

@@ -18,11 +18,11 @@ use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    condition::{Bandwidth, Samples},
+    condition::{MeasuredLink, Samples},
     contacts::Contacts,
     fitness::{disk::DiskWatch, judge::Fitnesses, ranking::Rank, renewals::Renewals},
     reach::Reach,
-    report::{PeerReport, PeerSummary},
+    report::{Judged, PeerReport, PeerSummary},
 };
 
 /// Observations of this node about the others and about itself. The tasks in `observe` keep them current.
@@ -38,8 +38,8 @@ pub struct Peers {
     pub(crate) renewals: Renewals,
     /// Latest delays of this node's disk, process and writes.
     pub(crate) samples: Mutex<Samples>,
-    /// Last measurement of the link, and the stall of the process if that explains it.
-    pub(crate) bandwidth: Mutex<Option<(Bandwidth, Duration)>>,
+    /// Last measurement of the link, while the link is full or slow.
+    pub(crate) bandwidth: Mutex<Option<MeasuredLink>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
     /// Last time at which the controller has suspected this node because of slow writes.
@@ -82,7 +82,7 @@ impl Peers {
         let (reach, fitness, rank) = {
             let conclusions = self.conclusions.borrow();
             let fitness = conclusions.fitness.iter().find(|(start, _)| start.node == node);
-            let fitness = fitness.map(|(start, fitness)| (*start, *fitness));
+            let fitness = fitness.map(|(&start, &fitness)| Judged { start, fitness });
             let rank = conclusions.ranks.get(&node).copied().unwrap_or_default();
             (conclusions.reach.get(&node).copied(), fitness, rank)
         };
@@ -97,7 +97,7 @@ impl Peers {
         }
     }
 
-    /// Reports about the members that this node calls and, on the controller, about all nodes, to be shown.
+    /// Summaries for a health report: of the members that this node calls, and on the controller of all nodes.
     pub fn summaries(&self) -> BTreeMap<NodeId, PeerSummary> {
         let mut nodes = BTreeSet::from_iter(self.contacts.called());
         nodes.extend(self.conclusions.borrow().ranks.keys());

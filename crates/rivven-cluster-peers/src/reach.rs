@@ -1,8 +1,4 @@
-//! `FailureDetector`: finds nodes that no longer answer. Pure: the time and the answers are arguments.
-//!
-//! The Raft leader sends a heartbeat to every member. If a node answers none for a while, the leader checks it with a
-//! call of its own, and asks the other voters to check it too. Only if most voters cannot reach the node, and none can,
-//! it counts as lost. Gossip comes to the same result later, and on its own for nodes that this check cannot decide.
+//! [`FailureDetector`]: finds nodes that no longer answer. Pure: the time and the answers are arguments.
 
 pub(crate) mod probe;
 #[cfg(test)]
@@ -14,18 +10,18 @@ use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Maximum number of concurrent checks; further nodes wait for their turn.
+/// Maximum number of concurrent checks; further nodes wait until one ends.
 const MAX_CHECKS: usize = 64;
 
-/// Number of calls within the timeout for a silent host. So many lost packets in a row are unlikely, even on a bad
-/// line.
+/// Number of calls that a probe makes before it gives up on a silent host. Even a bad link rarely loses so many packets
+/// in a row.
 pub(crate) const PINGS: u32 = 6;
 
 /// Interval of further checks of a lost node, which may return.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// Shortest time between a refused packet and the conclusion that the process has ended. Meanwhile a live process
-/// answers the call, whatever others say about its port.
+/// Shortest time between a refused packet and the conclusion that the process has ended. A live process answers the call
+/// within this time, even if a refusal for its port has arrived.
 const MIN_REFUSED_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Shortest time for a node to answer if its host is silent too: enough for lost packets to be repeated, however short
@@ -44,7 +40,7 @@ pub(crate) struct Timing {
     pub(crate) refused_timeout: Duration,
     /// Time for a node to answer if its host is silent too.
     pub(crate) silent_timeout: Duration,
-    /// The same for the previous Raft leader, whose silence has already caused an election.
+    /// Shorter `silent_timeout` for the previous Raft leader, whose silence has already caused an election.
     pub(crate) predecessor_timeout: Duration,
 }
 
@@ -93,7 +89,9 @@ pub(crate) struct Tally {
     failed: usize,
     /// Result of this node's own call.
     own: Option<ProbeResult>,
+    /// Whether the node has answered another voter.
     is_reached: bool,
+    /// Whether the node's host has refused the packets of any voter.
     is_refused: bool,
 }
 
@@ -129,14 +127,16 @@ impl Tally {
     /// Finding, once further results cannot change it.
     ///
     /// If the host refuses packets of any voter, the process has ended, and this node does not wait longer for an
-    /// answer to its own call: hosts limit the number of refusals, and have spent it on heartbeats.
+    /// answer to its own call. It may never get a refusal itself: hosts limit the rate of refusals, and its heartbeats
+    /// have used up its share.
     fn decide(&self) -> Option<Finding> {
-        let has_failed = self.own.is_some() || self.is_refused;
+        let has_own_call_failed = self.own.is_some() || self.is_refused;
         match self.own {
             Some(ProbeResult::Answered) => Some(Finding::Answers),
             Some(_) if self.is_reached => Some(Finding::Unreachable),
-            _ if self.is_reached => None,
-            _ => (has_failed && self.failed + 1 >= self.needed).then_some(Finding::Lost),
+            // The node lives. This node's own call decides between `Answers` and `Unreachable`.
+            None if self.is_reached => None,
+            _ => (has_own_call_failed && self.failed + 1 >= self.needed).then_some(Finding::Lost),
         }
     }
 }
@@ -175,6 +175,28 @@ struct Observed {
 }
 
 /// Failure detector of the controller. Starts empty with each term.
+///
+/// # Terms
+///
+/// - A node is *heard* if it has answered a Raft heartbeat or a call within [`Timing::silence`].
+/// - A *probe* is a series of calls from one voter to the node. Its outcome is a [`ProbeResult`].
+/// - A *check* is a probe by the controller and, after [`Timing::head_start`], by each other voter.
+///
+/// # Rule
+///
+/// The controller checks every node that is not heard.
+///
+/// | Result of the check | Conclusion | Next check |
+/// |---|---|---|
+/// | none yet | [`Reach::Unsure`] | |
+/// | the node answers the controller | [`Reach::Answers`] | once it is not heard again |
+/// | it answers only another voter, or too few voters report | [`Reach::Unreachable`] | after [`Timing::silent_timeout`] |
+/// | most voters, and at least two, fail to reach it, and none succeeds | [`Reach::Lost`] | after [`RECHECK`] |
+///
+/// # Reason
+///
+/// Heartbeats show a failure long before gossip does, but the controller alone cannot tell a dead node from a broken
+/// link. The other voters can. Gossip reaches the same result later, and decides where a check cannot.
 #[derive(Debug)]
 pub(crate) struct FailureDetector {
     timing: Timing,
@@ -251,7 +273,7 @@ impl FailureDetector {
         observed.finding = Some(finding);
     }
 
-    /// Conclusions about all nodes.
+    /// Conclusions about all other nodes.
     pub(crate) fn reaches(&self, now: Instant) -> BTreeMap<NodeId, Reach> {
         let judged = self.nodes.iter();
         judged

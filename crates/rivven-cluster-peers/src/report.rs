@@ -31,10 +31,17 @@ pub struct PeerReport {
     pub answers: Option<Answers>,
     /// Result of the failure detector. Only the controller has one.
     pub(crate) reach: Option<Reach>,
-    /// Registered process, and how its disk and lease compare with those of the others. Only on the controller.
-    pub(crate) fitness: Option<(Start, Fitness)>,
+    /// Comparison of its disk and its lease with those of the others. Only on the controller.
+    pub(crate) fitness: Option<Judged>,
     /// Comparison of its speed and its outages with those of the others. Only on the controller.
     pub(crate) rank: Rank,
+}
+
+/// Fitness of one process of a node. It says nothing about a later process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Judged {
+    pub(crate) start: Start,
+    pub(crate) fitness: Fitness,
 }
 
 /// [`PeerReport`] as a part of a health report. Missing fields have their defaults, and unknown ones are ignored.
@@ -67,7 +74,7 @@ impl PeerReport {
             reach: self.reach.map(|reach| format!("{reach:?}")),
             fitness: self
                 .fitness
-                .map(|(_, fitness)| fitness.reported_name().to_owned()),
+                .map(|judged| judged.fitness.reported_name().to_owned()),
             slowness: self.rank.slowness,
             is_avoided: self.rank.is_avoided,
         }
@@ -100,21 +107,18 @@ impl PeerReport {
 
     /// Liveness of the registered process `start` for the controller, to which only a node that can serve is alive.
     ///
-    /// `duty` has the status of the node, and whether it leads partitions. Once `grace_over`, a process that gossip has
-    /// never seen counts as dead.
-    pub fn service(&self, start: Start, duty: (NodeStatus, bool), grace_over: bool) -> Liveness {
+    /// `leads` says whether the node leads partitions. Once `grace_over`, a process that gossip has never seen counts as
+    /// dead.
+    pub fn service(&self, start: Start, status: NodeStatus, leads: bool, grace_over: bool) -> Liveness {
+        // Gossip and the judge may still describe an earlier process of the node.
         let view = self.gossip.as_ref();
         let view = view.filter(|view| view.instance == start.instance && view.boot_epoch >= start.boot_epoch);
-        let seen = liveness(
-            evidence(view, grace_over),
-            self.reach.unwrap_or(unchecked(duty.0)),
-        );
-        let judged = self.fitness.filter(|(judged, _)| *judged == start);
-        serving(
-            seen,
-            judged.map_or(Fitness::Unknown, |(_, fitness)| fitness),
-            duty,
-        )
+        let judged = self.fitness.filter(|judged| judged.start == start);
+
+        let reach = self.reach.unwrap_or(unchecked(status));
+        let seen = liveness(evidence(view, grace_over), reach);
+        let fitness = judged.map_or(Fitness::Unknown, |judged| judged.fitness);
+        serving(seen, fitness, status, leads)
     }
 }
 
@@ -148,10 +152,10 @@ const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
     }
 }
 
-/// Liveness of a node that was `seen` so, if only a node that can serve counts as alive.
+/// Lowers the liveness `seen` by the fitness of the node, so that only a node that can serve counts as alive.
 ///
-/// A node that is down must prove that it can. So it stays down under the next controller too.
-const fn serving(seen: Liveness, fitness: Fitness, (status, leads): (NodeStatus, bool)) -> Liveness {
+/// A node that is down must prove that it is fit. So it stays down under a new controller, which knows nothing yet.
+const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bool) -> Liveness {
     match (seen, fitness, status) {
         (Liveness::Dead | Liveness::Left, ..) | (_, Fitness::Fit, _) => seen,
         // A drained node renews nothing while it restarts.
@@ -201,10 +205,13 @@ mod tests {
     fn a_hung_disk_counts_only_against_the_process_that_had_it() {
         let report = PeerReport {
             reach: Some(Reach::Answers),
-            fitness: Some((start(1), Fitness::DiskHung)),
+            fitness: Some(Judged {
+                start: start(1),
+                fitness: Fitness::DiskHung,
+            }),
             ..PeerReport::default()
         };
-        let service = |boot| report.service(start(boot), (NodeStatus::Active, true), false);
+        let service = |boot| report.service(start(boot), NodeStatus::Active, true, false);
         assert_eq!([1, 2].map(service), [Liveness::Dead, Liveness::Unknown]);
     }
 

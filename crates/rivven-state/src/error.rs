@@ -1,34 +1,31 @@
 //! [`StateError`]: why a command or a query has failed.
 
-use std::fmt;
+use std::{error::Error, fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use rivven_cluster::{Outcome, transport::CallError};
 use serde::{Deserialize, Serialize};
 
-/// Code of the failures that a [`Replicated`](crate::Replicated) repeats by itself until its time is up.
-const UNAVAILABLE: &str = "state-unavailable";
-
-const ANSWER_LOST: &str = "answer-lost";
-
-pub(crate) const UNKNOWN: &str = "state-unknown";
-
-/// Code of the refusal by the setting `state-size`.
-pub(crate) const SIZE_QUOTA: &str = "state-size-quota";
+use crate::state::BoxError;
 
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[error("{message}")]
+///
+/// [`Error::source`] returns the underlying error if that has occurred in the handle, such as a [`CallError`]. An error
+/// that a node has sent has no source.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateError {
-    code: String,
+    #[serde(rename = "code")]
+    kind: StateErrorKind,
     message: String,
     may_have_acted: bool,
+    #[serde(skip)]
+    source: Source,
 }
 
 impl StateError {
     /// Stable code in kebab case, listed in `docs/errors.md`.
     #[must_use]
     pub fn code(&self) -> &str {
-        &self.code
+        self.kind.code()
     }
 
     /// Whether the command may have been applied, or may still be. If so, read before you repeat it.
@@ -41,55 +38,52 @@ impl StateError {
         }
     }
 
-    pub(crate) fn new(code: &str, name: &str, cause: impl fmt::Display) -> Self {
+    /// Error of the state `name`, for a request that has had no effect.
+    pub(crate) fn new(kind: StateErrorKind, name: &str, cause: impl fmt::Display) -> Self {
         Self {
-            code: code.to_owned(),
+            kind,
             message: format!("state {name}: {cause}"),
             may_have_acted: false,
+            source: Source::default(),
         }
     }
 
-    /// The message without the name of the state.
-    pub(crate) fn cause(&self) -> &str {
-        self.message
-            .split_once(": ")
-            .map_or(&self.message, |(_, cause)| cause)
-    }
-
     pub(crate) fn unavailable(name: &str, cause: impl fmt::Display) -> Self {
-        Self::new(UNAVAILABLE, name, cause)
+        Self::new(StateErrorKind::Unavailable, name, cause)
     }
 
     /// Failure to encode or decode `what`.
     pub(crate) fn encoding(name: &str, what: &str, cause: impl fmt::Display) -> Self {
         let remedy = "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or `serde_json::Value`";
         Self::new(
-            "state-encoding",
+            StateErrorKind::Encoding,
             name,
             format!("{what} does not fit its type: {cause}; {remedy}"),
         )
     }
 
-    pub(crate) fn answer_lost(name: &str, cause: impl fmt::Display) -> Self {
-        Self::new(ANSWER_LOST, name, cause).or_acted(true)
+    /// Like [`Self::encoding`], with the error of the encoder or decoder as the source.
+    pub(crate) fn of_codec(name: &str, what: &str, error: BoxError) -> Self {
+        Self::encoding(name, what, &error).with_source(error)
     }
 
-    pub(crate) fn is_answer_lost(&self) -> bool {
-        self.code == ANSWER_LOST
+    pub(crate) fn answer_lost(name: &str, cause: impl fmt::Display) -> Self {
+        Self::new(StateErrorKind::AnswerLost, name, cause).or_acted(true)
     }
 
     pub(crate) fn too_large(name: &str, what: &str, size: usize, limit: usize) -> Self {
         Self::new(
-            "state-message-too-large",
+            StateErrorKind::MessageTooLarge,
             name,
             format!("{what} has {size} bytes, and the fixed limit is {limit}; split it"),
         )
     }
 
+    /// Failure of a call to a node. It is transient unless another attempt would fail in the same way.
     pub(crate) fn of_call(name: &str, error: &CallError) -> Self {
         let error_of_state = match error {
             CallError::Revoked { .. } | CallError::Incompatible { .. } => {
-                Self::new(error.code(), name, error)
+                Self::new(StateErrorKind::of_code(error.code()), name, error)
             }
             CallError::Rejected(_) if error.code() == "unknown-method" => Self::unavailable(
                 name,
@@ -97,7 +91,16 @@ impl StateError {
             ),
             _ => Self::unavailable(name, error),
         };
-        error_of_state.or_acted(error.outcome() == Outcome::Unknown)
+        error_of_state
+            .or_acted(error.outcome() == Outcome::Unknown)
+            .with_source(error.clone())
+    }
+
+    /// The same error, which `source` has caused.
+    pub(crate) fn with_source(mut self, source: impl Into<BoxError>) -> Self {
+        let source: BoxError = source.into();
+        self.source = Source(Some(Arc::new(AssertUnwindSafe(source))));
+        self
     }
 
     /// The same error, with an unknown outcome if `may_have_acted`.
@@ -112,12 +115,199 @@ impl StateError {
         self
     }
 
+    pub(crate) fn is(&self, kind: StateErrorKind) -> bool {
+        self.kind == kind
+    }
+
+    /// Whether another attempt, or another node, may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is(StateErrorKind::Unavailable)
+    }
+
     pub(crate) const fn may_have_acted(&self) -> bool {
         self.may_have_acted
     }
 
-    /// Whether another attempt, or another node, may succeed.
-    pub(crate) fn is_passing(&self) -> bool {
-        self.code == UNAVAILABLE
+    /// The message without the name of the state.
+    pub(crate) fn cause(&self) -> &str {
+        self.message
+            .split_once(": ")
+            .map_or(&self.message, |(_, cause)| cause)
+    }
+}
+
+impl fmt::Display for StateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+/// Shows the code, under which `docs/errors.md` explains the error.
+impl fmt::Debug for StateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StateError")
+            .field("code", &self.code())
+            .field("message", &self.message)
+            .field("may_have_acted", &self.may_have_acted)
+            .finish()
+    }
+}
+
+impl Error for StateError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        let AssertUnwindSafe(source) = self.source.0.as_deref()?;
+        Some(&**source)
+    }
+}
+
+/// Underlying error of a [`StateError`]. It is only ever read, so a panic cannot leave it half changed.
+#[derive(Clone, Default)]
+struct Source(Option<Arc<AssertUnwindSafe<BoxError>>>);
+
+/// Sources are not compared, so that an error equals its copy from the wire.
+impl PartialEq for Source {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Source {}
+
+/// Kind of a [`StateError`]. On the wire it is its [code](Self::code), so the order of the variants does not matter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) enum StateErrorKind {
+    /// No replica has served the request. A handle repeats it until its time is up.
+    Unavailable,
+    /// The node, or the cluster, has no state of this name.
+    UnknownState,
+    /// All replicas have stopped, or the group has lost commands.
+    Stopped,
+    /// The node of the handle has stopped.
+    NotRunning,
+    /// The command needs a version or a feature level that is not in use yet.
+    UpgradePending,
+    /// The client's certificate lacks the keys of the state.
+    NotGranted,
+    /// A message does not fit its type.
+    Encoding,
+    /// A message exceeds its fixed limit.
+    MessageTooLarge,
+    /// The program has not opened the state to JSON.
+    ServesNoJson,
+    /// The program's `query` has failed.
+    QueryFailed,
+    /// A timer of the program has failed.
+    WorkFailed,
+    /// The command was applied, but no replica has given its answer.
+    AnswerLost,
+    /// An operator has skipped the command.
+    CommandSkipped,
+    /// The caller has used the key for another command.
+    KeyReused,
+    /// The caller has its share of the keys.
+    TooManyKeys,
+    /// The state has reached the setting `state-size`.
+    SizeQuota,
+    /// The client has reached the setting `client-watches`.
+    WatchQuota,
+    /// The disk of the node has only its reserve left.
+    DiskFull,
+    /// Too many commands or queries wait.
+    Overloaded,
+    /// Code of the transport, or of a later release. Only [`Self::of_code`] creates it, so it is none of the codes above.
+    Other(String),
+}
+
+impl StateErrorKind {
+    /// All variants but [`Self::Other`].
+    const NAMED: [Self; 19] = [
+        Self::Unavailable,
+        Self::UnknownState,
+        Self::Stopped,
+        Self::NotRunning,
+        Self::UpgradePending,
+        Self::NotGranted,
+        Self::Encoding,
+        Self::MessageTooLarge,
+        Self::ServesNoJson,
+        Self::QueryFailed,
+        Self::WorkFailed,
+        Self::AnswerLost,
+        Self::CommandSkipped,
+        Self::KeyReused,
+        Self::TooManyKeys,
+        Self::SizeQuota,
+        Self::WatchQuota,
+        Self::DiskFull,
+        Self::Overloaded,
+    ];
+
+    pub(crate) fn of_code(code: &str) -> Self {
+        let named = Self::NAMED.into_iter().find(|kind| kind.code() == code);
+        named.unwrap_or_else(|| Self::Other(code.to_owned()))
+    }
+
+    fn code(&self) -> &str {
+        match self {
+            Self::Unavailable => "state-unavailable",
+            Self::UnknownState => "state-unknown",
+            Self::Stopped => "state-stopped",
+            Self::NotRunning => "not-running",
+            Self::UpgradePending => "state-upgrade-pending",
+            Self::NotGranted => "state-not-granted",
+            Self::Encoding => "state-encoding",
+            Self::MessageTooLarge => "state-message-too-large",
+            Self::ServesNoJson => "state-serves-no-json",
+            Self::QueryFailed => "query-failed",
+            Self::WorkFailed => "state-work-failed",
+            Self::AnswerLost => "answer-lost",
+            Self::CommandSkipped => "command-skipped",
+            Self::KeyReused => "command-key-reused",
+            Self::TooManyKeys => "too-many-command-keys",
+            Self::SizeQuota => "state-size-quota",
+            Self::WatchQuota => "watch-quota",
+            Self::DiskFull => "state-disk-full",
+            Self::Overloaded => "overloaded",
+            Self::Other(code) => code,
+        }
+    }
+}
+
+impl From<String> for StateErrorKind {
+    fn from(code: String) -> Self {
+        Self::of_code(&code)
+    }
+}
+
+impl From<StateErrorKind> for String {
+    fn from(kind: StateErrorKind) -> Self {
+        kind.code().to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{decode, encode};
+
+    #[test]
+    fn an_error_is_encoded_as_its_code_its_message_and_its_outcome() {
+        let later_kind = StateErrorKind::of_code("of-a-later-release");
+        for kind in StateErrorKind::NAMED.into_iter().chain([later_kind]) {
+            let error = StateError::new(kind, "bank", "cause").or_acted(true);
+            let bytes = encode(&error).unwrap();
+            assert_eq!(bytes, encode(&(error.code(), "state bank: cause", true)).unwrap());
+            assert_eq!(decode::<StateError>(&bytes).unwrap(), error);
+        }
+    }
+
+    #[test]
+    fn the_source_stays_in_the_process() {
+        let error = StateError::of_call("bank", &CallError::Deadline);
+        assert!(error.source().is_some_and(|source| source.is::<CallError>()));
+        let received = decode::<StateError>(&encode(&error).unwrap()).unwrap();
+        assert!(received.source().is_none());
+        assert_eq!(received, error);
     }
 }

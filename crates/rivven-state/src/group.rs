@@ -1,7 +1,8 @@
 //! This node's part in the Raft group of one state.
 //!
-//! The group follows the cluster's own: it has the same members and, if it can, the same leader. While that holds, the
-//! heartbeats of the cluster vouch for its leader too, so an idle group sends almost nothing.
+//! The group follows the cluster's own Raft group: it has the same members and, if it can, the same leader. While both have
+//! the same leader, the group relies on the cluster's heartbeats to detect a dead leader, so an idle group sends almost
+//! nothing.
 
 mod election;
 pub(crate) mod founding;
@@ -28,26 +29,51 @@ pub(crate) use self::{
     log_dir::FOUNDING_FILE,
     view::{Group, View},
 };
-use self::{log_dir::LogDir, view::JOIN_TIMEOUT};
+use self::{
+    log_dir::{Admitted, LogDir},
+    view::JOIN_TIMEOUT,
+};
 use crate::{
     local::IDLE_INTERVAL,
     sequencer::Sequencer,
-    wire::{LogState, MayJoin},
+    wire::{GroupId, LogState, MayJoin},
 };
 
-/// Timing of the Raft node in milliseconds. Its own elections are only the last resort.
+/// Timing of the Raft node in milliseconds. It is slow, because the module `election` notices a dead leader and stands.
+/// The Raft node's own elections are only the last resort.
 const HEARTBEAT_MS: u64 = 5_000;
 const ELECTION_MS: std::ops::Range<u64> = 30_000..60_000;
 
 /// Pauses between attempts to take part.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
-/// Number of failures in a row after which a log is given up, and the time that a node must run to end a row.
+/// Number of failures in a row after which a log is given up.
 const MAX_FAILURES: u32 = 3;
+
+/// Time that the Raft node must run for earlier failures to be forgotten.
 const STEADY_TIME: Duration = Duration::from_secs(60);
 
+/// End of one attempt to take part in a group.
+///
+/// A voter must never forget a vote or an entry. So a node never replaces its log by itself: it asks a leader, which first
+/// removes the node from the group, and adds it again as a new member.
+///
+/// | End | Next step |
+/// |---|---|
+/// | `Stopped` | start the Raft node again at once |
+/// | `NoLog` | ask a leader for an empty log |
+/// | `Failed` | try again after a pause; after [`MAX_FAILURES`] in a row, ask a leader for an empty log |
+/// | `Failed`, because the leader lacks entries of this log | keep the log, and wait until the group is replaced |
+enum AttemptEnd {
+    /// The Raft node has run, and this node has stopped it.
+    Stopped,
+    NoLog,
+    /// The log cannot be opened, or the Raft node has failed, for this reason.
+    Failed(String),
+}
+
 impl Group {
-    /// Takes part in each group of the state in turn. Never returns.
+    /// Takes part in the group of the state, and in each group that replaces it. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             let record = self.local.begun().await;
@@ -68,6 +94,7 @@ impl Group {
         let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
+            // The founder creates its log only once. A second empty log would forget what the first has accepted.
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
             has_begun |= begins;
             let began = Instant::now();
@@ -76,26 +103,39 @@ impl Group {
             } else {
                 dir.open().await
             };
-            let failure = match opened {
-                Ok(Some(log)) => self.run_node(record, log, begins).await.err().map(Some),
-                Ok(None) => Some(None),
-                Err(cause) => Some(Some(cause)),
+            let end = match opened {
+                Ok(Some(log)) => match self.run_node(record, log, begins).await {
+                    Ok(()) => AttemptEnd::Stopped,
+                    Err(cause) => AttemptEnd::Failed(cause),
+                },
+                Ok(None) => AttemptEnd::NoLog,
+                Err(cause) => AttemptEnd::Failed(cause),
             };
-            if failure.is_none() || began.elapsed() > STEADY_TIME {
-                (pauses, failures) = (RETRY, 0);
+            if matches!(end, AttemptEnd::Stopped) || began.elapsed() > STEADY_TIME {
+                pauses = RETRY;
+                failures = 0;
             }
-            let is_ready = match failure {
-                None => true,
+            let is_ready = match end {
+                AttemptEnd::Stopped => true,
                 // This log may be the last copy of acknowledged commands.
-                Some(Some(cause)) if cause.contains(KEEPS_ENTRIES) => {
+                AttemptEnd::Failed(cause) if cause.contains(KEEPS_ENTRIES) => {
                     self.view.send_modify(|view| view.contradiction = Some(cause));
                     return local.replaced(record.generation).await;
                 }
-                Some(cause) => {
+                AttemptEnd::Failed(cause) if failures + 1 < MAX_FAILURES => {
                     failures += 1;
-                    let is_missing = cause.is_none() || failures >= MAX_FAILURES;
-                    self.note_log_failure(cause, is_missing);
-                    is_missing && self.join(record, &dir).await
+                    self.note_log_failure(Some(cause), LogState::Opening);
+                    false
+                }
+                AttemptEnd::Failed(cause) => {
+                    failures += 1;
+                    self.note_log_failure(Some(cause), LogState::Missing);
+                    self.join(record, &dir).await
+                }
+                AttemptEnd::NoLog => {
+                    failures += 1;
+                    self.note_log_failure(None, LogState::Missing);
+                    self.join(record, &dir).await
                 }
             };
             let pause = if is_ready {
@@ -112,7 +152,9 @@ impl Group {
         }
     }
 
-    fn note_log_failure(&self, cause: Option<String>, is_missing: bool) {
+    /// Publishes why the node takes no part; without a `cause`, it has no log. A leader removes a member whose `log` is
+    /// [`LogState::Missing`].
+    fn note_log_failure(&self, cause: Option<String>, log: LogState) {
         let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
             None => "it has no log, and waits for a leader of the state to admit it; if no other node has a log, put it back, or restore `rivven-node snapshot save --stale FILE`".to_owned(),
@@ -125,16 +167,14 @@ impl Group {
                 "the log of a state cannot be used"
             );
         }
-        let log = if is_missing {
-            LogState::Missing
-        } else {
-            LogState::Opening
-        };
-        self.view
-            .send_modify(|view| (view.log, view.log_failure) = (log, Some(log_failure)));
+        self.view.send_modify(|view| {
+            view.log = log;
+            view.log_failure = Some(log_failure);
+        });
     }
 
-    /// Gets an empty log from a leader that goes on without this node, so that no vote or entry of an earlier log counts.
+    /// Replaces the log by an empty one, if a leader confirms that this node is no longer a member. No vote or entry of the
+    /// earlier log counts then. Returns whether the node has a new log.
     async fn join(&self, record: &StateRecord, dir: &LogDir) -> bool {
         let local = &self.local;
         let reports = local.ask_all().await;
@@ -147,7 +187,10 @@ impl Group {
         let Some(leader) = leader.filter(|_| local.node.context.has_caught_up()) else {
             return false;
         };
-        let request = (local.name.clone(), record.generation);
+        let request = GroupId {
+            name: local.name.clone(),
+            generation: record.generation,
+        };
         let ctx = CallCtx::timeout(JOIN_TIMEOUT);
         let Ok(Some(term)) = local
             .node
@@ -158,9 +201,9 @@ impl Group {
         else {
             return false;
         };
-        let created = dir.create(Some((term, leader))).await;
+        let created = dir.create(Some(Admitted { term, leader })).await;
         created
-            .map_err(|cause| self.note_log_failure(Some(cause), true))
+            .map_err(|cause| self.note_log_failure(Some(cause), LogState::Missing))
             .is_ok()
     }
 
@@ -168,8 +211,10 @@ impl Group {
     async fn run_node(&self, record: &StateRecord, log: NodeDir, begins: bool) -> Result<(), String> {
         let raft = self.start(record, log).await?;
         self.view.send_modify(|view| {
-            (view.raft, view.leader) = (Some(raft.clone()), None);
-            (view.log, view.log_failure) = (LogState::Running, None);
+            view.raft = Some(raft.clone());
+            view.leader = None;
+            view.log = LogState::Running;
+            view.log_failure = None;
         });
         let run = async {
             if begins {

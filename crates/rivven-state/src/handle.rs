@@ -21,11 +21,13 @@ use self::{
 };
 pub use self::{json::JsonHandle, receipt::Receipt, watch::Watch};
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     machine::{EncodedCommand, round_trip},
     pin::Shapes,
     state::{Messages, decode},
-    wire::{Freshness, KEY_TIME, Key, Query, Read, Reading, Replied, check_name, check_size, key_of},
+    wire::{
+        Freshness, KEY_TIME, Key, Query, QueryBody, Read, Reading, Replied, check_name, check_size, key_of,
+    },
 };
 
 /// Default time limit of a command or a query.
@@ -54,7 +56,7 @@ impl StateAccess for Cluster {
             .any(|state| state.name == name && state.condition != StateCondition::Missing)
         {
             let cause = "this node does not run it; add it with `Cluster::builder(config).state(..)`";
-            return Err(StateError::new("state-unknown", name, cause));
+            return Err(StateError::new(StateErrorKind::UnknownState, name, cause));
         }
         Replicated::new(name, self.into())
     }
@@ -62,7 +64,7 @@ impl StateAccess for Cluster {
 
 impl StateAccess for Client {
     fn state<M: Messages>(&self, name: &str) -> Result<Replicated<M>, StateError> {
-        check_name(name).map_err(|rule| StateError::new("state-unknown", name, rule))?;
+        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, name, rule))?;
         Replicated::new(name, self.into())
     }
 }
@@ -153,7 +155,7 @@ impl<M: Messages> Replicated<M> {
         let frees_space = M::frees_space(command);
         async move {
             let name = &batcher.route.name;
-            let command = encoded.map_err(|error| StateError::encoding(name, "the command", error))?;
+            let command = encoded.map_err(|error| StateError::of_codec(name, "the command", error))?;
             check_size(name, "the command", &command.bytes)?;
             let proposal = Proposal {
                 command,
@@ -162,7 +164,7 @@ impl<M: Messages> Replicated<M> {
             };
             let (index, answer) = batcher.propose(proposal, Instant::now() + timeout).await?;
             let unread = |error| {
-                StateError::encoding(name, &format!("the answer to command {index}"), error).or_acted(true)
+                StateError::of_codec(name, &format!("the answer to command {index}"), error).or_acted(true)
             };
             Ok(Receipt {
                 index,
@@ -187,15 +189,18 @@ impl<M: Messages> Replicated<M> {
         let query = self.encode_query(&query);
         async move {
             let route = &batcher.route;
-            let request = route.request((freshness, query?));
+            let request = route.request(QueryBody {
+                freshness,
+                query: query?,
+            });
             let call = route.call::<Query, _>(
                 &request,
                 Use::Typed(Half::Queries),
                 Instant::now() + timeout,
                 |_| (),
             );
-            let (reply, _) = Box::pin(call).await.map_err(StateError::not_done)?;
-            decode(&reply).map_err(|error| StateError::encoding(&route.name, "the reply", error))
+            let reply = Box::pin(call).await.map_err(StateError::not_done)?.response;
+            decode(&reply).map_err(|error| StateError::of_codec(&route.name, "the reply", error))
         }
     }
 
@@ -227,7 +232,7 @@ impl<M: Messages> Replicated<M> {
                 Instant::now() + timeout,
                 |_| (),
             );
-            match Box::pin(call).await.map_err(StateError::not_done)?.0 {
+            match Box::pin(call).await.map_err(StateError::not_done)?.response {
                 Replied::New { index, reply, .. } => Receipt::of_reply(&route.name, index, &reply),
                 Replied::Unchanged => Err(StateError::unavailable(&route.name, "the node has sent no reply")),
             }
@@ -248,7 +253,7 @@ impl<M: Messages> Replicated<M> {
     fn encode_query(&self, query: &M::Query) -> Result<Bytes, StateError> {
         let name = &self.batcher.route.name;
         let encoded = round_trip::encode_query::<M>(query);
-        let bytes = encoded.map_err(|error| StateError::encoding(name, "the query", error))?;
+        let bytes = encoded.map_err(|error| StateError::of_codec(name, "the query", error))?;
         check_size(name, "the query", &bytes).map(|()| bytes.into())
     }
 }

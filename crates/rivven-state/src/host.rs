@@ -25,18 +25,20 @@ use crate::{
     replica::{Declared, Pace, Replica},
 };
 
-/// Time limit for the program to sync a state at shutdown, and to let go of it.
+/// Time limits for the program to sync a state at shutdown, and to release it.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit of the node for the hand-over of all states, and for closing them.
 const STOP_TIME: Duration = Duration::from_secs(60);
 
-pub(crate) struct Host(Arc<Replicas>);
+pub(crate) struct Host {
+    replicas: Arc<Replicas>,
+}
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.all.keys()).finish()
+        f.debug_set().entries(self.replicas.all.keys()).finish()
     }
 }
 
@@ -63,7 +65,7 @@ impl Host {
         let is_needed = move |member| weak.upgrade().is_some_and(|replicas| replicas.needs(member));
         node.tasks
             .spawn(async move { raft.started().await.delay_removals(Box::new(is_needed)) });
-        Arc::new(Self(replicas))
+        Arc::new(Self { replicas })
     }
 }
 
@@ -81,13 +83,13 @@ impl Service for Host {
     }
 
     fn report(&self) -> ServiceReport {
-        report::of(self.0.all.values())
+        report::of(self.replicas.all.values())
     }
 
     fn backup(&self, is_stale: bool) -> BoxFuture<'_, Result<Vec<BackupPart>, String>> {
         async move {
             let mut parts = Vec::new();
-            for replica in self.0.all.values() {
+            for replica in self.replicas.all.values() {
                 if replica.local.record().is_some_and(|record| record.has_data) {
                     let part = replica.backup_part(is_stale).await;
                     parts.push(part.map_err(|error| error.to_string())?);
@@ -104,20 +106,20 @@ impl Service for Host {
             let replica = Arc::clone(replica);
             async move {
                 let handed_over = replica.group.hand_over().await;
-                // Otherwise the next start applies the commands again.
+                // Without this sync, the next start would have to replay the commands.
                 drop(timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)).await);
                 handed_over
                     .err()
                     .map(|cause| format!("the leadership of state {name} was not handed over: {cause}"))
             }
         };
-        join_all(self.0.all.iter().map(leave))
+        join_all(self.replicas.all.iter().map(leave))
             .map(|warnings| warnings.into_iter().flatten().collect())
             .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        let closed = self.0.all.values().cloned().map(|replica| async move {
+        let closed = self.replicas.all.values().cloned().map(|replica| async move {
             replica.group.stop().await;
             // A node that is killed must leave its files as a crash does.
             if replica.local.node.context.stage() == Stage::Stopping {

@@ -124,7 +124,7 @@ pub(crate) struct ImageReader<'a> {
     piece: io::Cursor<Vec<u8>>,
     crc: u32,
     has_ended: bool,
-    /// First error. A state that takes it for the end of the image must not get away with that.
+    /// First error. Every later read fails too, so that a program cannot mistake the error for the end of the image.
     error: Option<String>,
 }
 

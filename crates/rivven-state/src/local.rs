@@ -1,4 +1,4 @@
-//! [`Local`]: what the Raft group and the replica of one state share on a node.
+//! [`Local`]: the parts that the Raft group and the replica of one state share on a node.
 
 mod acknowledged;
 mod clock;
@@ -24,10 +24,10 @@ use self::{acknowledged::Acknowledged, free_space::FreeSpace};
 pub(crate) use self::{clock::Clock, level::Level};
 use crate::{
     queue::Queue,
-    wire::{AskOrigin, AskReport, DataOrigin, Report},
+    wire::{AskOrigin, AskReport, DataOrigin, Report, ReportRequest},
 };
 
-/// Directory in the data directory that has one for each state.
+/// Directory in the data directory with a subdirectory for each state.
 pub(crate) const STATES_DIR: &str = "states";
 
 /// Time for which a command may wait for a replica before that counts as behind.
@@ -41,6 +41,13 @@ pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports of the nodes that have answered and run the state.
 pub(crate) type Reports = BTreeMap<NodeId, Report>;
+
+/// Whether a node that is asked for its report also checks its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaderCheck {
+    Request,
+    Skip,
+}
 
 /// Activity of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,6 +77,13 @@ pub(crate) struct Progress {
     pub(crate) index: u64,
 }
 
+impl Progress {
+    /// Whether the replica applies the commands of the group of `generation`.
+    pub(crate) fn is_applying(&self, generation: u64) -> bool {
+        self.generation == generation && self.phase == Phase::Applying
+    }
+}
+
 /// Parts that all states of a node share.
 #[derive(Clone)]
 pub(crate) struct Common {
@@ -90,7 +104,7 @@ pub(crate) struct Local {
     pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Generation that this process has claimed, and so begins; 0 if none.
+    /// Generation of the group that this process has claimed as its founder; 0 if none.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -145,7 +159,7 @@ impl Local {
         }
     }
 
-    /// Waits for a Raft group of the state.
+    /// Waits until a founder has claimed a Raft group for the state.
     pub(crate) async fn begun(&self) -> StateRecord {
         self.await_record(|record| record.filter(|record| record.founder.is_some()).cloned())
             .await
@@ -161,8 +175,7 @@ impl Local {
     /// Whether the replica applies the commands of `generation` without delay.
     pub(crate) fn serves(&self, generation: u64) -> bool {
         let progress = self.progress.borrow();
-        (progress.generation, &progress.phase) == (generation, &Phase::Applying)
-            && self.queue.delay() < MAX_DELAY
+        progress.is_applying(generation) && self.queue.delay() < MAX_DELAY
     }
 
     /// Leader of the cluster's own Raft group.
@@ -170,18 +183,20 @@ impl Local {
         self.node.raft.get()?.watch().leadership().leader
     }
 
-    /// Report of `node`. With `checks_leader`, that node also checks its leader.
-    pub(crate) async fn ask(&self, node: NodeId, checks_leader: bool) -> Option<(NodeId, Report)> {
+    /// Report of `node`; `None` if it does not answer, or does not run the state.
+    pub(crate) async fn ask(&self, node: NodeId, leader_check: LeaderCheck) -> Option<(NodeId, Report)> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
-        let report = context
-            .transport
-            .call::<AskReport>(node, &(self.name.clone(), checks_leader), ctx)
-            .await;
+        let request = ReportRequest {
+            name: self.name.clone(),
+            checks_leader: leader_check == LeaderCheck::Request,
+        };
+        let report = context.transport.call::<AskReport>(node, &request, ctx).await;
         Some((node, report.ok()??))
     }
 
-    /// Origin of the data of `node`. A node of release 0.1.3 does not tell, and aligns itself with no other.
+    /// Origin of the data of `node`. A node of release 0.1.3 does not know the call. It counts as aligned, because it
+    /// would never copy the data of another node for an upgrade.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
@@ -238,7 +253,7 @@ impl Local {
             .members()
             .into_iter()
             .filter(|node| !self.is_down(*node))
-            .map(|node| self.ask(node, false));
+            .map(|node| self.ask(node, LeaderCheck::Skip));
         FuturesUnordered::from_iter(asked)
             .filter_map(std::future::ready)
             .collect()

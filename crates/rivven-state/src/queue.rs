@@ -47,7 +47,7 @@ pub(crate) enum Work {
 
 /// Request to make the state durable.
 pub(crate) struct SyncRequest {
-    /// Whether it must be done even if that costs more than it saves.
+    /// Whether to sync even if writing the image costs more than replaying the commands would.
     pub(crate) is_forced: bool,
     pub(crate) done: oneshot::Sender<bool>,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Kind {
     Keyed,
     /// Has no bytes. It only makes the replicas apply the migrations up to its version.
     NewVersion,
-    /// The same after an operator has skipped it: the replicas give these migrations up.
+    /// A `NewVersion` that an operator has skipped. The replicas leave out its migrations for good.
     SkippedVersion,
     /// The replica has inserted it, so no caller waits for its answer.
     Migration,
@@ -87,8 +87,8 @@ struct LogTime {
 }
 
 impl LogTime {
-    /// That time, advanced a little slower than real time. After clocks that were ahead, timers thus go on, and the right
-    /// clocks catch up in the end.
+    /// The log's time, advanced by 15/16 of the time since. If clocks were ahead and have been corrected, timers still fire,
+    /// and the correct clocks catch up with the log in the end.
     fn advanced_ms(self) -> u64 {
         let elapsed = self.seen.elapsed();
         let advance = u64::try_from((elapsed - elapsed / 16).as_millis()).unwrap_or(0);
@@ -108,7 +108,7 @@ pub(crate) enum Next {
     Wait,
 }
 
-/// Use that the replica makes of the queue.
+/// Way in which the replica uses the queue at present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     Applying,
@@ -131,7 +131,7 @@ struct Item {
 
 #[derive(Default)]
 struct Items {
-    /// Number of the [`Feed`] that counts.
+    /// Number of the current [`Feed`]. Earlier feeds are ignored.
     run: u64,
     generation: u64,
     mode: Mode,
@@ -201,14 +201,17 @@ impl Items {
 
     fn restart_at(&mut self, end: u64) {
         self.items.clear();
-        (self.bytes, self.end, self.has_dropped) = (0, end, false);
+        self.bytes = 0;
+        self.end = end;
+        self.has_dropped = false;
     }
 
     fn floor(&self) -> u64 {
         self.items.front().map_or(self.end, |item| item.previous)
     }
 
-    /// Commands leave only once they are applied, so a failed attempt can be repeated.
+    /// Next step after the index `applied`. Commands leave the queue only once they are applied, so that a failed attempt
+    /// can be repeated.
     fn next(&mut self, applied: u64, most: usize) -> Next {
         loop {
             if self.floor() > applied {
@@ -220,14 +223,16 @@ impl Items {
                 return Next::Wait;
             };
             let is_current = item.previous == applied;
-            if matches!(&item.work, Work::Commands { first, commands, .. } if first + commands.len() as u64 > applied + 1)
+            if let Work::Commands { first, commands, .. } = &item.work
+                && first + commands.len() as u64 > applied + 1
             {
                 return Next::Apply(self.commands(applied, most));
             }
             match self.pop() {
                 Some(Work::Compare(id)) if is_current => return Next::Compare(id),
                 Some(Work::Sync(request)) => return Next::Sync(request),
-                _ => {}
+                // The data is beyond these commands, or beyond the place of this comparison.
+                Some(Work::Commands { .. } | Work::Compare(_)) | None => {}
             }
         }
     }
@@ -283,7 +288,8 @@ impl Queue {
         let run = self.change(|items| {
             items.restart_at(0);
             items.time = None;
-            (items.run, items.generation) = (items.run + 1, generation);
+            items.run += 1;
+            items.generation = generation;
             items.run
         });
         Feed {
@@ -305,7 +311,7 @@ impl Queue {
         next
     }
 
-    /// Completes when [`Self::next`] may have news. For one caller.
+    /// Completes when [`Self::next`] may return something new. Only one task may wait here.
     pub(crate) async fn arrival(&self) {
         self.arrived.notified().await;
     }
@@ -315,6 +321,7 @@ impl Queue {
             items.mode = mode;
             match mode {
                 Mode::Applying => {}
+                // The replica will not answer requests to sync. Dropping them releases the Raft node that waits.
                 Mode::Holding => {
                     items.items.retain(|item| !matches!(item.work, Work::Sync(_)));
                     items.bytes = items.items.iter().map(|item| item.bytes).sum();

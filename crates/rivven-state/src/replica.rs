@@ -7,6 +7,7 @@ mod data;
 mod effects;
 mod files;
 mod history;
+mod interruption;
 mod json;
 mod lead;
 mod mend;

@@ -20,7 +20,7 @@ use crate::{
     wire::{Batch, Commands, Key, Submission},
 };
 
-/// Number of handles whose last batch is remembered at least. Up to twice as many are.
+/// Minimum number of handles whose last batch is remembered. At twice this number, the older half is forgotten.
 const PROPOSERS: usize = 8_192;
 
 /// Maximum size of a snapshot in bytes.
@@ -29,8 +29,8 @@ const MAX_SNAPSHOT_BYTES: u64 = 32 << 20;
 /// Entry of the log. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Entry {
-    /// Commands, and the lowest index that they may get.
-    Commands(Batch, u64),
+    /// Commands, which get no index below `lowest`.
+    Commands { batch: Batch, lowest: u64 },
     /// Every replica hashes its state here.
     Compare,
     /// Commands with their caller and their time. Needs feature level 8.
@@ -68,32 +68,55 @@ struct Timed {
     keys: Keys,
 }
 
+/// Indexes of the commands, and the table by which a repeated batch is applied only once.
+///
+/// A handle sends one batch at a time, with rising numbers. So its last batch is all that must be remembered.
+///
+/// | The handle's last batch | Meaning | Result |
+/// |---|---|---|
+/// | has the same number | a repeat | the earlier indexes |
+/// | has a higher number | a late copy of a batch that the handle has given up | expired |
+/// | is unknown, and batches after [`Batch::since`] were forgotten | possibly a repeat | expired |
+/// | anything else | a new batch | the next indexes |
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbering {
     /// Index of the last command.
     last: u64,
     /// Highest index of a batch that is no longer in `proposers`.
     forgotten: u64,
-    /// Number and first index of the last batch of each handle.
-    proposers: BTreeMap<[u8; 16], (u64, u64)>,
+    /// Last batch of each handle.
+    proposers: BTreeMap<[u8; 16], LastBatch>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct LastBatch {
+    number: u64,
+    /// Index of its first command.
+    first: u64,
 }
 
 impl Numbering {
     fn number(&mut self, batch: &Batch, lowest: u64) -> Sequenced {
         match self.proposers.get(&batch.proposer) {
-            Some(&(number, first)) if number == batch.number => return Sequenced::At(first),
-            Some(&(number, _)) if number > batch.number => return Sequenced::Expired(self.last),
+            Some(last) if last.number == batch.number => return Sequenced::At(last.first),
+            Some(last) if last.number > batch.number => return Sequenced::Expired(self.last),
             None if batch.since < self.forgotten => return Sequenced::Expired(self.last),
-            _ => {}
+            Some(_) | None => {}
         }
+        let number = batch.number;
         let first = self.take(batch.commands.len(), lowest);
-        self.proposers.insert(batch.proposer, (batch.number, first));
+        self.proposers.insert(batch.proposer, LastBatch { number, first });
         if self.proposers.len() >= 2 * PROPOSERS {
-            let mut firsts: Vec<u64> = self.proposers.values().map(|(_, first)| *first).collect();
-            self.forgotten = *firsts.select_nth_unstable(PROPOSERS - 1).1;
-            self.proposers.retain(|_, (_, first)| *first > self.forgotten);
+            self.forget_older_half();
         }
         Sequenced::At(first)
+    }
+
+    fn forget_older_half(&mut self) {
+        let mut firsts: Vec<u64> = self.proposers.values().map(|batch| batch.first).collect();
+        let (_older, median, _newer) = firsts.select_nth_unstable(PROPOSERS - 1);
+        self.forgotten = *median;
+        self.proposers.retain(|_, batch| batch.first > self.forgotten);
     }
 
     fn next(&self, lowest: u64) -> u64 {
@@ -146,6 +169,7 @@ impl Sequencer {
             Commands::Batch(batch) => {
                 let previous = self.numbering.last;
                 let sequenced = self.numbering.number(&batch, lowest);
+                // A repeated or expired batch takes no index.
                 if self.numbering.last > previous {
                     self.pass_on(Kind::Plain, batch.version, batch.commands, caller);
                 }
@@ -201,7 +225,7 @@ impl StateMachine for Sequencer {
 
     fn apply(&mut self, ctx: &ApplyCtx, entry: Entry) -> Sequenced {
         match entry {
-            Entry::Commands(batch, lowest) => {
+            Entry::Commands { batch, lowest } => {
                 let submission = Submission {
                     caller: None,
                     commands: Commands::Batch(batch),
@@ -371,7 +395,11 @@ mod tests {
 
     #[test]
     fn the_encoding_of_the_log_is_pinned() {
-        let bytes = encode(&Entry::Commands(batch(1, 2, 3), 4)).unwrap();
+        let bytes = encode(&Entry::Commands {
+            batch: batch(1, 2, 3),
+            lowest: 4,
+        })
+        .unwrap();
         assert_eq!(
             bytes,
             [&[0, 1][..], &[0; 15], b"\x02\x03\x01\x02\x01a\x01b\x04"].concat()

@@ -14,7 +14,10 @@ use rivven_cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{error::StateError, pin::Shapes};
+use crate::{
+    error::{StateError, StateErrorKind},
+    pin::Shapes,
+};
 
 /// Maximum size in bytes of a command, of the commands of one batch, and of a query.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -46,18 +49,18 @@ methods! {
     };
     /// Answers a query.
     pub(crate) Query = 0x0701, "state.query", Client, REQUEST => REPLY,
-        Request<(Freshness, Bytes)> => Result<Bytes, StateError>, Roles::ANY, {
+        Request<QueryBody> => Result<Bytes, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
             Request::reads(Cost::READ);
     };
-    /// Report about a state; `None` if the node does not run it. The flag asks the node to check its leader.
-    pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, (String, bool) => Option<Report>;
+    /// Report about a state; `None` if the node does not run it.
+    pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, ReportRequest => Option<Report>;
     /// Asks the leader of a generation whether the caller may begin with an empty log. Returns its term if so.
-    pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, (String, u64) => Option<u64>;
+    pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, GroupId => Option<u64>;
     /// Has the node begin a transfer of [`Image`] to the caller.
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
     /// Highest command of a generation that the node may have acknowledged; `None` if it does not run the state.
-    pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, (String, u64) => Option<u64>;
+    pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, GroupId => Option<u64>;
     /// Answers to the applied commands in a range of indexes, as far as they fit into one reply.
     pub(crate) FetchAnswers = 0x0707, "state.answers", Client, 256 => REPLY,
         Request<Range<u64>> => Result<Vec<Result<Bytes, StateError>>, StateError>, Roles::ANY, {
@@ -85,14 +88,14 @@ methods! {
         Request<Option<u64>> => Result<Option<Shapes>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
     };
-    /// Answers a query that is given as JSON. Returns the index and the reply.
+    /// Answers a query that is given as JSON.
     pub(crate) QueryJson = 0x070b, "state.query-json", Client, REQUEST => REPLY,
-        Request<(Freshness, Bytes)> => Result<(u64, String), StateError>, Roles::ANY, {
+        Request<QueryBody> => Result<JsonReply, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
     };
-    /// Applies a command that is given as JSON. Returns its index and its answer.
+    /// Applies a command that is given as JSON.
     pub(crate) ProposeJson = 0x070c, "state.propose-json", Client, REQUEST => REPLY,
-        Request<JsonCommand> => Result<(u64, String), StateError>, Roles::ANY, {
+        Request<JsonCommand> => Result<JsonReply, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
     /// Origin of the data of a replica; `None` if the node does not run the state.
@@ -129,13 +132,13 @@ impl<B> Request<B> {
     /// Refusal of a client that lacks the `right` to read or write them.
     fn not_granted(&self, right: &str) -> StateError {
         if let Err(rule) = check_name(&self.name) {
-            return StateError::new("state-unknown", "?", rule);
+            return StateError::new(StateErrorKind::UnknownState, "?", rule);
         }
         let prefix = self.keys();
         let cause = format!(
             "the certificate of this client lacks the right to {right} `{prefix}`; use one that has it"
         );
-        StateError::new("state-not-granted", &self.name, cause)
+        StateError::new(StateErrorKind::NotGranted, &self.name, cause)
     }
 }
 
@@ -177,9 +180,16 @@ impl From<Consistency> for Freshness {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Request<T> {
     pub(crate) name: String,
-    /// Whether a node whose replica does not serve has passed it on.
+    /// Whether another node has passed the request on, because its own replica does not serve. It is passed on only once.
     pub(crate) is_relayed: bool,
     pub(crate) body: T,
+}
+
+/// Body of [`Query`] and of [`QueryJson`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct QueryBody {
+    pub(crate) freshness: Freshness,
+    pub(crate) query: Bytes,
 }
 
 /// Commands of one handle.
@@ -189,7 +199,7 @@ pub(crate) struct Batch {
     pub(crate) proposer: [u8; 16],
     /// Rises with each batch of the handle.
     pub(crate) number: u64,
-    /// Index that was used before the first attempt.
+    /// Index that the handle had seen before the first attempt, so any attempt has got a higher one.
     pub(crate) since: u64,
     pub(crate) version: u32,
     pub(crate) commands: Vec<Bytes>,
@@ -197,8 +207,11 @@ pub(crate) struct Batch {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Proposed {
-    /// Index of the first command, and the answer to each.
-    Applied(u64, Vec<Result<Bytes, StateError>>),
+    Applied {
+        /// Index of the first command.
+        first: u64,
+        answers: Vec<Result<Bytes, StateError>>,
+    },
     /// Not applied, since the group may have forgotten an earlier attempt. Has the last index.
     Expired(u64),
 }
@@ -209,7 +222,8 @@ pub(crate) type Key = [u8; 16];
 /// Commands with the name of their caller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Submission {
-    /// `None` for the program of a node. Only another node is believed; a client has the name in its certificate.
+    /// `None` for the program of a node. The receiver trusts this field only from another node. For a client, it takes the
+    /// name in the certificate.
     pub(crate) caller: Option<String>,
     pub(crate) commands: Commands,
 }
@@ -281,7 +295,8 @@ impl From<Submitted> for Proposed {
         match submitted {
             Submitted::Done(results) => {
                 let first = results.first().map_or(0, |result| result.index);
-                Self::Applied(first, results.into_iter().map(|result| result.answer).collect())
+                let answers = results.into_iter().map(|result| result.answer).collect();
+                Self::Applied { first, answers }
             }
             Submitted::Expired(last) => Self::Expired(last),
         }
@@ -317,7 +332,30 @@ pub(crate) struct JsonCommand {
     pub(crate) json: Bytes,
 }
 
-/// Origin of the data of a replica, which decides what it counts for in a comparison.
+/// Reply to a query, or answer to a command, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct JsonReply {
+    /// Index of the command, or of the data that has answered the query.
+    pub(crate) index: u64,
+    pub(crate) json: String,
+}
+
+/// Request of [`AskReport`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ReportRequest {
+    pub(crate) name: String,
+    /// Whether the receiver is to check its leader, because the caller has lost it.
+    pub(crate) checks_leader: bool,
+}
+
+/// One Raft group of a state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct GroupId {
+    pub(crate) name: String,
+    pub(crate) generation: u64,
+}
+
+/// Origin of the data of a replica, which decides whether it is a witness of its own in a comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DataOrigin {
     /// Node whose data it is a copy of, until a comparison has confirmed it.
@@ -344,6 +382,13 @@ pub(crate) enum LogState {
     Running,
 }
 
+/// Last entry of a Raft log. The greater of two belongs to the newer log, as Raft compares them in elections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
 /// Replica of one node, as other nodes need to know it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -351,13 +396,12 @@ pub(crate) struct Report {
     pub(crate) version: u32,
     pub(crate) generation: u64,
     pub(crate) log: LogState,
-    /// Term and index of the last entry.
-    pub(crate) log_end: Option<(u64, u64)>,
+    pub(crate) log_end: Option<LogEnd>,
     /// Leader that has proven its quorum to the node.
     pub(crate) leader: Option<NodeId>,
     /// Index of the last applied command, while the replica applies commands.
     pub(crate) index: Option<u64>,
-    /// Whether it does so without delay.
+    /// Whether the replica has caught up, and applies commands without delay.
     pub(crate) is_serving: bool,
     pub(crate) is_stopped: bool,
     /// Results of the last comparisons.
@@ -370,7 +414,7 @@ pub(crate) struct Digest {
     /// Log index of the comparison.
     pub(crate) id: u64,
     pub(crate) state: u64,
-    /// Of the answers since the comparison before, if the replica has given them all.
+    /// Hash of the answers since the comparison before, if the replica has given them all.
     pub(crate) answers: Option<u64>,
 }
 

@@ -12,7 +12,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use super::{LinkWatch, stalls};
-use crate::{distance, peers::Peers};
+use crate::{condition::MeasuredLink, distance, peers::Peers};
 
 /// Interval of the observations.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ const PIECES: usize = 16;
 const TIME_LIMIT: Duration = Duration::from_millis(1_500);
 
 methods! {
-    /// Call that returns its request. Its class passes the entries and proposals that wait for the link.
+    /// Call that returns its request. Its traffic class overtakes the entries and proposals that wait for the link.
     Echo = 0x0224, "cluster.echo", Control, 65 << 10 => 65 << 10, Bytes => Bytes;
     /// Request to measure the rate to the voters other than the caller, in bytes per second.
     AskBandwidth = 0x0225, "cluster.bandwidth", Control, 0 => 16, () => Option<u64>;
@@ -59,7 +59,7 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
-        // The echoes of this node do not count as traffic.
+        // Traffic is counted only during the pause, so that this node's own echoes are left out.
         let begun = Instant::now();
         let before = context.transport.traffic();
         context.pause(INTERVAL).await;
@@ -97,12 +97,14 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
             );
             watch.measured(Instant::now(), own);
         }
-        *lock(&peers.bandwidth) = watch.bandwidth().map(|bandwidth| (bandwidth, stall));
+        *lock(&peers.bandwidth) = watch
+            .bandwidth()
+            .map(|bandwidth| MeasuredLink { bandwidth, stall });
     }
 }
 
-/// Rate that most voters reach, if it is at least twice `own`. They are asked in turn, so that none disturbs the
-/// measurement of another.
+/// Rate that most voters reach, if it is at least twice `own`. The voters are asked one after the other, so that their
+/// measurements do not disturb each other.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
     let status = node.status();
     let mut rates = Vec::new();
@@ -115,7 +117,9 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
             .filter(|voter| *voter != status.node_id)
     };
     for (asked, voter) in others().enumerate() {
-        if rates.len() == needed || rates.len() + others().count() - asked < needed {
+        // Each measurement costs bandwidth, so stop once a majority is found or has become impossible.
+        let unasked = others().count() - asked;
+        if rates.len() == needed || rates.len() + unasked < needed {
             break;
         }
         let rate = transport.call::<AskBandwidth>(voter, &(), CallCtx::timeout(TIME_LIMIT * 2));
@@ -127,12 +131,12 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
 /// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured. `shortest` is the
 /// round trip to a quorum without a queue.
 ///
-/// It ends at the `sufficient` rate. Echoes to a node with a thin link would go on for long, take that link, and hold up
-/// the measurement which that node asks for.
+/// The measurement ends once the sum reaches the `sufficient` rate. Otherwise the echoes to a voter with a slow link would
+/// fill that link for a long time, and delay the measurement that this voter asks for.
 async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
-    // Heartbeats wait behind a burst.
+    // Heartbeats wait behind a burst, so it must be much shorter than the election timeout.
     let enough = Duration::from_millis((context.config.election_timeout_ms.start / 6).min(100));
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
@@ -166,7 +170,8 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    // On a thin link, even the smallest windows of a few senders make a queue that looks like a long distance.
+    // On a slow link, even a few senders cause a queue that looks like a long distance. The round trip without a queue
+    // tells the two apart.
     let path = [round_trip, shortest]
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;
@@ -183,7 +188,7 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
             Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
             Err(_) => return None,
         }
-        // Every burst takes the link from entries, so there are few.
+        // Each burst delays log entries, so the size grows quickly, but only up to what the last burst predicts.
         let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
         bytes = MAX_BURST
             .min(bytes * 4)

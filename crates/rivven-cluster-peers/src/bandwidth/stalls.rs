@@ -22,7 +22,8 @@ pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
         let result = timeout_at(due, &mut work).await;
         let late = due.elapsed();
         if late >= STARVED {
-            (stalled, longest) = (stalled + late, longest.max(late));
+            stalled += late;
+            longest = longest.max(late);
         }
         if let Ok(result) = result {
             let is_cause = stalled * 2 >= began.elapsed();

@@ -11,36 +11,61 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 /// Difference between the progress of the two local clocks from which the wall clock counts as stepped.
 const MAX_DRIFT: Duration = Duration::from_secs(1);
 
-/// Local monotonic time, and local wall-clock time in milliseconds since 1970.
-pub(super) type Now = (Instant, u64);
+/// One moment by both local clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Now {
+    pub(super) monotonic: Instant,
+    /// Wall-clock time in milliseconds since 1970.
+    pub(super) unix_ms: u64,
+}
 
-/// Last reading of the clock of each member, with the local time of that.
+/// Reading of the wall clock of a member.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    unix_ms: u64,
+    received: Now,
+}
+
+/// Last reading of the clock of each member.
 #[derive(Debug, Default)]
-pub(super) struct Clocks(BTreeMap<NodeId, (Now, u64)>);
+pub(super) struct Clocks {
+    readings: BTreeMap<NodeId, Reading>,
+}
 
 impl Clocks {
     pub(super) fn note(&mut self, node: NodeId, unix_ms: u64, now: Now) {
-        self.0.retain(|_, ((at, _), _)| now.0 < *at + MAX_AGE);
-        self.0.insert(node, (now, unix_ms));
+        self.readings
+            .retain(|_, reading| now.monotonic < reading.received.monotonic + MAX_AGE);
+        self.readings.insert(
+            node,
+            Reading {
+                unix_ms,
+                received: now,
+            },
+        );
     }
 
-    /// Time of `node`. `None` if its reading is old, or the local wall clock has stepped or the machine was suspended
-    /// since.
-    pub(super) fn of(&self, node: NodeId, (now, own_ms): Now) -> Option<u64> {
-        let ((at, own_then_ms), unix_ms) = *self.0.get(&node)?;
-        let age = now - at;
-        let passed_ms = own_ms.checked_sub(own_then_ms)?;
+    /// Present time by the clock of `node`. `None` if its reading is old, or the local wall clock has stepped or the
+    /// machine was suspended since.
+    pub(super) fn of(&self, node: NodeId, now: Now) -> Option<u64> {
+        let reading = self.readings.get(&node)?;
+        let age = now.monotonic - reading.received.monotonic;
+        let passed_ms = now.unix_ms.checked_sub(reading.received.unix_ms)?;
         let is_valid = age < MAX_AGE && age.abs_diff(Duration::from_millis(passed_ms)) < MAX_DRIFT;
-        is_valid.then(|| unix_ms.saturating_add(passed_ms))
+        is_valid.then(|| reading.unix_ms.saturating_add(passed_ms))
     }
 
     /// Median of the local clock and the valid readings; of an even number, the range between the two in the middle.
     pub(super) fn median(&self, now: Now) -> RangeInclusive<u64> {
-        let mut times: Vec<u64> = self.0.keys().filter_map(|node| self.of(*node, now)).collect();
+        let mut times: Vec<u64> = self
+            .readings
+            .keys()
+            .filter_map(|node| self.of(*node, now))
+            .collect();
         let others = times.len();
-        times.push(now.1);
+        times.push(now.unix_ms);
         times.sort_unstable();
-        let at = |index: usize| times.get(index).copied().unwrap_or(now.1);
+        let at = |index: usize| times.get(index).copied().unwrap_or(now.unix_ms);
         at(others / 2)..=at(others.div_ceil(2))
     }
 }
@@ -52,11 +77,17 @@ mod tests {
     /// Median once the monotonic clock and the wall clock have advanced by these seconds.
     fn median(own: u64, others: &[u64], (monotonic, wall): (u64, u64)) -> RangeInclusive<u64> {
         let mut clocks = Clocks::default();
-        let start = Instant::now();
+        let start = Now {
+            monotonic: Instant::now(),
+            unix_ms: own,
+        };
         for (node, time) in (2..).zip(others) {
-            clocks.note(node, *time, (start, own));
+            clocks.note(node, *time, start);
         }
-        clocks.median((start + Duration::from_secs(monotonic), own + 1_000 * wall))
+        clocks.median(Now {
+            monotonic: start.monotonic + Duration::from_secs(monotonic),
+            unix_ms: own + 1_000 * wall,
+        })
     }
 
     #[test]

@@ -26,12 +26,27 @@ pub(crate) struct DiskWatch {
     simulated: Option<SimulatedDisk>,
     /// Start of the probe in progress.
     probing: Mutex<Option<Instant>>,
-    /// End and duration of the last probe.
-    probed: Mutex<Option<(Instant, Duration)>>,
+    probed: Mutex<Option<Probed>>,
     /// Error of the last probe, if the disk has refused it.
     refusal: Mutex<Option<String>>,
     /// Age of the call in progress at the latest samples.
     samples: Mutex<[Duration; SAMPLES]>,
+}
+
+/// Last probe that the disk has not refused.
+#[derive(Clone, Copy, Debug)]
+struct Probed {
+    ended: Instant,
+    took: Duration,
+}
+
+/// Waiting time of the calls to the disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Latency {
+    /// Age of the oldest call in progress.
+    pub(crate) writing: Duration,
+    /// Highest value of `writing` in the recent past.
+    pub(crate) slowest: Duration,
 }
 
 impl DiskWatch {
@@ -46,19 +61,24 @@ impl DiskWatch {
         }
     }
 
-    /// Age of the oldest call to the disk in progress, and the highest such age in the recent past.
-    pub(crate) fn latency(&self, log: &LogActivity) -> (Duration, Duration) {
+    /// Latency of the calls of the log and of the probe.
+    pub(crate) fn latency(&self, log: &LogActivity) -> Latency {
         let probing = lock(&self.probing).map(|since| since.elapsed());
         let writing = probing.max(log.unanswered_for()).unwrap_or_default();
         let samples = *lock(&self.samples);
-        (writing, samples.into_iter().fold(writing, Duration::max))
+        let slowest = samples.into_iter().fold(writing, Duration::max);
+        Latency { writing, slowest }
     }
 
     /// Duration of the last write, or the age of the one in progress if that is longer.
     pub(crate) fn last_sync(&self, log: &LogActivity) -> Duration {
         let probed = *lock(&self.probed);
-        let probed = probed.filter(|(ended, _)| log.idle_for().is_none_or(|idle| ended.elapsed() < idle));
-        let last = probed.map(|(_, took)| took).or(log.latency());
+        let is_newer_than_log =
+            |probed: &Probed| log.idle_for().is_none_or(|idle| probed.ended.elapsed() < idle);
+        let last = probed
+            .filter(is_newer_than_log)
+            .map(|probed| probed.took)
+            .or(log.latency());
         let probing = lock(&self.probing).map(|since| since.elapsed());
         probing.max(log.writing_for()).max(last).unwrap_or_default()
     }
@@ -70,7 +90,7 @@ impl DiskWatch {
 
     /// Replaces the oldest sample.
     pub(crate) fn sample(&self, log: &LogActivity) {
-        let (writing, _) = self.latency(log);
+        let writing = self.latency(log).writing;
         let mut samples = lock(&self.samples);
         samples.rotate_right(1);
         let [latest, ..] = &mut *samples;

@@ -1,7 +1,5 @@
 //! [`Judge`]: finds the nodes that cannot serve, by comparing them with the others. Pure: the time and the reports are
 //! arguments.
-//!
-//! A fault that most voters share makes no node unfit, since there is no better place for its partitions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +18,7 @@ use crate::fitness::limits::{FASTER, Limits};
 pub(crate) struct SelfReport {
     /// Age of the oldest write to the disk in progress.
     pub(crate) writing: Duration,
-    /// Highest such age in the last seconds.
+    /// Highest value of `writing` in the last seconds.
     pub(crate) slowest: Duration,
     /// Time since the start of the latest successful renewal of the lease; `None` if the process has had none.
     pub(crate) renewed: Option<Duration>,
@@ -74,11 +72,60 @@ struct Observed {
     since: Instant,
     /// Start of its latest renewal.
     renewed: Option<Instant>,
-    /// Latest report, and the time at which it was asked for.
-    report: Option<(Instant, SelfReport)>,
+    report: Option<DatedReport>,
+}
+
+/// Latest report of a process.
+#[derive(Clone, Copy, Debug)]
+struct DatedReport {
+    /// Time of the request. The report is at least as new.
+    asked: Instant,
+    report: SelfReport,
+}
+
+/// Times of a request for a report, and of its answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Exchange {
+    pub(crate) asked: Instant,
+    pub(crate) received: Instant,
+}
+
+impl Exchange {
+    /// Exchange that has taken no time, as that of the controller with itself.
+    const fn instant(now: Instant) -> Self {
+        Self {
+            asked: now,
+            received: now,
+        }
+    }
 }
 
 /// Judge of the controller. Starts empty with each term.
+///
+/// # Terms
+///
+/// - The *lapse* of a node is the time since its last renewal of the lease. Only time counts in which the controller has
+///   run and has held its own lease.
+/// - A lapse is *widespread* if most voters answer, but have a lapse beyond [`Limits::recent`].
+/// - A write *stands out* if it has taken [`FASTER`] times as long as the slowest writes of most voters.
+///
+/// # Rule
+///
+/// The first row that applies gives the verdict.
+///
+/// | Observation | Verdict |
+/// |---|---|
+/// | the write in progress has taken [`Limits::disk`], and stands out | [`Fitness::DiskHung`] |
+/// | the lapse has reached [`Limits::renewal`], and is not widespread | [`Fitness::LeaseLapsed`] |
+/// | the lapse is beyond [`Limits::recent`] | [`Fitness::Suspect`] |
+/// | a recent write has taken half of [`Limits::disk`], and stands out | [`Fitness::Suspect`] |
+/// | the report and the renewal are recent | [`Fitness::Fit`] |
+/// | anything else | [`Fitness::Unknown`] |
+///
+/// # Reason
+///
+/// An unfit node loses its partitions. That helps only if other nodes are better, so a fault that the controller or most
+/// voters share makes no node unfit.
 #[derive(Debug)]
 pub(crate) struct Judge {
     local: NodeId,
@@ -105,15 +152,22 @@ impl Judge {
     /// Advances to `now`, and takes over the registered processes, the voters, and the controller's `own` report.
     pub(crate) fn observe(
         &mut self,
-        (now, limits): (Instant, Limits),
-        (starts, voters): (&[Start], BTreeSet<NodeId>),
+        now: Instant,
+        limits: Limits,
+        starts: &[Start],
+        voters: BTreeSet<NodeId>,
         own: SelfReport,
     ) {
+        // No node can renew its lease with a controller that is suspended, or that cannot renew its own.
         let was_suspended = now.saturating_duration_since(self.now) > limits.renewal / 2;
         if was_suspended || own.renewed.is_none_or(|age| age > limits.recent()) {
             self.steady_since = now;
         }
-        (self.now, self.limits, self.voters) = (now, limits, voters);
+        self.now = now;
+        self.limits = limits;
+        self.voters = voters;
+
+        // A restarted node is a new process, and inherits no observations.
         let observed = starts.iter().map(|start| {
             let known = self.nodes.get(&start.node).filter(|known| known.start == *start);
             let new = Observed {
@@ -125,23 +179,20 @@ impl Judge {
             (start.node, known.copied().unwrap_or(new))
         });
         self.nodes = observed.collect();
-        self.handle_report(self.local, (now, now), own);
+        self.handle_report(self.local, Exchange::instant(now), own);
     }
 
-    /// Handles the report of `node`, which was `asked` for and `received` at these times.
-    pub(crate) fn handle_report(
-        &mut self,
-        node: NodeId,
-        (asked, received): (Instant, Instant),
-        report: SelfReport,
-    ) {
+    /// Handles the report of `node`.
+    pub(crate) fn handle_report(&mut self, node: NodeId, exchange: Exchange, report: SelfReport) {
+        let Exchange { asked, received } = exchange;
         let Some(observed) = self.nodes.get_mut(&node) else {
             return;
         };
         let renewed = report.renewed.and_then(|age| received.checked_sub(age));
         observed.renewed = observed.renewed.max(renewed);
-        if observed.report.is_none_or(|(latest, _)| latest <= asked) {
-            observed.report = Some((asked, report));
+        // Requests overlap, so an answer may arrive after that to a later request.
+        if observed.report.is_none_or(|latest| latest.asked <= asked) {
+            observed.report = Some(DatedReport { asked, report });
         }
     }
 
@@ -150,9 +201,8 @@ impl Judge {
         let age = |at| self.now.saturating_duration_since(at);
         let interval = self.limits.interval();
         self.nodes.get(&node).is_some_and(|observed| {
-            let is_calm = |(asked, report): (Instant, SelfReport)| {
-                age(asked) < interval * 3 / 2 && report.slowest < interval
-            };
+            let is_calm =
+                |DatedReport { asked, report }| age(asked) < interval * 3 / 2 && report.slowest < interval;
             observed.report.is_some_and(is_calm)
                 && observed
                     .renewed
@@ -189,12 +239,17 @@ impl Judge {
             .collect()
     }
 
-    /// Nodes that might renew their leases with another controller. A single node gets time to recover first.
+    /// Nodes that cannot renew their leases, but might with another controller. Unless most voters share the fault, a
+    /// node first gets twice the limit to recover.
     ///
     /// A node that answers and `is_behind` on the log is left out: it needs time, and a new leader would send it the
     /// entries in flight again.
     pub(crate) fn cut_off(&self, is_behind: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
-        let limit = self.limits.renewal * if self.is_lapse_widespread() { 1 } else { 2 };
+        let limit = if self.is_lapse_widespread() {
+            self.limits.renewal
+        } else {
+            self.limits.renewal * 2
+        };
         let lapsed = self
             .nodes
             .iter()
@@ -243,7 +298,7 @@ impl Judge {
 
     /// Latest report, unless it is so old that a fault of all nodes may have begun since.
     fn recent_report(&self, observed: &Observed) -> Option<SelfReport> {
-        let (asked, report) = observed.report?;
+        let DatedReport { asked, report } = observed.report?;
         self.is_recent(asked).then_some(report)
     }
 

@@ -16,9 +16,10 @@ pub(crate) const FASTER: u32 = 4;
 pub(crate) struct Limits {
     /// Length of the lease.
     lease: Duration,
-    /// Time without a renewal: one and a half leases.
+    /// Time without a renewal after which a node is unfit: one and a half leases.
     pub(crate) renewal: Duration,
-    /// Time for one write to the disk: one and a half of the controller's longest election timeout.
+    /// Duration of one write after which a disk counts as hung: one and a half of the controller's longest election
+    /// timeout.
     pub(crate) disk: Duration,
 }
 

@@ -41,5 +41,6 @@ impl Renewals {
     }
 }
 
-/// Rehearsals within the limit for a renewal while none succeeds. Every other one is left out after a success.
+/// Number of rehearsals that a node starts within the time limit for a renewal, if all fail. After a success, the node
+/// skips the next one.
 pub(crate) const REHEARSALS: u32 = 10;

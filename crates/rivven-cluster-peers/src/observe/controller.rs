@@ -76,6 +76,7 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
         let mut ages = node.heartbeat_ages();
         let voters = status.voters;
         let heartbeat = Duration::from_millis(context.config.heartbeat_interval_ms);
+        // A learner gets only some of the heartbeats, so the time of the skipped ones does not count against it.
         let skipped = heartbeat * skipped_heartbeats(voters.len() + status.learners.len());
         for (_, age) in ages.iter_mut().filter(|(member, _)| !voters.contains(member)) {
             *age = age.saturating_sub(skipped);

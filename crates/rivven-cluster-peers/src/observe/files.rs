@@ -7,10 +7,10 @@ use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_disk::File;
 use rivven_transport::TaskGroup;
 
-/// Files that hold what the node has promised to others.
+/// Files with the node's identity, votes and log entries, on which other nodes rely.
 const FILES: [&str; 3] = ["identity.json", "log.redb", "log.journal"];
 
-/// File that the node never replaces, so that another one shows another directory.
+/// Lock file of the data directory. The node never replaces it, so a new file at its path means a replaced directory.
 const LOCK: &str = "lock";
 
 /// Interval of the checks.
@@ -27,13 +27,15 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
             .await
             .unwrap_or_default(),
     );
-    let (mut seen, mut absent): (Vec<&str>, Vec<&str>) = Default::default();
+    // Files that have existed at any check, and those of them that were absent at the last check.
+    let mut seen: Vec<&str> = Vec::new();
+    let mut absent: Vec<&str> = Vec::new();
     loop {
         let data_dir = dir.clone();
         let log_dir = context.log_dir().to_owned();
         let lock = Arc::clone(&lock);
         let found = tasks
-            .blocking(move || existing((&data_dir, &log_dir), Option::as_ref(&lock)))
+            .blocking(move || existing(&data_dir, &log_dir, Option::as_ref(&lock)))
             .await;
         let found = found.unwrap_or_else(|_| seen.clone());
         let before = std::mem::take(&mut absent);
@@ -58,8 +60,8 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
     }
 }
 
-/// Those of [`FILES`] that exist, or may: a failing disk is reported by the log. Blocks.
-fn existing((dir, log_dir): (&Path, &Path), lock: Option<&File>) -> Vec<&'static str> {
+/// Those of [`FILES`] that exist. A file that cannot be checked counts too, since the log reports a failing disk. Blocks.
+fn existing(dir: &Path, log_dir: &Path, lock: Option<&File>) -> Vec<&'static str> {
     if lock.is_some_and(|lock| lock.is_replaced_at(&dir.join(LOCK))) {
         return Vec::new();
     }

@@ -1,4 +1,4 @@
-//! Rehearsal of renewals.
+//! Rehearsals: a node without a lease proves that it could renew one, by catching up with the controller's log.
 
 use std::sync::atomic::Ordering;
 
@@ -28,6 +28,7 @@ pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
                 let asked = Instant::now();
                 let within = Limits::current(published).renewal;
                 next = context.transport.ticks().after(within / REHEARSALS);
+                // The last rehearsal has succeeded, so this one can be skipped.
                 if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
                     continue;
                 }

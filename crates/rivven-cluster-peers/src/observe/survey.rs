@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     condition::Condition,
     fitness::{
-        judge::{Fitness, Fitnesses, Judge, SelfReport},
+        judge::{Exchange, Fitness, Fitnesses, Judge, SelfReport},
         limits::Limits,
         ranking::{Rank, Ranking, Seen, Slowness},
     },
@@ -38,21 +38,21 @@ use crate::{
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
-/// Conclusions between two requests to each node, so that an answer takes effect soon.
+/// Number of times that the verdicts are updated between two requests to a node, so that an answer takes effect soon.
 const CONCLUSIONS: u32 = 2;
 
 /// Shortest time between two conclusions, which is that of the node's other periodic checks.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
-/// Time after a hand-over for slowness in which a node that is slow only while it leads makes no further one. It doubles
-/// up to the longest.
+/// Shortest and longest pause of [`Backoff`].
 const MIN_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(480);
 
 methods! {
     /// Request of an earlier release for the observations of a node about itself.
     AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
-    /// Request for the observations of a node about itself. It says whether writes are slow while the node is behind.
+    /// Request for the observations of a node about itself. The flag tells the node that writes are slow while it is
+    /// behind, so that it measures its link.
     AskCondition = 0x0223, "cluster.condition", Control, 16 => 256, bool => (SelfReport, Condition);
 }
 
@@ -65,7 +65,8 @@ pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
     let old = Arc::downgrade(peers);
     let new = Arc::downgrade(peers);
     router.register::<AskFitness, _, _>(move |_caller, ()| {
-        ready(Ok::<_, Rejection>(report(&old, false).unwrap_or_default().0))
+        let (report, _condition) = report(&old, false).unwrap_or_default();
+        ready(Ok::<_, Rejection>(report))
     });
     router.register::<AskCondition, _, _>(move |_caller, are_writes_slow| {
         ready(Ok::<_, Rejection>(
@@ -74,23 +75,50 @@ pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
     });
 }
 
-/// Hand-overs of this node for slowness. If the load makes every leader slow, they must become rare.
+/// Pause between the hand-overs that this node makes because it is slow.
+///
+/// If the load makes every leader slow, leadership would circle among the voters. So the pause doubles with each
+/// hand-over, from [`MIN_BACKOFF`] to [`MAX_BACKOFF`], and starts again after a long time without one.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// Time of the last attempt, and the pause after it.
-    last: Option<(Instant, Duration)>,
+    last: Option<Pause>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    began: Instant,
+    length: Duration,
 }
 
 impl Backoff {
     fn is_over(&self) -> bool {
-        self.last.is_none_or(|(at, pause)| at.elapsed() >= pause)
+        self.last
+            .is_none_or(|pause| pause.began.elapsed() >= pause.length)
     }
 
     fn begin(&mut self) {
-        let recent = self.last.filter(|(at, _)| at.elapsed() < MAX_BACKOFF * 2);
-        let pause = recent.map_or(MIN_BACKOFF, |(_, pause)| MAX_BACKOFF.min(pause * 2));
-        self.last = Some((Instant::now(), pause));
+        let recent = self.last.filter(|pause| pause.began.elapsed() < MAX_BACKOFF * 2);
+        let length = recent.map_or(MIN_BACKOFF, |pause| MAX_BACKOFF.min(pause.length * 2));
+        self.last = Some(Pause {
+            began: Instant::now(),
+            length,
+        });
     }
+}
+
+/// Answer of a node to a request for its observations.
+struct Answer {
+    node: NodeId,
+    asked: Instant,
+    report: SelfReport,
+    /// `None` from a node of an earlier release.
+    condition: Option<Condition>,
+}
+
+/// Latest condition of a node.
+struct DatedCondition {
+    received: Instant,
+    condition: Condition,
 }
 
 /// Reports of the nodes during one term, and the conclusions from them.
@@ -98,8 +126,7 @@ struct Survey<'a> {
     peers: &'a Peers,
     judge: Judge,
     ranking: Ranking,
-    /// Latest condition of each node, and the time of its arrival.
-    conditions: BTreeMap<NodeId, (Instant, Condition)>,
+    conditions: BTreeMap<NodeId, DatedCondition>,
 }
 
 /// Keeps the conclusions about all nodes current during one term of this node as the controller. Never returns.
@@ -120,15 +147,17 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
     let mut giving_way = pin!(Fuse::terminated());
     let mut attempted = None;
     let mut may_give_way = false;
-    for turn in (0..CONCLUSIONS).cycle() {
+    for step in (0..CONCLUSIONS).cycle() {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
-        // A node that is slow from the start of its term was so as a follower too.
+        // The backoff is for a node that only leading makes slow. One that is slow from the start of its term was slow as
+        // a follower too, and hands over at once.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();
         }
+        // A more urgent reason replaces the hand-over in progress.
         if let Some(reason) = survey.reason_to_give_way(is_slow && may_give_way)
             && (giving_way.is_terminated() || Some(reason) > attempted)
         {
@@ -138,15 +167,14 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         // Requests overlap, so that a lost one hides no later answer. Their time limit bounds their number.
         let others = starts
             .iter()
-            .filter(|start| turn == 0 && start.node != local && !survey.judge.can_wait(start.node));
+            .filter(|start| step == 0 && start.node != local && !survey.judge.can_wait(start.node));
         answers.extend(others.map(|start| ask(peers, start.node, limits.interval() * 8)));
         let mut next = pin!(context.pause(MIN_PAUSE.max(limits.interval() / CONCLUSIONS)));
         loop {
             tokio::select! {
                 biased;
-                Some(answer) = answers.next() => if let Some((node, asked, (report, condition))) = answer {
-                    survey.judge.handle_report(node, (asked, Instant::now()), report);
-                    survey.conditions.extend(condition.map(|known| (node, (Instant::now(), known))));
+                Some(answer) = answers.next() => if let Some(answer) = answer {
+                    survey.handle_answer(&answer);
                 },
                 () = &mut giving_way, if !giving_way.is_terminated() => {}
                 () = &mut next => break,
@@ -156,32 +184,54 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
 }
 
 impl Survey<'_> {
+    fn handle_answer(&mut self, answer: &Answer) {
+        let received = Instant::now();
+        let exchange = Exchange {
+            asked: answer.asked,
+            received,
+        };
+        self.judge.handle_report(answer.node, exchange, answer.report);
+        if let Some(condition) = answer.condition {
+            self.conditions
+                .insert(answer.node, DatedCondition { received, condition });
+        }
+    }
+
     /// Draws and publishes the conclusions. Returns whether this node is clearly worse than the others.
     fn conclude(&mut self, node: &RaftNode<ClusterState>, limits: Limits, starts: &[Start]) -> bool {
         let peers = self.peers;
         let now = Instant::now();
         let voters = node.status().voters;
         let local = peers.context.local.node;
-        self.conditions.retain(|_, (at, _)| now - *at <= limits.renewal);
-        self.conditions.insert(local, (now, peers.condition()));
-        let are_writes_slow = self.conditions.values().any(|(_, known)| known.are_writes_slow);
+        self.conditions
+            .retain(|_, known| now - known.received <= limits.renewal);
+        let own_condition = DatedCondition {
+            received: now,
+            condition: peers.condition(),
+        };
+        self.conditions.insert(local, own_condition);
+        let are_writes_slow = self
+            .conditions
+            .values()
+            .any(|known| known.condition.are_writes_slow);
         *lock(&peers.writes_were_slow) = are_writes_slow.then_some(now);
         let seen = |start: &Start| {
             let reach = peers.conclusions.borrow().reach.get(&start.node).copied();
             let seen = Seen {
                 answers: reach.is_none_or(|reach| reach == Reach::Answers),
                 round_trip: peers.context.round_trip(start.node),
-                condition: self.conditions.get(&start.node).map(|(_, known)| *known),
+                condition: self.conditions.get(&start.node).map(|known| known.condition),
             };
             (start.node, seen)
         };
         let seen = starts.iter().map(seen).collect();
-        let ranks = self.ranking.observe((now, limits), &voters, &seen);
+        let ranks = self.ranking.observe(now, limits, &voters, &seen);
         self.judge
-            .observe((now, limits), (starts, voters), peers.own_report(node));
+            .observe(now, limits, starts, voters, peers.own_report(node));
         let fitness = self.judge.verdicts();
         node.pace_by(pace_setters(&fitness, &ranks));
         let own = ranks.get(&local).copied().unwrap_or_default();
+        // The next controller starts with an empty ranking, and learns of this from the node's reports.
         if own.slowness == Some(Slowness::Flapping) {
             *lock(&peers.flapped) = Some(now);
         }
@@ -189,6 +239,7 @@ impl Survey<'_> {
         own.is_avoided && own.slowness.is_some()
     }
 
+    /// Most urgent reason for this node to hand over Raft leadership.
     fn reason_to_give_way(&self, is_slow: bool) -> Option<Reason> {
         let peers = self.peers;
         let context = &self.peers.context;
@@ -229,18 +280,14 @@ fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet
         .collect()
 }
 
-/// Report of `node`, and the time at which it was asked for.
-async fn ask(
-    peers: &Peers,
-    node: NodeId,
-    within: Duration,
-) -> Option<(NodeId, Instant, (SelfReport, Option<Condition>))> {
+/// Asks `node` for its observations. `None` if it does not answer `within` this time.
+async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     let transport = &peers.context.transport;
     let asked = Instant::now();
     let ctx = CallCtx::timeout(within);
     let is_suspect = peers.are_writes_slow() && is_behind(peers, node);
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
-    let report = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
+    let (report, condition) = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
         Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
             // Release 0.1.1 does not observe itself, so an answer is all that can be asked of it.
             Err(error) if is_unknown(&error) => (SelfReport::FIT, None),
@@ -248,7 +295,12 @@ async fn ask(
         },
         answer => answer.map(|(report, condition)| (report, Some(condition))).ok()?,
     };
-    Some((node, asked, report))
+    Some(Answer {
+        node,
+        asked,
+        report,
+        condition,
+    })
 }
 
 /// Hands Raft leadership to one of `voters` if that helps. Returns when another attempt is due.
@@ -279,7 +331,8 @@ fn publish(peers: &Peers, fitness: Fitnesses, ranks: BTreeMap<NodeId, Rank>) {
             }
         }
         let changed = known.fitness != fitness || known.ranks != ranks;
-        (known.fitness, known.ranks) = (fitness, ranks);
+        known.fitness = fitness;
+        known.ranks = ranks;
         changed
     });
 }

@@ -10,29 +10,31 @@ use tokio::time::Instant;
 use super::Peers;
 use crate::{
     condition::{Condition, Sample},
-    fitness::{judge::SelfReport, limits::Limits},
+    fitness::{disk::Latency, judge::SelfReport, limits::Limits},
 };
 
-/// Time after the limit for a renewal until the node reports a problem. By then it knows if the quorum is the cause.
+/// Delay between a lapsed lease and its report as a problem. By then the node knows whether a lost quorum is the cause.
 const PROBLEM_DELAY: Duration = Duration::from_millis(1_500);
 
-/// Wait of a write from which the nodes look for a cause.
+/// Waiting time from which a write counts as slow.
 const SLOW_WRITE_MS: u64 = 1_000;
 
 /// Time for which the controller's news of slow writes counts.
 const SLOW_WRITES_NEWS: Duration = Duration::from_secs(1);
 
-/// Time for which a former controller says that its link has flapped: an election, and an outage before it is asked.
+/// Time for which a former controller reports that its link has flapped. It covers an election, and one more outage before
+/// the new controller gets an answer.
 const FLAPPING_NEWS: Duration = Duration::from_secs(4);
 
 impl Peers {
     /// Speed of this node's disk, process and link.
     pub fn condition(&self) -> Condition {
-        let (bandwidth, stall) = lock(&self.bandwidth).unzip();
-        let sampled = lock(&self.samples).condition(bandwidth);
+        let link = *lock(&self.bandwidth);
+        let stall = link.map_or(Duration::ZERO, |link| link.stall);
+        let sampled = lock(&self.samples).condition(link.map(|link| link.bandwidth));
         Condition {
             has_flapped: lock(&self.flapped).is_some_and(|at| at.elapsed() < FLAPPING_NEWS),
-            late: sampled.late.max(stall.unwrap_or_default()),
+            late: sampled.late.max(stall),
             ..sampled
         }
     }
@@ -42,6 +44,8 @@ impl Peers {
         lock(&self.samples).slow_disk
     }
 
+    /// Latency from which this node calls its own disk slow. It follows from the node's own election timeout, since the
+    /// replicated lease grows when disks are slow.
     fn slow_sync(&self) -> Duration {
         let lease_ms = self.context.config.election_timeout_ms.end * 5 / 4;
         Limits::new(lease_ms, lease_ms).slow_sync()
@@ -80,7 +84,7 @@ impl Peers {
 
     /// Report for the controller.
     pub(crate) fn own_report(&self, node: &RaftNode<ClusterState>) -> SelfReport {
-        let (writing, slowest) = self.disk.latency(&node.log_activity());
+        let Latency { writing, slowest } = self.disk.latency(&node.log_activity());
         SelfReport {
             writing,
             slowest,
@@ -92,7 +96,7 @@ impl Peers {
     pub fn hung_disk(&self) -> Option<String> {
         let disk = &self.disk;
         let limit = Limits::current(&self.published).disk;
-        let (_, slowest) = disk.latency(&self.raft.get()?.log_activity());
+        let slowest = disk.latency(&self.raft.get()?.log_activity()).slowest;
         let dir = self.context.config.data_dir.display();
         (slowest >= limit).then(|| match disk.refusal() {
             Some(error) => format!(

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Longest time for which another voter may ask this node to wait for an answer.
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Round trips that a node gets to answer in any case: enough for a new connection and a call.
+/// Minimum number of round trips that a node gets to answer: enough for a new connection and a call.
 const ROUND_TRIPS: u32 = 4;
 
 /// Additional time for the answer of another voter to arrive, besides the round trip.
@@ -116,12 +116,13 @@ pub(crate) async fn check(
         .map(|node| context.round_trip(*node))
         .max()
         .unwrap_or_default();
-    let [refused, silent] = [timing.refused_timeout, check.silent_timeout]
-        .map(|time_limit| time_limit.max(round_trip * ROUND_TRIPS));
+    let refused = timing.refused_timeout.max(round_trip * ROUND_TRIPS);
+    let silent = check.silent_timeout.max(round_trip * ROUND_TRIPS);
     let request = ProbeRequest::new(check.node, refused, silent);
     let others = voters.iter().copied();
     let others = others.filter(|voter| ![context.local.node, check.node].contains(voter));
     let ask = |voter| async move {
+        // Most checks end with the answer to this node's own call, and then cost the other voters nothing.
         sleep(timing.head_start).await;
         let ctx = CallCtx::timeout(silent + round_trip * 2 + ANSWER_TIME);
         // Earlier releases refuse the request, so gossip must confirm the failure.

@@ -83,7 +83,7 @@ fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
 
 /// Hashes of the data of a replica and of its replies, by which the check compares replicas.
 pub(super) struct View {
-    /// Hash of what replicas compare.
+    /// Hash of the bytes by which replicas compare their data.
     pub(super) data: u64,
     /// One for each sample query.
     pub(super) replies: Vec<ByteSum>,
@@ -159,6 +159,7 @@ impl<'a> Replica<'a> {
             return Ok(false);
         };
         let mut command = logged(self.mark.index + 1, timer.command, Kind::Plain);
+        // The command gets the time of the timer, but no earlier one than the last sample has had.
         let time_ms = &mut command.context.stamp.time_ms;
         *time_ms = timer.due_ms.max(*time_ms - STEP_SECONDS * 1_000);
         let mut copy = self.refilled()?;

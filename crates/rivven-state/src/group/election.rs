@@ -1,5 +1,32 @@
-//! Checks of the leader, and elections. A voter stands only if a quorum has lost the leader too and can elect it, so a
-//! node that is cut off disturbs nobody.
+//! Checks of the leader of a state's Raft group, and elections.
+//!
+//! A node may run many groups, so their Raft nodes send few heartbeats and have election timeouts of many seconds. This
+//! module replaces a dead leader about as fast as the cluster does.
+//!
+//! # Terms
+//!
+//! - A *check* is a read barrier. It succeeds if the group's leader proves that it has a quorum.
+//! - The *controller* is the leader of the cluster's own Raft group.
+//! - A node is *current* once a check has told it where the group's log ends, and that log lacks no known command.
+//! - A *pre-vote* asks the other voters whether they would elect this node, without raising the term.
+//!
+//! # When a node checks
+//!
+//! Every change of leadership, in the group or in the cluster, causes a check. Besides:
+//!
+//! | Result of the last check | Next check |
+//! |---|---|
+//! | the node is current, and the controller leads the group | on request, or once the cluster records a command that this node lacks |
+//! | the node is current, and another node leads | after two election timeouts of the cluster |
+//! | the node is not current, or there is no leader | after a pause that grows, see [`PAUSES`] |
+//!
+//! The first row is the usual one. It needs no timer, because the cluster's heartbeats detect the death of that same node.
+//!
+//! # When a node stands
+//!
+//! A voter stands for election if its check has failed, its [`ElectionTimer`] is due, and it wins a pre-vote
+//! ([`Candidate`]). The other voters grant the real vote even within the lease of their leader, so only the pre-vote keeps a
+//! node that is cut off from deposing a working leader.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,67 +40,75 @@ use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::view::Group;
+use super::view::{Group, LogExtent};
 use crate::{
-    local::{IDLE_INTERVAL, Reports},
+    local::{IDLE_INTERVAL, LeaderCheck, Reports},
     sequencer::Sequencer,
-    wire::LogState,
+    wire::{LogEnd, LogState},
 };
 
 /// Pauses between the checks of a group without a leader.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
-/// Longest time that a candidate gets before this node stands.
+/// Upper bound for the growth of [`ElectionTimer::candidate_timeout`].
 const MAX_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Keeps the leader in the group's view true, and stands for election when it is gone. Never returns.
+/// Time that a pre-vote waits for a further answer once it has one, besides four round trips.
+const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// Keeps the leader in the group's view current, and stands for election when the leader is gone. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let local = &group.local;
-    let context = &group.local.node.context;
-    let own = raft.watch();
-    let cluster = local.node.raft.started().await.watch();
-    let timeout = Duration::from_millis(context.config.election_timeout_ms.start);
+    let group_watch = raft.watch();
+    let cluster_watch = local.node.raft.started().await.watch();
+    let election_timeout = Duration::from_millis(local.node.context.config.election_timeout_ms.start);
     let mut pauses = PAUSES;
     let mut timer = None::<ElectionTimer>;
     loop {
-        let seen = (own.leadership(), cluster.leadership());
+        // Both are read, and the request is cleared, before the check. So any event during the check causes another.
+        let group_leadership = group_watch.leadership();
+        let cluster_leadership = cluster_watch.leadership();
         group.leader_check.take();
-        let leader = check(group, raft, timeout).await;
+
+        let leader = check(group, raft, election_timeout).await;
         report_loss(group).await;
         let is_current = group.view.borrow().start_index.is_some();
         let pause = match leader {
-            // The node has not caught up yet.
-            Some(_) if !is_current => {
+            Some(_) if is_current => {
+                timer = None;
+                pauses = PAUSES;
+                election_timeout * 2
+            }
+            Some(_) => {
                 timer = None;
                 pauses.advance()
             }
-            Some(_) => {
-                (pauses, timer) = (PAUSES, None);
-                timeout * 2
-            }
             None => {
-                let is_first = local.controller() == Some(local.me());
-                let timer = timer.get_or_insert_with(|| ElectionTimer::new(own.leadership().term, timeout));
-                if timer.is_due(own.leadership().term, local.me(), is_first) && may_win(group, raft).await {
-                    timer.wait_again();
+                let is_controller = local.controller() == Some(local.me());
+                let term = group_watch.leadership().term;
+                let timer = timer.get_or_insert_with(|| ElectionTimer::new(term, election_timeout));
+                if timer.is_due(term, local.me(), is_controller) && wins_pre_vote(group, raft).await {
+                    timer.restart();
                     tracing::debug!(node_id = local.me(), state = local.name, "standing for election");
                     raft.stand().await;
                 }
                 pauses.advance()
             }
         };
-        let is_vouched_for = is_current && leader.is_some() && leader == seen.1.leader;
+
+        let cluster_watches_leader = is_current && leader.is_some() && leader == cluster_leadership.leader;
         tokio::select! {
             biased;
-            _ = own.leadership_changed(seen.0) => {}
-            _ = cluster.leadership_changed(seen.1) => {}
-            () = sleep(pause), if !is_vouched_for => {}
-            () = leader_check_requested(group, timeout), if is_vouched_for => {}
+            _ = group_watch.leadership_changed(group_leadership) => {}
+            _ = cluster_watch.leadership_changed(cluster_leadership) => {}
+            () = sleep(pause), if !cluster_watches_leader => {}
+            () = leader_check_requested(group, election_timeout), if cluster_watches_leader => {}
         }
     }
 }
 
-/// Stops the other replicas too if only this one has the commands that the group has lost.
+/// Records in the cluster's log how far the group has been, if only this replica's data shows that it has lost commands.
+/// The other replicas then notice the loss, and stop too.
 async fn report_loss(group: &Group) {
     let local = &group.local;
     // One borrow, so that the loss belongs to this generation.
@@ -81,21 +116,19 @@ async fn report_loss(group: &Group) {
         let view = group.view.borrow();
         (view.generation, view.lost)
     };
-    if let Some((_, known)) =
-        lost.filter(|(_, known)| local.record().is_some_and(|record| record.reached < *known))
-    {
-        // The next check repeats it.
-        drop(
-            local
-                .node
-                .raft
-                .change_state(&local.name, StateChange::Reach(generation, known))
-                .await,
-        );
+    let Some(LogExtent { known, .. }) = lost else {
+        return;
+    };
+    if local.record().is_some_and(|record| record.reached < known) {
+        let reach = StateChange::Reach(generation, known);
+        // After a failure, the next check repeats it.
+        drop(local.node.raft.change_state(&local.name, reach).await);
     }
 }
 
-/// Waits until a check of the leader is requested, but at least `pause`: every waiting caller may request one.
+/// Waits until a check of the leader is requested, or the cluster records a command that has not arrived here.
+///
+/// Waits at least `pause`, because every caller with an overdue answer requests a check.
 async fn leader_check_requested(group: &Group, pause: Duration) {
     sleep(pause).await;
     let local = &group.local;
@@ -111,7 +144,7 @@ async fn leader_check_requested(group: &Group, pause: Duration) {
     }
 }
 
-/// Has the leader prove its quorum, and publishes the result.
+/// Has the leader prove its quorum, and publishes the result. Returns the leader if it has done so.
 async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> Option<NodeId> {
     let local = &group.local;
     let status = raft.status();
@@ -121,35 +154,54 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .map(|voter| local.node.context.round_trip(*voter))
         .max();
     let within = within + slowest.unwrap_or_default() * 4;
+    // Read before the barrier, so that an intact log contains this command once the barrier has passed.
     let known = known_index(group);
     // The first check of a new group has nobody to wait for.
     let is_alone = status.leader.is_none() && status.voters.len() <= 1;
     let result = raft
         .read_barrier(if is_alone { Duration::ZERO } else { within })
         .await;
+
+    // `Behind` means that the leader has its quorum, but this node has not applied its entries yet. So it proves the
+    // leader, and says nothing about the end of the log.
     let is_proven = matches!(result, Ok(()) | Err(ReadError::Behind { .. }));
     let leader = raft.watch().leadership().leader.filter(|_| is_proven);
-    let end = known
-        .filter(|_| result.is_ok())
-        .map(|known| (local.queue.end(), known));
-    group.view.send_if_modified(|view| {
-        let is_unled = leader.is_none() && local.controller().is_some();
-        view.unled_since = view
-            .unled_since
-            .or_else(|| Some(Instant::now()))
-            .filter(|_| is_unled);
-        let before = (view.leader, view.start_index);
-        view.leader = leader;
-        if let Some((end, known)) = end {
-            view.lost = (end < known).then_some((end, known));
-            view.start_index = view.start_index.or(Some(end)).filter(|_| view.lost.is_none());
-            if let Some(start) = view.start_index {
-                local.acknowledged.limit_earlier(view.generation, start);
-            }
-        }
-        before != (view.leader, view.start_index)
+    let extent = known.filter(|_| result.is_ok()).map(|known| LogExtent {
+        end: local.queue.end(),
+        known,
     });
+    publish(group, leader, extent);
     leader
+}
+
+/// Puts the result of a check into the view. Wakes its readers if the leader or the start index has changed.
+fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
+    let local = &group.local;
+    group.view.send_if_modified(|view| {
+        let leader_before = view.leader;
+        let start_index_before = view.start_index;
+
+        view.leader = leader;
+        if leader.is_none() && local.controller().is_some() {
+            view.unled_since.get_or_insert_with(Instant::now);
+        } else {
+            view.unled_since = None;
+        }
+        match extent {
+            Some(extent) if extent.lacks_commands() => {
+                view.lost = Some(extent);
+                view.start_index = None;
+            }
+            Some(extent) => {
+                view.lost = None;
+                let start_index = *view.start_index.get_or_insert(extent.end);
+                // An acknowledged command is committed, so no earlier process has acknowledged one beyond this index.
+                local.acknowledged.limit_earlier(view.generation, start_index);
+            }
+            None => {}
+        }
+        view.leader != leader_before || view.start_index != start_index_before
+    });
 }
 
 /// Index that the group must have reached. `None` while this node's view of the cluster may be old.
@@ -159,16 +211,31 @@ fn known_index(group: &Group) -> Option<u64> {
         .record()
         .filter(|_| group.local.node.context.has_caught_up())?;
     let own = group.local.progress.borrow();
-    // After a recovery, the data may be ahead of a damaged log.
-    let counts = own.generation == record.generation && own.index >= record.first_index;
-    Some(record.reached.max(if counts { own.index } else { 0 }))
+    // After a recovery, the data may be ahead of a damaged log. It is evidence again once it has a command from after the
+    // recovery.
+    let data_is_evidence = own.generation == record.generation && own.index >= record.first_index;
+    Some(record.reached.max(if data_is_evidence { own.index } else { 0 }))
 }
 
-/// Time at which this node may stand. The cluster's leader goes first, and each candidate gets longer than the last.
+/// Time at which this node may stand for election, from the first failed check on.
+///
+/// | Node | Waits |
+/// |---|---|
+/// | the controller, at first | not at all |
+/// | the controller, after it has stood or the term has risen | one candidate timeout |
+/// | any other voter | 1.5 to 2.5 candidate timeouts, by a hash of its id and the term |
+///
+/// The controller goes first, because the group is to have the same leader as the cluster. The hash keeps the other voters
+/// from splitting the vote. Each term without a leader makes the candidate timeout half as long again, so that an election
+/// also ends on slow disks and links.
 struct ElectionTimer {
+    /// Latest term of the group.
     term: u64,
+    /// Start of the wait.
     since: Instant,
+    /// Time that a candidate gets to win.
     candidate_timeout: Duration,
+    /// Whether no election has begun since the leader was lost.
     is_first_round: bool,
 }
 
@@ -182,74 +249,91 @@ impl ElectionTimer {
         }
     }
 
-    fn wait_again(&mut self) {
-        (self.since, self.is_first_round) = (Instant::now(), false);
+    /// Starts the wait again, because an election has begun.
+    fn restart(&mut self) {
+        self.since = Instant::now();
+        self.is_first_round = false;
     }
 
-    fn is_due(&mut self, term: u64, me: NodeId, is_first: bool) -> bool {
+    fn is_due(&mut self, term: u64, me: NodeId, is_controller: bool) -> bool {
         if term != self.term {
             self.term = term;
-            self.candidate_timeout = self
-                .candidate_timeout
-                .max((self.candidate_timeout * 3 / 2).min(MAX_CANDIDATE_TIMEOUT));
-            self.wait_again();
+            let grown = (self.candidate_timeout * 3 / 2).min(MAX_CANDIDATE_TIMEOUT);
+            // A configured timeout beyond the bound must not shrink.
+            self.candidate_timeout = self.candidate_timeout.max(grown);
+            self.restart();
         }
-        let random = u32::from(xxh3_64_with_seed(&term.to_le_bytes(), me).to_le_bytes()[0]);
-        let wait = match (is_first, self.is_first_round) {
+        let wait = match (is_controller, self.is_first_round) {
             (true, true) => Duration::ZERO,
             (true, false) => self.candidate_timeout,
-            (false, _) => self.candidate_timeout + self.candidate_timeout * (128 + random) / 256,
+            (false, _) => {
+                let [random, ..] = xxh3_64_with_seed(&term.to_le_bytes(), me).to_le_bytes();
+                self.candidate_timeout + self.candidate_timeout * (128 + u32::from(random)) / 256
+            }
         };
         self.since.elapsed() >= wait
     }
 }
 
-/// Asks the other voters until a quorum would elect this node.
-async fn may_win(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
+/// Asks the other voters until a quorum would elect this node. Returns `false` if too few would, or answer in time.
+async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
     let local = &group.local;
     let me = group.local.me();
     let configs = raft.members().configs;
     let voters: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
-    let Some((end, true)) = raft.candidacy().await.filter(|_| voters.contains(&me)) else {
+    let Some((end, may_stand)) = raft.candidacy().await else {
         return false;
     };
+    if !may_stand || !voters.contains(&me) {
+        return false;
+    }
     let candidate = Candidate {
         me,
         generation: group.view.borrow().generation,
-        end: (end.term, end.index),
+        end: LogEnd {
+            term: end.term,
+            index: end.index,
+        },
     };
     let others = voters.into_iter().filter(|voter| *voter != me);
-    let mut asked = FuturesUnordered::from_iter(others.map(|voter| local.ask(voter, true)));
+    // A voter that still names the leader checks it now, and may agree in the next round.
+    let ask = |voter| local.ask(voter, LeaderCheck::Request);
+    let mut asked = FuturesUnordered::from_iter(others.map(ask));
     let mut reports = Reports::new();
-    // Once one voter has answered, a silent one must not delay the next round.
     let mut within = IDLE_INTERVAL * 2;
     while !candidate.wins(&configs, &reports) {
         let Ok(Some(report)) = timeout(within, asked.next()).await else {
             return false;
         };
         if let Some((node, report)) = report {
-            within = Duration::from_millis(20) + local.node.context.round_trip(node) * 4;
+            // Once one voter has answered, a silent one must not delay the next round.
+            within = LATE_ANSWER_TIMEOUT + local.node.context.round_trip(node) * 4;
             reports.insert(node, report);
         }
     }
     true
 }
 
+/// This node in a pre-vote.
+///
+/// Another voter would elect it if that voter runs the same group, has lost the leader too, and has no newer log.
 struct Candidate {
     me: NodeId,
     generation: u64,
-    /// Term and index of its last entry.
-    end: (u64, u64),
+    end: LogEnd,
 }
 
 impl Candidate {
+    /// Whether a majority of each of the `configs` would elect this node. There are two during a change of the voters.
     fn wins(&self, configs: &[BTreeSet<NodeId>], reports: &Reports) -> bool {
         let elects = |voter: &&NodeId| {
-            let report = reports
-                .get(voter)
-                .filter(|report| report.generation == self.generation);
-            let report = report.filter(|report| report.log == LogState::Running && report.leader.is_none());
-            **voter == self.me || report.is_some_and(|report| report.log_end <= Some(self.end))
+            **voter == self.me
+                || reports.get(voter).is_some_and(|report| {
+                    report.generation == self.generation
+                        && report.log == LogState::Running
+                        && report.leader.is_none()
+                        && report.log_end <= Some(self.end)
+                })
         };
         configs
             .iter()
@@ -267,12 +351,12 @@ mod tests {
         let candidate = Candidate {
             me: 1,
             generation: 4,
-            end: (2, 10),
+            end: LogEnd { term: 2, index: 10 },
         };
         let willing = Report {
             generation: 4,
             log: LogState::Running,
-            log_end: Some((2, 10)),
+            log_end: Some(LogEnd { term: 2, index: 10 }),
             ..Report::default()
         };
         let wins = |configs: &[BTreeSet<NodeId>], report: &Report| {
@@ -286,7 +370,7 @@ mod tests {
                 ..willing.clone()
             },
             Report {
-                log_end: Some((3, 5)),
+                log_end: Some(LogEnd { term: 3, index: 5 }),
                 ..willing.clone()
             },
             Report {

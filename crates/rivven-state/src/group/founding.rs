@@ -1,5 +1,16 @@
-//! Begin of a group. One voter claims it in the cluster's log and starts it alone; it takes commands once a majority of
-//! the voters has joined. Until then another voter may claim a new group, if the founder falls silent.
+//! Founding of a state's Raft group.
+//!
+//! One voter, the *founder*, claims the group in the cluster's log and starts it alone. The group is *founded*, and takes
+//! commands, once a majority of the voters has joined. Until then it has nothing to lose, so another voter may claim a new
+//! group if the founder falls silent.
+//!
+//! | Situation | The controller claims | Another voter claims |
+//! |---|---|---|
+//! | the state has no founder | at once | after [`HEAD_START`] |
+//! | the founder does not run its group | after [`SILENCE`] | after both |
+//!
+//! The controller goes first, because the group is to have the same leader as the cluster. Of concurrent claims only the
+//! first in the cluster's log counts.
 
 use std::time::Duration;
 
@@ -11,7 +22,7 @@ use rivven_cluster_state::states::{StateChange, StateRecord};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    local::Local,
+    local::{LeaderCheck, Local},
     sequencer::Sequencer,
     wire::{LogState, Report},
 };
@@ -38,15 +49,21 @@ async fn claim_when_needed(local: &Local) {
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
             .await;
         let began = Instant::now();
-        let mut waited = (0, Instant::now());
-        while let Some(record) = Some(local.record().unwrap_or_default()).filter(|record| !record.is_founded)
-        {
-            if waited.0 != record.generation
+        // The wait starts again with each new group, and whenever this node has a reason not to claim.
+        let mut watched_generation = 0;
+        let mut waiting_since = Instant::now();
+        loop {
+            let record = local.record().unwrap_or_default();
+            if record.is_founded {
+                break;
+            }
+            if watched_generation != record.generation
                 || !may_claim(local, &record).await
                 || founder_runs(local, &record).await
             {
-                waited = (record.generation, Instant::now());
-            } else if waited.1.elapsed() >= takeover_delay(local, &record) {
+                watched_generation = record.generation;
+                waiting_since = Instant::now();
+            } else if waiting_since.elapsed() >= takeover_delay(local, &record) {
                 claim(local, &record).await;
                 sleep(LATE_INTERVAL).await;
             }
@@ -62,7 +79,7 @@ async fn claim_when_needed(local: &Local) {
 
 /// Removes the image of a restore once a majority has its data.
 async fn remove_restored(local: &Local) {
-    // Before that, the record may be the one in the backup.
+    // Until the node has caught up, the record may still be the founded one of the backup.
     while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
         local.node.context.pause(LATE_INTERVAL).await;
     }
@@ -93,6 +110,7 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
+/// Time for which this node leaves the state to its founder, or to the controller, before it claims a group.
 fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
@@ -102,7 +120,7 @@ fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     }
 }
 
-/// A state that has had data begins only with the image of a restore.
+/// Whether this node could found a group. A state that has had data begins again only with the image of a restore.
 async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     let context = &local.node.context;
     let me = local.me();
@@ -115,14 +133,15 @@ async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     votes && context.has_caught_up() && obstacle(local).await.is_none() && (!record.has_data || has_image())
 }
 
+/// Whether the founder runs its group, so that it must not be replaced.
 async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((founder, _)) = record.founder else {
         return false;
     };
-    let Some((_, report)) = local.ask(founder, false).await else {
+    let Some((_, report)) = local.ask(founder, LeaderCheck::Skip).await else {
         return false;
     };
-    // A founder whose program cannot make the state would fail again.
+    // A founder whose program cannot create the state does not replace itself, since it would fail again.
     let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
     report.generation == record.generation
         && report.log == LogState::Running
@@ -131,7 +150,7 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
 }
 
 async fn claim(local: &Local, record: &StateRecord) {
-    // A voter with an earlier program could not read the initial state of this one, so it is left to that voter.
+    // A voter with an earlier program could not read the initial state of this program, so that voter must found.
     let voters = local.node.raft.started().await.status().voters;
     let is_earlier =
         |(node, report): (&NodeId, &Report)| voters.contains(node) && report.version < local.version;

@@ -19,7 +19,8 @@ use crate::{
 /// Pauses while the group differs from the cluster, and no step can be taken.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
 
-/// Interval at which the progress of a busy group is recorded. Old copies of its files are noticed if they are older.
+/// Interval at which the cluster's log records the progress of a busy group. Copies of the group's files are recognised as
+/// old only if they are from before such a record.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time limit of a change of the members.
@@ -39,6 +40,7 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
         }
         let seen = cluster.leadership();
         let is_requested = group.request.take();
+        // A settled group needs no reports, so it sends nothing.
         let is_settled =
             |plan: &Plan| plan.is_settled(local.version) && local.serves(generation) && !is_requested;
         // Without a leader, this node's view of the cluster may be old.
@@ -84,14 +86,9 @@ pub(super) async fn record_progress(group: &Group) {
             .record()
             .is_some_and(|record| end > record.reached && end >= record.first_index);
         if is_news && group.view.borrow().leader == Some(local.me()) {
-            // After a failure the next round repeats it.
-            drop(
-                local
-                    .node
-                    .raft
-                    .change_state(&local.name, StateChange::Reach(generation, end))
-                    .await,
-            );
+            let reach = StateChange::Reach(generation, end);
+            // After a failure, the next round repeats it.
+            drop(local.node.raft.change_state(&local.name, reach).await);
         }
     }
 }
@@ -118,6 +115,7 @@ fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
     })
 }
 
+/// Reports of the members about the group of `generation`.
 async fn reports(group: &Group, generation: u64) -> Reports {
     let mut reports = group.local.ask_all().await;
     for report in reports
@@ -133,7 +131,7 @@ async fn reports(group: &Group, generation: u64) -> Reports {
     reports
 }
 
-/// Returns whether the step was taken.
+/// Carries out `step`, and returns whether that has succeeded.
 async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: Step) -> bool {
     let local = &group.local;
     let text = step.to_string();
@@ -164,6 +162,7 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
             "could not change the group of a state"
         ),
     }
+    // The step may have moved the leadership, or have failed because this node has lost it.
     group.request_leader_check();
     taken.is_ok()
 }

@@ -15,9 +15,28 @@ use crate::local::{Local, remove_tree};
 /// File with the id of the cluster's founding. It is written last, so a directory without it has no log.
 pub(crate) const FOUNDING_FILE: &str = "founding";
 
-/// Directory beside `states` with the number of the last start of each log, which tells an old copy of that log.
+/// Directory beside `states` that records the number of the last start of each log. A log with a lower number is an old
+/// copy.
 const STARTS_DIR: &str = "state-starts";
 
+/// Permission of a leader to join its group with an empty log.
+#[derive(Clone, Copy)]
+pub(super) struct Admitted {
+    pub(super) term: u64,
+    pub(super) leader: NodeId,
+}
+
+/// Directory with the Raft log of one group.
+///
+/// [`Self::open`] tells these cases apart:
+///
+/// | Found | Meaning | Result |
+/// |---|---|---|
+/// | no [`FOUNDING_FILE`], or no log | the log was never created completely | `None` |
+/// | an earlier start than [`STARTS_DIR`] records | an old copy, which has forgotten votes and entries | error |
+/// | the instance id of another data directory | the log of another node | error |
+/// | a founding that a recovery has abandoned | the cluster was recovered from this node | the log, with this node as its only member |
+/// | anything else | a usual restart | the log |
 #[derive(Clone)]
 pub(super) struct LogDir {
     local: Arc<Local>,
@@ -40,8 +59,8 @@ impl LogDir {
         self.local.blocking(move || this.open_now()).await
     }
 
-    /// Replaces the log by an empty one, for a node that a leader has admitted in a term, or for the founder.
-    pub(super) async fn create(&self, admitted: Option<(u64, NodeId)>) -> Result<NodeDir, String> {
+    /// Replaces the log by an empty one, for a node that a leader has `admitted`, or else for the founder.
+    pub(super) async fn create(&self, admitted: Option<Admitted>) -> Result<NodeDir, String> {
         let this = self.clone();
         self.local.blocking(move || this.create_now(admitted)).await
     }
@@ -57,12 +76,9 @@ impl LogDir {
         if !dir.has_log() {
             return Ok(None);
         }
-        if self
-            .lineage()
-            .iter()
-            .skip(1)
-            .any(|abandoned| abandoned.as_bytes() == found)
-        {
+        let lineage = self.lineage();
+        let mut abandoned_foundings = lineage.iter().skip(1);
+        if abandoned_foundings.any(|abandoned| abandoned.as_bytes() == found) {
             // The log is written by the calling thread, so the future does not wait.
             match recover(&dir, unix_ms())
                 .now_or_never()
@@ -75,10 +91,10 @@ impl LogDir {
         Ok(Some(dir))
     }
 
-    fn create_now(&self, admitted: Option<(u64, NodeId)>) -> Result<NodeDir, String> {
+    fn create_now(&self, admitted: Option<Admitted>) -> Result<NodeDir, String> {
         self.clear().map_err(|error| self.failed(error))?;
         let dir = self.lock()?;
-        if let Some((term, leader)) = admitted {
+        if let Some(Admitted { term, leader }) = admitted {
             let created = create_log(&dir, term, leader)
                 .now_or_never()
                 .ok_or("its creation did not end")?;
@@ -91,13 +107,14 @@ impl LogDir {
     /// Removes this log. Those of earlier groups stay: after a restore, they may have commands that the backup lacks.
     fn clear(&self) -> std::io::Result<()> {
         disk::create_dir(&self.path())?;
+        // The marker goes first, so that a crash leaves no part of the log that would pass for the whole.
         disk::remove(&self.path().join(FOUNDING_FILE))?;
         disk::sync_dir(&self.path())?;
         remove_tree(&self.path())?;
         disk::sync_dir(&self.local.dir)
     }
 
-    /// Such a log has forgotten votes and entries. Without a readable record of its starts, it is not suspected.
+    /// Fails if the log is an old copy. A log without a readable record of its starts is accepted.
     fn refuse_old_copy(&self) -> Result<(), String> {
         let record =
             String::from_utf8(disk::read(&self.starts_file(), 128).unwrap_or_default()).unwrap_or_default();
@@ -144,6 +161,7 @@ impl LogDir {
             .map_err(|error| format!("{}: {error}", file.display()))
     }
 
+    /// Marks the log as complete, and as part of the cluster's present founding.
     fn mark(&self) -> Result<(), String> {
         let founding = self.lineage().into_iter().next().unwrap_or_default();
         let written = disk::replace(&self.path().join(FOUNDING_FILE), founding.as_bytes(), 0o600);

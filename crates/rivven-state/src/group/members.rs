@@ -37,7 +37,36 @@ impl fmt::Display for Step {
     }
 }
 
-/// Facts that the leader decides by.
+/// Facts from which the leader of a group derives its next step.
+///
+/// # Terms
+///
+/// - The *wanted* voters are those of the cluster.
+/// - A member is *gone* if it has left the cluster, or has lost its log.
+/// - A node *serves* if its replica has the data, and applies commands without delay.
+/// - A wanted voter is *awaited* if it does not vote yet, but answers and has not stopped.
+///
+/// # Rule
+///
+/// The leader takes one step at a time: the first that applies.
+///
+/// | Step | Condition |
+/// |---|---|
+/// | finish a change of the voters | the group is in a joint configuration |
+/// | demote a voter | it is gone or not wanted; most of the other voters run, and one of them has the data |
+/// | remove a learner | it is gone |
+/// | add a learner | it is a member of the cluster, and runs a log of this group |
+/// | promote a learner | it is wanted, and serves |
+/// | found the state | most wanted voters vote, none is awaited, and the leader serves |
+/// | upgrade | all members of the cluster have a newer version, and the same data |
+/// | hand over | another voter serves, and either it is the controller or this node is unfit to lead |
+///
+/// A leader that would have to demote itself hands over.
+///
+/// # Reason
+///
+/// The log is compacted, so a quorum of logs is not enough to rebuild the state. No step may therefore cost the group its
+/// quorum or its last replica with data.
 pub(super) struct Plan {
     pub(super) me: NodeId,
     /// Whether this node is drained or stops.
@@ -46,7 +75,7 @@ pub(super) struct Plan {
     pub(super) cluster: GroupMembers,
     pub(super) group: GroupMembers,
     pub(super) is_founded: bool,
-    /// Version in use.
+    /// Version of the state that is in use.
     pub(super) version: u32,
     /// Reports about this generation.
     pub(super) reports: Reports,
@@ -59,7 +88,8 @@ fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
 }
 
 impl Plan {
-    /// Whether no report could lead to a step, as long as this replica serves and no node has lost its log.
+    /// Whether the leader need not ask for reports, because they could not lead to a step. Assumes that this replica serves,
+    /// and that no node has lost its log.
     pub(super) fn is_settled(&self, own_version: u32) -> bool {
         let has_same_nodes = self.cluster.nodes.keys().eq(self.group.nodes.keys())
             && !self.group.nodes.keys().any(|node| self.is_gone(*node));
@@ -80,10 +110,9 @@ impl Plan {
         let edit = self
             .shrink(&wanted, &voters)
             .or_else(|| self.grow(&wanted, &voters).map(Step::Edit));
-        // Founded last, so that a new state begins with all voters that are there.
+        // Changes of the members come first, so that a new state begins with all voters that are present.
         let has_majority = wanted.intersection(&voters).count() > wanted.len() / 2;
-        let is_awaited = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
-        let is_complete = has_majority && !wanted.difference(&voters).any(is_awaited);
+        let is_complete = has_majority && !self.awaits_voter(&wanted, &voters);
         let found = (!self.is_founded && is_complete && self.serves(self.me)).then_some(Step::Found);
         edit.or(found)
             .or_else(|| self.upgrade())
@@ -100,10 +129,15 @@ impl Plan {
         able.max_by_key(|node| (Some(*node) == self.controller, wanted.contains(node)))
     }
 
+    /// Whether a wanted voter does not vote yet, but can be expected to.
+    fn awaits_voter(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
+        let may_join = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
+        wanted.difference(voters).any(may_join)
+    }
+
     fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
         // A voter that the cluster has demoted stays until its replacement has the data.
-        let is_awaited = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
-        let has_spare = voters.len() > wanted.len() || !wanted.difference(voters).any(is_awaited);
+        let has_spare = voters.len() > wanted.len() || !self.awaits_voter(wanted, voters);
         let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));
         for &node in voters.iter().filter(leaves) {
             let rest = || voters.iter().filter(|other| **other != node);
@@ -138,7 +172,7 @@ impl Plan {
         })
     }
 
-    /// A member that does not answer may run an earlier version.
+    /// Step to the lowest version of all members. There is none while a member is silent, since it may run an earlier one.
     fn upgrade(&self) -> Option<Step> {
         let versions = self
             .cluster

@@ -1,4 +1,4 @@
-//! [`Group`]: what the tasks of a group share, and what the replica sees of it.
+//! [`Group`]: the state that the tasks of a Raft group share on this node, and its [`View`] for the replica.
 
 use std::{
     sync::{
@@ -27,22 +27,37 @@ pub(crate) struct View {
     pub(crate) raft: Option<RaftNode<Sequencer>>,
     /// Leader that has proven its quorum. Without a log, the one that other nodes name.
     pub(crate) leader: Option<NodeId>,
-    /// Since when only this group has been without a leader, and not the cluster.
+    /// Time since which this group has had no leader although the cluster has one.
     pub(crate) unled_since: Option<Instant>,
     /// Index that the replica must reach once after its start, to have caught up.
     pub(crate) start_index: Option<u64>,
-    /// Index of the last command of the group, and a higher one that it has had: its logs are old copies.
-    pub(crate) lost: Option<(u64, u64)>,
+    /// Set while the group's log ends before a command that it has had, which means that its logs are old copies.
+    pub(crate) lost: Option<LogExtent>,
     /// Reason why the node has stopped for good: the leader lacks entries that it has.
     pub(crate) contradiction: Option<String>,
     /// Reason why the node takes no part.
     pub(crate) log_failure: Option<String>,
 }
 
+/// End of the group's log, and the end that it is known to have had.
+#[derive(Clone, Copy)]
+pub(crate) struct LogExtent {
+    /// Index of the last command in the log.
+    pub(super) end: u64,
+    /// Highest index that the cluster's record or this replica's data shows.
+    pub(super) known: u64,
+}
+
+impl LogExtent {
+    pub(super) const fn lacks_commands(self) -> bool {
+        self.end < self.known
+    }
+}
+
 impl View {
     /// Cause and remedy, if the group has lost commands.
     pub(crate) fn loss(&self, name: &str) -> Option<String> {
-        let Some((end, known)) = self.lost else {
+        let Some(LogExtent { end, known }) = self.lost else {
             return self.contradiction.clone();
         };
         Some(format!(
@@ -73,11 +88,11 @@ impl Signal {
 pub(crate) struct Group {
     pub(super) local: Arc<Local>,
     pub(crate) view: watch::Sender<View>,
-    /// The leader may be gone.
+    /// Set when the leader may be gone, so that the election task checks it.
     pub(super) leader_check: Signal,
-    /// A node waits for a change of the members.
+    /// Set when a node waits for a change of the members.
     pub(super) request: Signal,
-    /// The replica needs the log again.
+    /// Notified when the replica needs a replay of the log.
     pub(super) replay: Notify,
     /// Held during a change of the members.
     pub(super) editing: Mutex<()>,
@@ -117,7 +132,10 @@ impl Group {
             raft.shutdown().await;
         }
         self.view.send_modify(|view| {
-            (view.raft, view.leader, view.start_index, view.lost) = (None, None, None, None)
+            view.raft = None;
+            view.leader = None;
+            view.start_index = None;
+            view.lost = None;
         });
     }
 
@@ -129,6 +147,7 @@ impl Group {
         // A group that has lost commands must not replace a log.
         self.view.borrow().start_index?;
         self.request.set();
+        // No change of the members may be in flight, and the barrier proves that the members read below are current.
         let _editing = self.editing.lock().await;
         let before = raft.watch().leadership();
         raft.read_barrier(JOIN_TIMEOUT).await.ok()?;

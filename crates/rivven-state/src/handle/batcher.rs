@@ -17,11 +17,11 @@ use tokio::{
 
 use super::{
     batch_limit::BatchLimit,
-    route::{Route, Use},
+    route::{Called, Route, Use},
     type_check::Half,
 };
 use crate::{
-    error::{SIZE_QUOTA, StateError},
+    error::{StateError, StateErrorKind},
     machine::EncodedCommand,
     wire::{
         Answered, Batch, Commands, FetchAnswers, Key, MAX_BATCH, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, Propose,
@@ -123,24 +123,30 @@ pub(super) struct Batcher {
     line: Mutex<Line>,
 }
 
-/// Lets the next command start a task, however the present one ends.
-struct Sending(Option<Arc<Batcher>>);
+/// Guard of the task that sends batches. If that task is aborted, it fails the waiting commands, and lets the next command
+/// start a new task.
+struct Sending {
+    /// `None` once the task has ended by itself.
+    batcher: Option<Arc<Batcher>>,
+}
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        if let Some(batcher) = self.0.take() {
+        if let Some(batcher) = self.batcher.take() {
             let mut line = lock(&batcher.line);
             for waiting in std::mem::take(&mut line.waiting) {
                 waiting.answer(Err(batcher.stopped()));
             }
-            (line.bytes, line.is_sending) = (0, false);
+            line.bytes = 0;
+            line.is_sending = false;
         }
     }
 }
 
 impl Batcher {
     pub(super) fn new(route: Route) -> Result<Self, StateError> {
-        let id = random_bytes().map_err(|error| StateError::new(error.code(), &route.name, error))?;
+        let id = random_bytes()
+            .map_err(|error| StateError::new(StateErrorKind::of_code(error.code()), &route.name, error))?;
         Ok(Self {
             route,
             id,
@@ -150,28 +156,37 @@ impl Batcher {
 
     pub(super) async fn propose(self: &Arc<Self>, proposal: Proposal, deadline: Instant) -> Applied {
         let (answer, mut answered) = oneshot::channel();
-        let (number, is_first) = {
+        let (number, was_sending) = {
             let mut line = lock(&self.line);
             if line.bytes >= MAX_WAITING_BYTES {
                 let cause = format!(
                     "the fixed limit of {} MiB of commands waits in this handle; back off and repeat",
                     MAX_WAITING_BYTES >> 20
                 );
-                return Err(StateError::new("overloaded", &self.route.name, cause));
+                return Err(StateError::new(
+                    StateErrorKind::Overloaded,
+                    &self.route.name,
+                    cause,
+                ));
             }
             let number = line.last + 1;
-            (line.last, line.bytes) = (number, line.bytes + proposal.len() + OVERHEAD);
+            line.last = number;
+            line.bytes += proposal.len() + OVERHEAD;
             line.waiting.push_back(Waiting {
                 number,
                 proposal,
                 deadline,
                 answer,
             });
-            (number, !std::mem::replace(&mut line.is_sending, true))
+            let was_sending = line.is_sending;
+            line.is_sending = true;
+            (number, was_sending)
         };
-        if is_first {
+        if !was_sending {
             let batcher = Arc::clone(self);
-            let sending = Sending(Some(Arc::clone(self)));
+            let sending = Sending {
+                batcher: Some(Arc::clone(self)),
+            };
             self.route
                 .tasks()
                 .spawn(async move { batcher.send_all(sending).await });
@@ -179,6 +194,7 @@ impl Batcher {
         if let Ok(answered) = timeout_at(deadline + GRACE, &mut answered).await {
             return answered.unwrap_or_else(|_| Err(self.stopped().or_acted(true)));
         }
+        // The time is up. The channel is closed under the lock, so a command that still waits is never sent afterwards.
         let line = lock(&self.line);
         answered.close();
         let is_sent = line.waiting.front().is_none_or(|first| first.number > number);
@@ -204,7 +220,8 @@ impl Batcher {
                 let mut line = lock(&self.line);
                 let commands = line.take();
                 if commands.is_empty() {
-                    (line.is_sending, sending.0) = (false, None);
+                    line.is_sending = false;
+                    sending.batcher = None;
                     return;
                 }
                 commands
@@ -222,10 +239,12 @@ impl Batcher {
                 let refused = |_| Answered::refused(error.clone());
                 commands.iter().map(refused).collect()
             });
-            // A state at its quota refuses the whole request, and takes the commands that free space alone.
+            // A state at its quota refuses the whole request. It accepts the commands that free space if they come alone,
+            // so those are sent again.
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
             let goes_again = |(command, result): &(Waiting, Answered)| {
-                let is_refused = |error: &StateError| error.code() == SIZE_QUOTA && !error.may_have_acted();
+                let is_refused =
+                    |error: &StateError| error.is(StateErrorKind::SizeQuota) && !error.may_have_acted();
                 is_mixed && command.proposal.frees_space && result.answer.as_ref().is_err_and(is_refused)
             };
             let deadline = latest_deadline(&commands);
@@ -240,8 +259,12 @@ impl Batcher {
         let count = open.iter().filter(|(_, result)| result.index > 0).count();
         let mut largest_answer = 0;
         loop {
-            let is_lacking =
-                |result: &Answered| result.answer.as_ref().is_err_and(StateError::is_answer_lost);
+            let is_lacking = |result: &Answered| {
+                result
+                    .answer
+                    .as_ref()
+                    .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
+            };
             for (command, result) in open.extract_if(.., |(_, result)| !is_lacking(result)) {
                 largest_answer = largest_answer.max(result.answer.as_ref().map_or(0, Bytes::len));
                 command.answer(result.answer.map(|bytes| (result.index, bytes)));
@@ -258,8 +281,8 @@ impl Batcher {
         lock(&self.line).limit.record(count, largest_answer);
     }
 
-    /// Fills in answers to the `open` commands. Returns `false` if the node has none of them, as one of release 0.1.3 has
-    /// not.
+    /// Fills in answers to the `open` commands. Returns `false` if the node has none of them, or runs release 0.1.3,
+    /// which lacks the call.
     async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();
@@ -316,13 +339,17 @@ impl Batcher {
         let call = self
             .route
             .call::<Submit, _>(&request, Use::Typed(Half::Commands), deadline, failed);
-        let (Submitted::Done(mut results), may_have_acted) = call.await? else {
+        let Called {
+            response,
+            may_have_acted,
+        } = call.await?;
+        let Submitted::Done(mut results) = response else {
             return Err(StateError::unavailable(
                 &self.route.name,
                 "the node has refused the keys",
             ));
         };
-        // An earlier attempt may still arrive behind a refusal.
+        // An earlier attempt may still be applied after this one was refused.
         for result in &mut results {
             if let Err(error) = &mut result.answer {
                 *error = error.clone().or_acted(may_have_acted && result.index == 0);
@@ -355,15 +382,20 @@ impl Batcher {
             let call = self
                 .route
                 .call::<Propose, _>(&request, Use::Typed(Half::Commands), deadline, failed);
-            match call.await? {
-                (Proposed::Applied(first, answers), _) => {
+            let Called {
+                response,
+                may_have_acted,
+            } = call.await?;
+            match response {
+                Proposed::Applied { first, answers } => {
                     lock(&self.line).seen = first;
                     let results = (first..).zip(answers);
                     return Ok(results
                         .map(|(index, answer)| Answered { index, answer })
                         .collect());
                 }
-                (Proposed::Expired(last), may_have_acted) => {
+                // Unless an earlier attempt may have been applied, the commands are sent again as a new batch.
+                Proposed::Expired(last) => {
                     lock(&self.line).seen = last;
                     if may_have_acted || Instant::now() >= deadline {
                         let cause = "too many other handles have sent commands since the first attempt";
@@ -375,6 +407,10 @@ impl Batcher {
     }
 
     fn stopped(&self) -> StateError {
-        StateError::new("not-running", &self.route.name, "this node has stopped")
+        StateError::new(
+            StateErrorKind::NotRunning,
+            &self.route.name,
+            "this node has stopped",
+        )
     }
 }

@@ -11,8 +11,10 @@ use super::{
     route::{Route, Use},
 };
 use crate::{
-    error::StateError,
-    wire::{Freshness, JsonCommand, ProposeJson, QueryJson, check_name, check_size, key_of},
+    error::{StateError, StateErrorKind},
+    wire::{
+        Freshness, JsonCommand, JsonReply, ProposeJson, QueryBody, QueryJson, check_name, check_size, key_of,
+    },
 };
 
 /// Time limit of a command or a query.
@@ -22,11 +24,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// your own: within the scope of a `Principal`, it acts with that caller's name and rights.
 ///
 /// Messages have the form that `serde_json` gives the types of the state. Each call may take 5 s.
-pub struct JsonHandle(Route);
+pub struct JsonHandle {
+    route: Route,
+}
 
 impl fmt::Debug for JsonHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("JsonHandle").field(&self.0.name).finish()
+        f.debug_tuple("JsonHandle").field(&self.route.name).finish()
     }
 }
 
@@ -36,8 +40,9 @@ impl JsonHandle {
     /// # Errors
     /// The name is not valid.
     pub fn new(requester: impl Into<Requester>, name: &str) -> Result<Self, StateError> {
-        check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
-        Ok(Self(Route::new(name, requester.into(), None)))
+        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
+        let route = Route::new(name, requester.into(), None);
+        Ok(Self { route })
     }
 
     /// Answers `query`.
@@ -45,13 +50,13 @@ impl JsonHandle {
     /// # Errors
     /// Like [`Replicated::query`](crate::Replicated::query); `state-encoding` if the JSON is no query of the state.
     pub async fn query(&self, freshness: Freshness, query: Bytes) -> Result<Receipt<String>, StateError> {
-        check_size(&self.0.name, "the query", &query)?;
-        let request = self.0.request((freshness, query));
+        check_size(&self.route.name, "the query", &query)?;
+        let request = self.route.request(QueryBody { freshness, query });
         let call = self
-            .0
+            .route
             .call::<QueryJson, _>(&request, Use::Json, Instant::now() + TIMEOUT, |_| ());
-        let ((index, answer), _) = Box::pin(call).await.map_err(StateError::not_done)?;
-        Ok(Receipt { index, answer })
+        let JsonReply { index, json } = Box::pin(call).await.map_err(StateError::not_done)?.response;
+        Ok(Receipt { index, answer: json })
     }
 
     /// Applies `command`. With a `key` it acts like [`Replicated::propose_once`](crate::Replicated::propose_once).
@@ -60,17 +65,17 @@ impl JsonHandle {
     /// # Errors
     /// [`StateError::outcome`] says whether the command may have been applied.
     pub async fn propose(&self, key: Option<&str>, command: Bytes) -> Result<Receipt<String>, StateError> {
-        check_size(&self.0.name, "the command", &command)?;
+        check_size(&self.route.name, "the command", &command)?;
         let usage = if key.is_some() { Use::Json } else { Use::JsonOnce };
-        let request = self.0.request(JsonCommand {
+        let request = self.route.request(JsonCommand {
             caller: Principal::current().map(|caller| caller.name.clone()),
             key: key.map(|key| key_of(key.as_bytes())),
             json: command,
         });
         let call = self
-            .0
+            .route
             .call::<ProposeJson, _>(&request, usage, Instant::now() + TIMEOUT, |_| ());
-        let ((index, answer), _) = Box::pin(call).await?;
-        Ok(Receipt { index, answer })
+        let JsonReply { index, json } = Box::pin(call).await?.response;
+        Ok(Receipt { index, answer: json })
     }
 }

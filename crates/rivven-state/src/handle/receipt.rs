@@ -18,7 +18,7 @@ pub struct Receipt<A> {
 impl<A: DeserializeOwned> Receipt<A> {
     /// Decodes a reply of the state `name`.
     pub(super) fn of_reply(name: &str, index: u64, reply: &[u8]) -> Result<Self, StateError> {
-        let answer = decode(reply).map_err(|error| StateError::encoding(name, "the reply", error))?;
+        let answer = decode(reply).map_err(|error| StateError::of_codec(name, "the reply", error))?;
         Ok(Self { index, answer })
     }
 }

@@ -21,14 +21,15 @@ use tokio::time::{Instant, sleep};
 
 use super::type_check::{Half, TypeCheck};
 use crate::{
-    error::{StateError, UNKNOWN},
+    error::{StateError, StateErrorKind},
     wire::{Describe, Request},
 };
 
-/// Codes of a node that cannot serve the state at present, besides those that every call is repeated after.
+/// Codes with which a node says that it cannot serve the state at present. A call is repeated after them, in addition to
+/// the codes after which every call is.
 const UNAVAILABLE_CODES: &[&str] = &["state-unavailable", "unknown-method", "not-running"];
 
-/// Time that an attempt needs to end with a cause, and not at the deadline.
+/// Minimum time left for a further attempt. A shorter one would end at the deadline, and hide the cause of the failure.
 const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// Pauses after which a client that waits for an answer checks whether its node still is the one to ask.
@@ -51,6 +52,13 @@ pub(super) enum Use {
     JsonOnce,
 }
 
+/// Result of a call that has succeeded, perhaps after several attempts.
+pub(super) struct Called<R> {
+    pub(super) response: R,
+    /// Whether an earlier attempt may have had an effect too.
+    pub(super) may_have_acted: bool,
+}
+
 pub(super) struct Route {
     pub(super) name: String,
     requester: Requester,
@@ -58,7 +66,7 @@ pub(super) struct Route {
     types: Option<TypeCheck>,
     /// Node that a client talks to; 0 for none.
     chosen: AtomicU64,
-    /// Time at which that was chosen last.
+    /// Start of the last search for that node.
     chosen_at: Mutex<Instant>,
 }
 
@@ -85,15 +93,14 @@ impl Route {
         }
     }
 
-    /// Repeats a call until it succeeds, fails for good, or its time is up; `failed` learns of each failure. Returns the
-    /// answer, and whether an earlier attempt may have had an effect.
+    /// Repeats a call until it succeeds, fails for good, or its time is up; `failed` learns of each failure.
     pub(super) async fn call<M, R>(
         &self,
         request: &M::Request,
         usage: Use,
         deadline: Instant,
         failed: impl Fn(&StateError),
-    ) -> Result<(R, bool), StateError>
+    ) -> Result<Called<R>, StateError>
     where
         M: Method<Response = Result<R, StateError>>,
     {
@@ -127,7 +134,11 @@ impl Route {
                         && cause.code() == "unknown-method" =>
                 {
                     let cause = "the program of this node runs no states; ask a node that runs it";
-                    return Ok(Err(StateError::new(UNKNOWN, &self.name, cause)));
+                    return Ok(Err(StateError::new(
+                        StateErrorKind::UnknownState,
+                        &self.name,
+                        cause,
+                    )));
                 }
                 Err(cause) => {
                     failed(&self.explain(&cause));
@@ -135,6 +146,7 @@ impl Route {
                     cause
                 }
             };
+            // The next attempt looks for a node again.
             self.chosen.store(0, Ordering::Relaxed);
             Err(cause)
         };
@@ -142,7 +154,10 @@ impl Route {
         let explain = |cause| lock(&answered).take().unwrap_or_else(|| self.explain(&cause));
         let may_have_acted = retry.outcome() == Outcome::Unknown;
         match result.map_err(explain).flatten() {
-            Ok(answer) => Ok((answer, may_have_acted)),
+            Ok(response) => Ok(Called {
+                response,
+                may_have_acted,
+            }),
             Err(error) => Err(error.or_acted(may_have_acted)),
         }
     }
@@ -204,7 +219,7 @@ impl Route {
     /// Chooses the node that a client talks to. A failure has no effect.
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
-        // The search does not notice that its client has shut down, and the retry around it does.
+        // The search does not notice that its client has shut down. The limit returns control to the retry, which does.
         let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;
@@ -216,18 +231,19 @@ impl Route {
         let is_unavailable = error.code() == "shutting-down" || UNAVAILABLE_CODES.contains(&error.code());
         match error {
             CallError::NotSent { cause } if self.requester.node_id().is_some() => {
-                StateError::new("not-running", &self.name, cause)
+                StateError::new(StateErrorKind::NotRunning, &self.name, cause).with_source(error.clone())
             }
             // The node has refused this caller or this request, as with `request-quota`.
             CallError::Rejected(rejection) if error.outcome() == Outcome::NotDone && !is_unavailable => {
-                StateError::new(&rejection.code, &self.name, &rejection.message)
+                let kind = StateErrorKind::of_code(&rejection.code);
+                StateError::new(kind, &self.name, &rejection.message).with_source(error.clone())
             }
             _ => StateError::of_call(&self.name, error),
         }
     }
 }
 
-/// Error of a call that only prepares another, which therefore was not sent.
+/// Converts the error of a preparatory call into one that says "not done", since the actual request was never sent.
 fn without_effect(error: CallError) -> CallError {
     match error.outcome() {
         Outcome::NotDone => error,
@@ -242,7 +258,7 @@ fn without_effect(error: CallError) -> CallError {
 /// rejection cannot express.
 fn as_rejection(error: &StateError) -> Option<Rejection> {
     match error.may_have_acted() {
-        true => error.is_passing().then(|| Rejection::maybe_executed(error)),
+        true => error.is_transient().then(|| Rejection::maybe_executed(error)),
         false => Some(Rejection::new(error.code(), error.to_string())),
     }
 }

@@ -8,7 +8,10 @@ use std::{
 use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
-use crate::{error::StateError, pin::Shapes};
+use crate::{
+    error::{StateError, StateErrorKind},
+    pin::Shapes,
+};
 
 /// Time after which a handle asks again, if a node did not know the question. That node may only have been starting.
 const UNCHECKED_TIME: Duration = Duration::from_secs(10);
@@ -53,7 +56,7 @@ impl TypeCheck {
         (!has_passed && is_due()).then_some(self.own.messages_hash)
     }
 
-    /// Notes that the node has a release without the question.
+    /// Postpones the check, because the node does not know the call `Describe`.
     pub(super) fn skip(&self) {
         lock(&self.passed).unchecked_until = Some(Instant::now() + UNCHECKED_TIME);
     }
@@ -67,16 +70,16 @@ impl TypeCheck {
         let Some(what) = difference(half) else {
             return Ok(());
         };
-        // The code is that of a query which the node cannot decode.
-        let code = if what == "Query" {
-            "query-failed"
+        // A node that cannot decode a query fails with the same code.
+        let kind = if what == "Query" {
+            StateErrorKind::QueryFailed
         } else {
-            "state-encoding"
+            StateErrorKind::Encoding
         };
         let cause = format!(
             "this handle has another type of `{what}` than the nodes; check the name of the state, and use their types"
         );
-        Err(StateError::new(code, name, cause))
+        Err(StateError::new(kind, name, cause))
     }
 
     /// Name of a type in `half` that differs.

@@ -61,7 +61,7 @@ impl<M: Messages> Watch<M> {
             let began = Instant::now();
             let deadline = began + wait + self.timeout;
             let call = route.call::<Read, _>(&request, Use::Typed(Half::Queries), deadline, |_| ());
-            match Box::pin(call).await.map_err(StateError::not_done)?.0 {
+            match Box::pin(call).await.map_err(StateError::not_done)?.response {
                 Replied::New { index, hash, reply } => {
                     self.known = Some(hash);
                     return Receipt::of_reply(&route.name, index, &reply);

@@ -21,9 +21,9 @@ use crate::{
     error::StateError,
     machine::Hashing,
     wire::{
-        AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers, Image,
-        MayJoin, Propose, ProposeJson, Proposed, Query, QueryJson, Read, Request, SendImage, Submission,
-        Submit, Submitted,
+        AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers, GroupId,
+        Image, MayJoin, Propose, ProposeJson, Proposed, Query, QueryJson, Read, Request, SendImage,
+        Submission, Submit, Submitted,
     },
 };
 
@@ -54,8 +54,8 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
     });
 }
 
-/// The released call for a batch has no room for the name of its caller, so it is passed on in the later form once all
-/// members know that.
+/// Handles [`Propose`]. That call has no field for the name of its caller, which another node would need. So it is handled
+/// as a [`Submit`] once all members know that call.
 async fn propose(
     host: Arc<Replicas>,
     caller: Caller,
@@ -111,9 +111,11 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
     serve::<Locate, _>(router, host, |host, _, ()| async move { host.me() });
     serve::<Query, _>(router, host, |host, caller, request| async move {
         let routed = Routed::new(request, caller.deadline);
-        let served = route::<Query, _, _>(&host, routed, |replica, (freshness, query), deadline| {
-            let asked = replica.query(*freshness, query.clone(), Hashing::Off, deadline);
-            asked.map(|replied| Ok(replied?.1.bytes.into())).boxed()
+        let served = route::<Query, _, _>(&host, routed, |replica, body, deadline| {
+            let asked = replica.query(body.freshness, body.query.clone(), Hashing::Off, deadline);
+            asked
+                .map(|replied| replied.map(|(_index, reply)| reply.bytes.into()))
+                .boxed()
         });
         served.await
     });
@@ -133,8 +135,10 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
     });
     serve::<QueryJson, _>(router, host, |host, caller, request| async move {
         let routed = Routed::new(request, caller.deadline);
-        let served = route::<QueryJson, _, _>(&host, routed, |replica, (freshness, json), deadline| {
-            replica.query_json(*freshness, json.clone(), deadline).boxed()
+        let served = route::<QueryJson, _, _>(&host, routed, |replica, body, deadline| {
+            replica
+                .query_json(body.freshness, body.query.clone(), deadline)
+                .boxed()
         });
         served.await
     });
@@ -162,24 +166,28 @@ fn register_members(router: &Router, host: &Weak<Replicas>) {
     serve::<AskOrigin, _>(router, host, |host, _, name| async move {
         Some(host.all.get(&name)?.origin())
     });
-    serve::<AskReport, _>(router, host, |host, _, (name, checks_leader)| async move {
-        let replica = host.all.get(&name)?;
-        if checks_leader {
+    serve::<AskReport, _>(router, host, |host, _, request| async move {
+        let replica = host.all.get(&request.name)?;
+        if request.checks_leader {
             replica.group.request_leader_check();
         }
         Some(replica.report().await)
     });
-    serve::<AskAcknowledged, _>(router, host, |host, _, (name, generation)| async move {
+    serve::<AskAcknowledged, _>(router, host, |host, _, GroupId { name, generation }| async move {
         let acknowledged = &host.all.get(&name)?.local.acknowledged;
         Some(acknowledged.highest(generation).unwrap_or(u64::MAX))
     });
-    serve::<MayJoin, _>(router, host, |host, caller, (name, generation)| async move {
-        host.all
-            .get(&name)?
-            .group
-            .admit(caller.peer.node, generation)
-            .await
-    });
+    serve::<MayJoin, _>(
+        router,
+        host,
+        |host, caller, GroupId { name, generation }| async move {
+            host.all
+                .get(&name)?
+                .group
+                .admit(caller.peer.node, generation)
+                .await
+        },
+    );
     serve::<SendImage, _>(router, host, |host, caller, request| async move {
         let replica = host.all.get(&request.name).ok_or("it does not run the state")?;
         Arc::clone(replica).send(caller.peer.node, request).await

@@ -12,12 +12,12 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 use tokio::time::Instant;
 
 use crate::{
-    error::{StateError, UNKNOWN},
+    error::{StateError, StateErrorKind},
     replica::Replica,
-    wire::{AskReport, Request},
+    wire::{AskReport, ReportRequest, Request},
 };
 
-/// Longest time by which a node gives up before its caller, so that the cause arrives.
+/// Longest time by which a node gives up before its caller's deadline, so that the caller learns the cause.
 const MARGIN: Duration = Duration::from_millis(100);
 
 /// Time limit for the members to tell whether they serve the state.
@@ -60,7 +60,7 @@ impl<B, R> Routed<B, R> {
     {
         let error = match &replica {
             Ok(replica) => match here(replica, &self.request.body, self.deadline).await {
-                Err(error) if error.is_passing() && (self.may_repeat || !error.may_have_acted()) => error,
+                Err(error) if error.is_transient() && (self.may_repeat || !error.may_have_acted()) => error,
                 served => return served,
             },
             Err(unknown) => unknown.clone(),
@@ -102,7 +102,7 @@ impl<B, R> Routed<B, R> {
             (Err(failed), Some(fallback)) if failed.code() == "unknown-method" => Ok(fallback),
             (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
         };
-        answer.map_err(|there| match there.code() == UNKNOWN {
+        answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
             // The cluster's leader need not run the state, and another attempt may find a node that does.
             true => error,
             false => there.or_acted(error.may_have_acted()),
@@ -114,7 +114,10 @@ impl<B, R> Routed<B, R> {
 /// asked at once, so that a slow one does not use up the time of the request.
 async fn find_serving(node: &HostParts, name: &str) -> Option<NodeId> {
     let context = &node.context;
-    let request = &(name.to_owned(), false);
+    let request = &ReportRequest {
+        name: name.to_owned(),
+        checks_leader: false,
+    };
     let ask = |member| async move {
         let ctx = CallCtx::timeout(SEARCH_TIMEOUT + context.round_trip(member) * 4);
         let report = context.transport.call::<AskReport>(member, request, ctx).await;

@@ -6,7 +6,12 @@ use rivven_cluster::NodeId;
 use rivven_cluster_runtime::bootstrap::HostParts;
 
 use super::watches::Watches;
-use crate::{error::StateError, local::Level, replica::Replica, wire::check_name};
+use crate::{
+    error::{StateError, StateErrorKind},
+    local::Level,
+    replica::Replica,
+    wire::check_name,
+};
 
 pub(super) struct Replicas {
     pub(super) node: Arc<HostParts>,
@@ -34,13 +39,13 @@ impl Replicas {
 
     /// Replica for the request of a handle.
     pub(super) fn find(&self, name: &str) -> Result<Arc<Replica>, StateError> {
-        check_name(name).map_err(|rule| StateError::new("state-unknown", "?", rule))?;
+        check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
         let replica = self.all.get(name).cloned();
         replica.ok_or_else(|| {
             let me = self.me();
             let names = Vec::from_iter(self.all.keys());
             StateError::new(
-                "state-unknown",
+                StateErrorKind::UnknownState,
                 name,
                 format!("the program of node {me} runs only {names:?}"),
             )

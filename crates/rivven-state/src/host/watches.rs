@@ -4,11 +4,13 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use rivven_transport_rpc::internal::lock;
 
-use crate::error::StateError;
+use crate::error::{StateError, StateErrorKind};
 
 /// Number of waiting watches, by the name of their client.
 #[derive(Default)]
-pub(super) struct Watches(Mutex<BTreeMap<String, u64>>);
+pub(super) struct Watches {
+    counts: Mutex<BTreeMap<String, u64>>,
+}
 
 /// Counts one watch until it is dropped.
 pub(super) struct Held<'a> {
@@ -19,14 +21,14 @@ pub(super) struct Held<'a> {
 impl Watches {
     /// Counts a watch of the state `name`, unless `client` has `quota` of them.
     pub(super) fn hold(&self, name: &str, client: &str, quota: u64) -> Result<Held<'_>, StateError> {
-        let mut counts = lock(&self.0);
+        let mut counts = lock(&self.counts);
         let count = counts.get(client).copied().unwrap_or(0);
         if count >= quota {
             let cause = format!(
                 "{client} has {quota} watches of states on this node; end some, or ask an operator to raise \
                  `client-watches`"
             );
-            return Err(StateError::new("watch-quota", name, cause));
+            return Err(StateError::new(StateErrorKind::WatchQuota, name, cause));
         }
         counts.insert(client.to_owned(), count + 1);
         Ok(Held {
@@ -38,7 +40,7 @@ impl Watches {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        let mut counts = lock(&self.watches.0);
+        let mut counts = lock(&self.watches.counts);
         if let Some((client, count)) = counts.remove_entry(&self.client)
             && count > 1
         {

@@ -103,7 +103,7 @@ impl Acknowledged {
         }
     }
 
-    /// Blocks.
+    /// Removes the file durably, so that the next start does not rely on its bound. Blocks.
     pub(crate) fn remove_file(&self) -> io::Result<()> {
         if disk::exists(&self.dir)? {
             disk::remove(&self.dir.join(FILE))?;

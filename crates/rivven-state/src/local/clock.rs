@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use crate::wire::AskTime;
 
-/// Age of a measurement from which on the next one begins, and from which on a command waits for it.
+/// Age of a measurement at which the next one begins in the background.
 const REFRESH_AGE: Duration = Duration::from_secs(10);
+
+/// Age of a measurement at which a command waits for the next one.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Time limit for the answer of a voter, besides its round trips.
@@ -54,6 +56,7 @@ impl Clock {
     pub(crate) async fn now_ms(self: &Arc<Self>) -> Option<u64> {
         if self.is_older_than(MAX_AGE) {
             let _measuring = self.measuring.lock().await;
+            // Another command may have measured while this one waited for the lock.
             if self.is_older_than(MAX_AGE) {
                 self.measure().await;
             }

@@ -88,7 +88,7 @@ impl FreeSpace {
     }
 }
 
-/// Blocks.
+/// Cause and remedy, if the disk has less free space than its reserve. Blocks.
 fn measure(data_dir: &Path, reserve: &DiskReserve) -> Option<String> {
     let reserve = reserve.bytes_at(data_dir);
     let free = disk::space(data_dir).ok()?.free;

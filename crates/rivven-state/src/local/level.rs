@@ -7,7 +7,7 @@ use std::sync::{
 
 use rivven_cluster_runtime::bootstrap::HostParts;
 
-use crate::error::StateError;
+use crate::error::{StateError, StateErrorKind};
 
 /// Level of the feature `rivven` from which on commands can have a time, a caller and a key.
 const LEVEL: u32 = 8;
@@ -46,6 +46,6 @@ impl Level {
             "commands with a context or a key, timers, effects and JSON need feature level {LEVEL}; once every node is \
              upgraded, run `rivven-node feature finalize rivven {LEVEL}`"
         );
-        Err(StateError::new("state-upgrade-pending", name, cause))
+        Err(StateError::new(StateErrorKind::UpgradePending, name, cause))
     }
 }

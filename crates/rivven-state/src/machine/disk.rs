@@ -24,7 +24,9 @@ use crate::{
 /// Opener with the program's function that opens a directory.
 pub(crate) struct OnDisk<F>(pub(crate) F);
 
-struct Replica<S>(S);
+struct Replica<S> {
+    state: S,
+}
 
 impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for OnDisk<F> {
     fn program(&self) -> Result<Program, String> {
@@ -41,7 +43,7 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
             |bytes: Vec<u8>| Mark::from_bytes(&bytes).ok_or("it has returned bytes that are no mark");
         let mark = run("mark", || Ok(state.mark()?.map(decode).transpose()?))?;
         Ok(mark.map(|mark| Open {
-            machine: Box::new(Replica(state)),
+            machine: Box::new(Replica { state }),
             mark,
         }))
     }
@@ -52,7 +54,8 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
         mark: Mark,
         mut image: Option<&mut ImageReader<'_>>,
     ) -> Result<Box<dyn Machine>, Failure> {
-        let mut replica = Replica(run("open", || self.0(dir))?);
+        let state = run("open", || self.0(dir))?;
+        let mut replica = Replica { state };
         let received = image
             .as_mut()
             .map(|image| replica.read_image(image))
@@ -60,7 +63,7 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
         replica.apply(&[], mark)?;
         replica.sync(mark)?;
         // Without its mark, the state would apply commands twice after a restart.
-        run("mark", || match replica.0.mark()? == Some(mark.to_bytes()) {
+        run("mark", || match replica.state.mark()? == Some(mark.to_bytes()) {
             true => Ok(()),
             false => Err("it does not return the mark that `apply` got with no commands".into()),
         })?;
@@ -83,7 +86,7 @@ impl<S: DiskState> Replica<S> {
             sum: ByteSum::default(),
         };
         run("read_image", || {
-            self.0.read_image(version, &mut input)?;
+            self.state.read_image(version, &mut input)?;
             match input.read(&mut [0])? {
                 0 => Ok(()),
                 _ => Err("it has not read the image to its end".into()),
@@ -128,9 +131,9 @@ impl<S: DiskState> Machine for Replica<S> {
             let contexts = commands.iter().map(|command| command.context.clone());
             let answers = match S::USES_CONTEXT {
                 true => self
-                    .0
+                    .state
                     .apply_with(contexts.zip(decoded).collect(), &mark.to_bytes())?,
-                false => self.0.apply(decoded, &mark.to_bytes())?,
+                false => self.state.apply(decoded, &mark.to_bytes())?,
             };
             if answers.len() != commands.len() {
                 return Err(format!(
@@ -146,8 +149,8 @@ impl<S: DiskState> Machine for Replica<S> {
 
     fn query(&self, query: &[u8], hashing: Hashing) -> Result<Queried, Failure> {
         let query = run("Query::deserialize", || Origin::Caller.decode(query))?;
-        let Some(view) = run("query_view", || self.0.query_view())? else {
-            return run("query", || Reply::of(&self.0.query(query)?, hashing)).map(Queried::Done);
+        let Some(view) = run("query_view", || self.state.query_view())? else {
+            return run("query", || Reply::of(&self.state.query(query)?, hashing)).map(Queried::Done);
         };
         let answer = move || run("query", || Reply::of(&view(query)?, hashing));
         Ok(Queried::OnView(Box::new(answer)))
@@ -155,12 +158,15 @@ impl<S: DiskState> Machine for Replica<S> {
 
     fn next_timer(&self) -> Result<Option<Timer>, Failure> {
         run("next_timer", || {
-            self.0.next_timer()?.map(Timer::of::<S>).transpose()
+            let timer = self.state.next_timer()?;
+            timer
+                .map(|(due, command)| Timer::of::<S>(due, &command))
+                .transpose()
         })
     }
 
     fn state(&self) -> &dyn Any {
-        &self.0
+        &self.state
     }
 
     fn size(&self) -> Result<Measure, Failure> {
@@ -172,7 +178,7 @@ impl<S: DiskState> Machine for Replica<S> {
     }
 
     fn sync(&self, _mark: Mark) -> Result<(), Failure> {
-        run("sync", || self.0.sync())
+        run("sync", || self.state.sync())
     }
 
     fn sync_bytes(&self) -> u64 {
@@ -180,12 +186,12 @@ impl<S: DiskState> Machine for Replica<S> {
     }
 
     fn image(&self) -> Result<Content, Failure> {
-        let image = run("image", || self.0.image())?;
+        let image = run("image", || self.state.image())?;
         Ok(Box::new(|out| run("write_image", || S::write_image(image, out))))
     }
 
     fn comparable(&self) -> Result<Content, Failure> {
-        let image = run("image", || self.0.image())?;
+        let image = run("image", || self.state.image())?;
         Ok(Box::new(|out| {
             run("write_content", || S::write_content(image, out))
         }))

@@ -55,7 +55,7 @@ pub(crate) trait Machine: Send + Sync {
     /// Makes the replica, which is at `mark`, durable.
     fn sync(&self, mark: Mark) -> Result<(), Failure>;
 
-    /// Bytes that [`Self::sync`] writes, however little has changed.
+    /// Bytes that [`Self::sync`] writes even if little has changed: the size of the image for a state in memory, else 0.
     fn sync_bytes(&self) -> u64;
 
     /// Content of an image of the replica as it is now.
@@ -120,10 +120,10 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    pub(super) fn of<M: Messages>((due, command): (SystemTime, M::Command)) -> Result<Self, BoxError> {
+    pub(super) fn of<M: Messages>(due: SystemTime, command: &M::Command) -> Result<Self, BoxError> {
         Ok(Self {
             due_ms: unix_ms_of(due),
-            command: EncodedCommand::of::<M>(&command)?,
+            command: EncodedCommand::of::<M>(command)?,
         })
     }
 }

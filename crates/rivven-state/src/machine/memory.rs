@@ -75,7 +75,7 @@ impl<S: State> Opener for InMemory<S> {
             None => (S::VERSION, run("serialize", || encode(&self.0))?),
         };
         let replica = Replica::<S>::decode(dir.join(IMAGE_FILE), version, &bytes)?;
-        // In the version in which it came, so that the node can go back to that.
+        // The image keeps the version in which it came, so that the node can still go back to the earlier program.
         store(&replica.file, version, mark, &bytes)?;
         Ok(Box::new(replica))
     }
@@ -135,7 +135,10 @@ impl<S: State> Machine for Replica<S> {
 
     fn next_timer(&self) -> Result<Option<Timer>, Failure> {
         run("next_timer", || {
-            self.state.next_timer().map(Timer::of::<S>).transpose()
+            let timer = self.state.next_timer();
+            timer
+                .map(|(due, command)| Timer::of::<S>(due, &command))
+                .transpose()
         })
     }
 

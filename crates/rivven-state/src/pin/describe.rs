@@ -203,7 +203,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_some(self.enter("option", vec!["some".into()], None)?.1)
+        let (_, probe) = self.enter("option", vec!["some".into()], None)?;
+        visitor.visit_some(probe)
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, _: V) -> Result<V::Value, Error> {
@@ -211,10 +212,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_newtype_struct(
-            self.enter("tuple of 1", vec!["0".into()], Some(type_name::<V::Value>()))?
-                .1,
-        )
+        let (_, probe) = self.enter("tuple of 1", vec!["0".into()], Some(type_name::<V::Value>()))?;
+        visitor.visit_newtype_struct(probe)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

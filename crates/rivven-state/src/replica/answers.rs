@@ -6,15 +6,17 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
-/// Memory in bytes that answers may take for any time, and the part of it that one takes besides its content.
+/// Memory in bytes that answers may take for any length of time.
 const LASTING_BYTES: usize = 16 << 20;
+
+/// Memory in bytes that an answer takes besides its content.
 const OVERHEAD: usize = 128;
 
-/// Memory in bytes that they may take for a moment, however large the budget of the node is.
+/// Maximum memory in bytes that answers may take for [`FETCH_TIME`], however large the budget of the node is.
 const MAX_BURST_BYTES: usize = 1 << 30;
 
 /// Maximum number of answers in one list.
@@ -63,7 +65,7 @@ impl List {
         }
     }
 
-    /// Drops the oldest answer for as long as the bytes of all exceed the limit that its age has.
+    /// Drops the oldest answer while the list is too large. `limit` gives the maximum bytes for the age of that answer.
     fn trim(&mut self, limit: impl Fn(Duration) -> usize) {
         let now = Instant::now();
         while let Some(oldest) = self.entries.front()
@@ -90,7 +92,7 @@ impl List {
 #[derive(Default)]
 pub(super) struct Answers {
     recent: List,
-    /// Those to commands with a key, which other commands must not displace before the caller repeats them.
+    /// Answers to commands with a key, which other commands must not displace before the caller repeats them.
     keyed: List,
 }
 
@@ -133,7 +135,7 @@ impl Answers {
                 Ok(bytes.clone())
             }
             Some(Kept::Skipped) => Err(StateError::new(
-                "command-skipped",
+                StateErrorKind::CommandSkipped,
                 name,
                 format!("an operator has skipped command {index}"),
             )),

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster::NodeId;
 use rivven_cluster_state::states::StateRecord;
 use rivven_transport_rpc::internal::lock;
 use rivven_types::internal::Backoff;
@@ -15,7 +14,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{
     answers::{Answers, Kept},
     compare::Comparison,
-    data::Replica,
+    data::{Outvoted, Replica},
+    interruption::{FailedCommand, Interruption},
     shrink::ShrinkCheck,
     types,
 };
@@ -32,7 +32,7 @@ use crate::{
 const RUN_IN_MEMORY: usize = 256;
 const RUN_ON_DISK: usize = 4_096;
 
-/// Time for which a follower gathers commands.
+/// Time for which a follower lets commands gather before it applies them, unless a caller waits.
 const GATHER_TIME: Duration = Duration::from_millis(10);
 
 /// Time after which the commands of a state on disk are made durable.
@@ -44,23 +44,33 @@ const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
 /// Pauses between attempts after a failure.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
-/// Reason why a replica cannot go on.
-#[derive(Clone, Debug)]
-pub(super) enum Interruption {
-    /// It has no data of this state, for this reason.
-    NoData(String),
-    /// The log no longer has the commands that it lacks.
-    Gap,
-    /// These replicas agree on another state.
-    Outvoted(Vec<NodeId>),
-    /// Its data cannot be opened or synced, or the command with this index cannot be applied.
-    Failed(Failure, Option<u64>),
-    /// Commands may have this version, which the program cannot read.
-    TooOld(u32),
-    /// The program has changed this type, and not its version.
-    OtherType(&'static str),
+/// Commands that were applied since the last sync.
+#[derive(Clone, Copy)]
+pub(super) struct Unsynced {
+    bytes: u64,
+    since: Instant,
 }
 
+impl Unsynced {
+    pub(super) fn starting_now() -> Self {
+        Self {
+            bytes: 0,
+            since: Instant::now(),
+        }
+    }
+}
+
+/// Task that applies the commands of one Raft group to the data.
+///
+/// Commands are applied in *runs* of many. A run that fails may leave the data half changed, and does not tell which
+/// command has failed. The applier finds that command, so that the replica stops with whole data just before it:
+///
+/// 1. It drops the data, and opens the last durable data again.
+/// 2. It replays the log, and applies the commands of the failed run one by one.
+/// 3. Once a single command fails, it opens the data and replays once more, up to the command before.
+/// 4. It syncs the data, and reports [`Interruption::CommandFailed`].
+///
+/// If no single command fails in step 2, the replica simply goes on.
 pub(super) struct Applier {
     pub(super) replica: Arc<Replica>,
     pub(super) record: StateRecord,
@@ -72,16 +82,15 @@ pub(super) struct Applier {
     /// Commands up to this index are applied one by one, to find the one that fails.
     pub(super) careful_until: u64,
     /// Command that has failed alone. The replica stops before it.
-    pub(super) failed: Option<(u64, Failure)>,
-    /// Size of the commands since the last sync, and the time of the first.
-    pub(super) unsynced: Option<(u64, Instant)>,
+    pub(super) failed: Option<FailedCommand>,
+    pub(super) unsynced: Option<Unsynced>,
     shrink_check: ShrinkCheck,
     /// Hash of the answers since the last comparison, if they were all given by the open data.
     answers: Option<u64>,
     pub(super) retry: Backoff,
     /// Whether this process has received the data.
     pub(super) is_received: bool,
-    /// Whether it has recorded the types of its program.
+    /// Whether this process has recorded the types of its program.
     has_stored_types: bool,
 }
 
@@ -123,7 +132,7 @@ pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>
         local.progress.send_replace(Progress::default());
         replica.close().await;
         *lock(&replica.answers) = Answers::default();
-        replica.outvoted.send_replace((0, Vec::new()));
+        replica.outvoted.send_replace(Outvoted::default());
         lock(&replica.notes).origin = DataOrigin::default();
     }
 }
@@ -153,7 +162,9 @@ impl Applier {
 
     /// Continues with data that was opened or replaced.
     pub(super) fn opened(&mut self, index: u64) {
-        (self.index, self.unsynced, self.answers) = (Some(index), None, None);
+        self.index = Some(index);
+        self.unsynced = None;
+        self.answers = None;
         self.data_number += 1;
     }
 
@@ -172,7 +183,7 @@ impl Applier {
         });
     }
 
-    /// Takes the newest record.
+    /// Takes the newest record of this group. Fails if the version in use is newer than the program.
     pub(super) fn update_record(&mut self) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if let Some(record) = local
@@ -196,7 +207,7 @@ impl Applier {
         records.mark_changed();
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
-        // The data may be ahead of the log.
+        // The data may be ahead of the log, which the check would report as a loss of commands.
         replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
@@ -204,13 +215,17 @@ impl Applier {
                 self.update_record()?;
                 self.store_types().await;
             }
-            if let (number, majority) = &*outvoted.borrow_and_update()
-                && *number == self.data_number
+            if let Outvoted {
+                data_number,
+                majority,
+            } = &*outvoted.borrow_and_update()
+                && *data_number == self.data_number
             {
                 return Err(Interruption::Outvoted(majority.clone()));
             }
             let next = queue.next(self.record.generation, index, self.run_length(index));
-            if index >= self.careful_until && self.failed.is_none() && !matches!(next, Next::Gap { .. }) {
+            let is_searching = index < self.careful_until || self.failed.is_some();
+            if !is_searching && !matches!(next, Next::Gap { .. }) {
                 self.set_phase(Phase::Applying);
             }
             let sync_at = self.sync_at();
@@ -243,7 +258,7 @@ impl Applier {
 
     /// Time for the next [`Self::sync_by_time`].
     fn sync_at(&self) -> Option<Instant> {
-        let (_, since) = self.unsynced?;
+        let since = self.unsynced?.since;
         match self.replica.opener.is_in_memory() {
             true => self.shrink_check.due_at(),
             false => Some(since + SYNC_INTERVAL),
@@ -282,13 +297,15 @@ impl Applier {
             && local.queue.delay() < GATHER_TIME
     }
 
+    /// Maximum number of commands in the run that follows `index`.
     fn run_length(&self, index: u64) -> usize {
         let most = if self.replica.opener.is_in_memory() {
             RUN_IN_MEMORY
         } else {
             RUN_ON_DISK
         };
-        // The commands that have failed together were at most one run.
+        // Only the last `most` commands before `careful_until` can be those of the failed run. Earlier ones are replayed
+        // in whole runs.
         let before_suspects = self
             .careful_until
             .saturating_sub(index)
@@ -312,11 +329,14 @@ impl Applier {
             is_skipped
         });
         let skipped: Vec<(Command, Kept)> = skipped.map(|command| (command, Kept::Skipped)).collect();
-        if let Some((index, failure)) = self.failed.clone()
-            && commands.first().is_some_and(|command| command.index() == index)
+        if let Some(failed) = self.failed.clone()
+            && commands
+                .first()
+                .is_some_and(|command| command.index() == failed.index)
         {
+            // The data is whole up to here. Once it is durable, another attempt need not replay anything.
             self.sync(true).await?;
-            return Err(Interruption::Failed(failure, Some(index)));
+            return Err(Interruption::CommandFailed(failed));
         }
         let mut hash = self.answers.unwrap_or_default();
         let bytes: usize = commands.iter().map(|command| command.bytes.len() + 8).sum();
@@ -381,12 +401,13 @@ impl Applier {
         let failure = Failure::of_file(&local.dir, error);
         self.index = None;
         self.replica.close().await;
-        Err(Interruption::Failed(failure, None))
+        Err(Interruption::DataFailed(failure))
     }
 
     fn applied(&mut self, last: u64, bytes: u64, hash: u64) {
-        (self.index, self.answers) = (Some(last), self.answers.map(|_| hash));
-        self.unsynced.get_or_insert_with(|| (0, Instant::now())).0 += bytes;
+        self.index = Some(last);
+        self.answers = self.answers.map(|_| hash);
+        self.unsynced.get_or_insert_with(Unsynced::starting_now).bytes += bytes;
         self.shrink_check.schedule();
         if last >= self.careful_until {
             self.failed = None;
@@ -400,8 +421,9 @@ impl Applier {
     /// Goes back to the durable data after a failure of the commands up to `last`; `alone` if there was only that one.
     fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
         self.replica.local.queue.set_mode(Mode::Holding);
-        (self.index, self.careful_until) = (None, last);
-        self.failed = alone.map(|failure| (last, failure));
+        self.index = None;
+        self.careful_until = last;
+        self.failed = alone.map(|failure| FailedCommand { index: last, failure });
         if self.replica.local.progress.borrow().phase == Phase::Applying {
             self.replica
                 .local
@@ -412,17 +434,19 @@ impl Applier {
 
     /// Makes the data durable. Returns `false` if the log must keep its commands.
     async fn sync(&mut self, is_forced: bool) -> Result<bool, Interruption> {
-        let Some((bytes, _)) = self.unsynced else {
+        let Some(Unsynced { bytes, .. }) = self.unsynced else {
             return Ok(true);
         };
         let is_in_memory = self.replica.opener.is_in_memory();
-        // The release before could not read this image.
+        // Until the program's version is in use, the node may go back to the earlier program, which could not read this
+        // image.
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
         let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
+            // A sync writes a whole image, so it pays only once the commands since the last one are as large.
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
@@ -433,7 +457,11 @@ impl Applier {
         });
         match synced.await {
             Some(Ok(Some(()))) => {
-                (self.unsynced, self.retry) = (None, if self.failed.is_none() { RETRY } else { self.retry });
+                self.unsynced = None;
+                // The sync before a failed command is no progress, so the pauses between its attempts keep growing.
+                if self.failed.is_none() {
+                    self.retry = RETRY;
+                }
                 if is_in_memory {
                     self.replica.note_image(None);
                 }
@@ -444,7 +472,7 @@ impl Applier {
             Some(Err(failure)) => {
                 self.index = None;
                 self.replica.close().await;
-                return Err(Interruption::Failed(failure, None));
+                return Err(Interruption::DataFailed(failure));
             }
         }
         Ok(self.unsynced.is_none())

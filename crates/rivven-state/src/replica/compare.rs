@@ -1,5 +1,13 @@
 //! Comparison of the replicas. The leader puts an entry into the log; each replica hashes its state there, and judges
-//! itself by the hashes of the others.
+//! itself by the hashes of the others. [`Poll`] has the rules of that judgement.
+//!
+//! A hash reads the whole state, so the leader begins a comparison only in these cases:
+//!
+//! | Case | Pause since the last comparison |
+//! |---|---|
+//! | commands were applied, or a node has started | [`INTERVAL`], or [`REST_FACTOR`] times the duration of a hash |
+//! | nothing has changed | [`IDLE_STATE_INTERVAL`] |
+//! | an upgrade waits for the replicas to have the same data | a second, or the duration of a hash |
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +27,7 @@ use tokio::{
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    data::Replica,
+    data::{Outvoted, Replica},
     files,
     verdict::{Poll, Verdict},
 };
@@ -79,7 +87,7 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
         if !leads || last.elapsed() < INTERVAL.max(took * REST_FACTOR) {
             continue;
         }
-        // A node that has started anew may have other data, or a version that can be compared again.
+        // A restart counts as a change: the node may have other data, or now the same version as the others.
         let members = local
             .node
             .context
@@ -114,7 +122,8 @@ async fn awaits_alignment(replica: &Replica) -> bool {
     members.iter().all(applies) && !local.are_aligned(&members).await
 }
 
-/// Returns the time that the hash has taken. `later` has the comparisons that wait.
+/// Hashes the state, and judges this replica. Returns the time that the hash has taken. `later` has the comparisons
+/// that wait.
 async fn compare(
     replica: &Arc<Replica>,
     comparison: Comparison,
@@ -130,11 +139,15 @@ async fn compare(
     let local = &replica.local;
     let tasks = replica.local.node.tasks.clone();
     let hash = move || {
-        let mut hasher = Hasher(Box::default(), tasks);
-        content(&mut hasher).map(|()| hasher.0.digest())
+        let mut hasher = Hasher {
+            hash: Box::default(),
+            tasks,
+        };
+        content(&mut hasher).map(|()| hasher.hash.digest())
     };
     let hashed = local.blocking(hash).await;
     let took = began.elapsed();
+    // A state in memory hashes without an image, so its success does not show that an image can be written.
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
@@ -163,7 +176,10 @@ async fn compare(
         Verdict::Agreed => None,
         Verdict::Outvoted(majority) => {
             let text = format!("its data differs from that of nodes {majority:?}, and is replaced by theirs");
-            replica.outvoted.send_replace((data_number, majority));
+            replica.outvoted.send_replace(Outvoted {
+                data_number,
+                majority,
+            });
             Some(text)
         }
         Verdict::Disputed(nodes) if asked.poll.sources.is_empty() => Some(format!(
@@ -194,13 +210,17 @@ async fn compare(
     took
 }
 
-/// Gives this replica the data with which all enter the version of its program.
+/// Before an upgrade, has this replica refilled unless it has the data that all replicas choose.
 fn align(replica: &Replica, poll: &Poll, data_number: u64) {
     let mut notes = lock(&replica.notes);
     match poll.align() {
-        // A state that is not deterministic differs again after each copy, and must still be upgraded.
+        // A replica copies only once. A state that is not deterministic differs again after each copy, and would never be
+        // upgraded.
         Verdict::Outvoted(chosen) if !notes.origin.is_aligned => {
-            replica.outvoted.send_replace((data_number, chosen));
+            replica.outvoted.send_replace(Outvoted {
+                data_number,
+                majority: chosen,
+            });
         }
         _ => notes.origin.is_aligned = true,
     }
@@ -278,7 +298,7 @@ async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Optio
         .zip(digests.values().skip(1))
         .all(|(one, next)| one.state == next.state);
     let mut sources = BTreeMap::new();
-    // The usual comparison does not depend on them.
+    // The sources matter only if replicas differ, or if this replica is a copy that awaits its confirmation.
     if all_agree && replica.origin().copied_from.is_none() {
         return Some(sources);
     }
@@ -290,14 +310,17 @@ async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Optio
 }
 
 /// Writer that hashes, until the node stops.
-struct Hasher(Box<Xxh3>, TaskGroup);
+struct Hasher {
+    hash: Box<Xxh3>,
+    tasks: TaskGroup,
+}
 
 impl Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.1.is_aborted() {
+        if self.tasks.is_aborted() {
             return Err(io::Error::other("the node stops"));
         }
-        self.0.update(bytes);
+        self.hash.update(bytes);
         Ok(bytes.len())
     }
 

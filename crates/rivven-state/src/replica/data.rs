@@ -1,4 +1,4 @@
-//! [`Replica`]: what the tasks of a replica share, and their access to its data.
+//! [`Replica`]: the parts that the tasks of a replica share, and their access to its data.
 
 use std::{
     collections::BTreeMap,
@@ -26,13 +26,13 @@ use crate::{
 /// Number of images of one state that a node sends at the same time.
 const TRANSFERS: usize = 2;
 
-/// Bytes of content that a sender sums between two signs of life.
+/// Bytes of content after which the sender of a trailer shows that it still works, so that the transfer does not time out.
 const TRAILER_STEP_BYTES: usize = 8 << 20;
 
 /// Result of a query, and the index of the data that has given it.
 type Asked = (u64, Result<Reply, Failure>);
 
-/// State as the builder of a node has got it.
+/// State as the program has given it to the builder of a node.
 pub(crate) struct Declared {
     pub(crate) name: String,
     pub(crate) opener: Box<dyn Opener>,
@@ -48,13 +48,39 @@ pub(super) enum Purpose {
     Refill,
 }
 
-/// Request whose transfer may arrive, and the receiver of that transfer.
-type Expected = (ImageRequest, oneshot::Sender<(Offered, oneshot::Sender<()>)>);
+/// Image that this replica has asked for, and whose transfer has not arrived yet.
+pub(super) struct ExpectedImage {
+    pub(super) request: ImageRequest,
+    pub(super) arrived: oneshot::Sender<ArrivedImage>,
+}
+
+/// Transfer of an image, on its way from the handler of the transport to the refill.
+pub(super) struct ArrivedImage {
+    pub(super) offered: Offered,
+    /// Lets the handler return, once the refill has ended.
+    pub(super) done: oneshot::Sender<()>,
+}
+
+/// Result of a comparison that this replica has lost.
+#[derive(Default)]
+pub(super) struct Outvoted {
+    /// Number of the data that was compared; 0 for none. The verdict does not concern data that was opened later.
+    pub(super) data_number: u64,
+    /// Nodes whose data counts.
+    pub(super) majority: Vec<NodeId>,
+}
+
+/// State that is not founded although the cluster has a leader.
+pub(super) struct Unfounded {
+    pub(super) since: Instant,
+    /// Cause and remedy, if they are known.
+    pub(super) obstacle: Option<String>,
+}
 
 /// Observations for the status and for other nodes.
 #[derive(Default)]
 pub(super) struct Notes {
-    /// The latest last.
+    /// Hashes of the last comparisons, oldest first.
     pub(super) digests: Vec<Digest>,
     pub(super) difference: Option<String>,
     pub(super) origin: DataOrigin,
@@ -64,8 +90,7 @@ pub(super) struct Notes {
     pub(super) image_failure: Option<String>,
     /// Directory with data that is no longer in use.
     pub(super) set_aside: Option<String>,
-    /// Since when the cluster has had a leader without this state being founded, and what keeps it from that.
-    pub(super) founding: Option<(Instant, Option<String>)>,
+    pub(super) unfounded: Option<Unfounded>,
 }
 
 pub(crate) struct Replica {
@@ -74,15 +99,14 @@ pub(crate) struct Replica {
     pub(super) opener: Box<dyn Opener>,
     pub(super) program: Program,
     pub(super) size: Mutex<Size>,
-    /// Only for threads that may block.
+    /// Locked only by threads that may block, because the program's methods run under this lock.
     data: RwLock<Option<Open>>,
     pub(super) answers: Mutex<Answers>,
     pub(super) notes: Mutex<Notes>,
-    /// Number of the data that a majority has contradicted, and that majority.
-    pub(super) outvoted: watch::Sender<(u64, Vec<NodeId>)>,
-    pub(super) expected: Mutex<Option<Expected>>,
+    pub(super) outvoted: watch::Sender<Outvoted>,
+    pub(super) expected: Mutex<Option<ExpectedImage>>,
     pub(super) readers: Readers,
-    /// A caller waits for commands to be applied.
+    /// Notified when a caller waits for commands, so that a follower stops gathering them.
     pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) pace: Arc<Pace>,
@@ -182,6 +206,7 @@ impl Replica {
             };
             let mut image = ImageWriter::new(&mut out, this.local.version, mark);
             let written = content(&mut image).and_then(|()| image.finish().map(drop).map_err(Failure::new));
+            // A receiver that has gone away is no failure of the program.
             if !out.has_failed {
                 this.note_image(written.as_ref().err());
             }
@@ -190,7 +215,7 @@ impl Replica {
         }))
     }
 
-    /// Looks for data that is set aside. The status must not wait for the disk.
+    /// Looks for data that is set aside, and notes it, so that the status need not wait for the disk.
     pub(super) async fn note_set_aside(&self) {
         let dir = self.local.dir.clone();
         let found = self.local.blocking(move || files::set_aside(&dir)).await;
@@ -200,8 +225,8 @@ impl Replica {
     /// Records the result of writing an image.
     pub(super) fn note_image(&self, failure: Option<&Failure>) {
         let cause = failure.map(Failure::to_string);
-        if std::mem::replace(&mut lock(&self.notes).image_failure, cause.clone()) != cause && cause.is_some()
-        {
+        let before = std::mem::replace(&mut lock(&self.notes).image_failure, cause.clone());
+        if cause.is_some() && cause != before {
             tracing::error!(
                 node_id = self.local.me(),
                 state = self.local.name,

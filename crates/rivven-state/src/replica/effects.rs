@@ -40,19 +40,21 @@ struct Begun {
 
 /// Effects that this leader has begun, by id.
 #[derive(Default)]
-struct Schedule(BTreeMap<u64, Begun>);
+struct Schedule {
+    begun: BTreeMap<u64, Begun>,
+}
 
 impl Schedule {
     /// Those of the `pending` effects that begin now. Forgets the effects that are pending no longer.
     fn start(&mut self, mut pending: Vec<Effect>, now: Instant) -> Vec<Effect> {
         let is_pending = |id: &u64| pending.iter().any(|effect| effect.id == *id);
-        self.0
+        self.begun
             .retain(|id, begun| begun.next_at.is_none() || is_pending(id));
         pending.retain(|effect| {
-            if self.0.len() >= WINDOW && !self.0.contains_key(&effect.id) {
+            if self.begun.len() >= WINDOW && !self.begun.contains_key(&effect.id) {
                 return false;
             }
-            let begun = self.0.entry(effect.id).or_insert(Begun {
+            let begun = self.begun.entry(effect.id).or_insert(Begun {
                 next_at: Some(now),
                 pauses: RETRY,
                 since: now,
@@ -65,7 +67,7 @@ impl Schedule {
 
     /// Notes the end of an attempt. The effect runs again after a pause, unless its command has removed it.
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
-        if let Some(begun) = self.0.get_mut(&id) {
+        if let Some(begun) = self.begun.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());
             let cause = result
                 .err()
@@ -75,28 +77,32 @@ impl Schedule {
     }
 
     fn next_at(&self) -> Option<Instant> {
-        self.0.values().filter_map(|begun| begun.next_at).min()
+        self.begun.values().filter_map(|begun| begun.next_at).min()
     }
 
     fn lasting_failure(&self) -> Option<String> {
         let failure =
             |(id, begun): (&u64, &Begun)| Some(format!("effect {id} fails: {}", begun.cause.as_ref()?));
-        self.0.iter().find_map(failure)
+        self.begun.iter().find_map(failure)
     }
 }
 
-/// Ends the attempts when the node leads no longer.
-struct Attempts(TaskGroup);
+/// Tasks of the running attempts. They are aborted when the node no longer leads.
+struct Attempts {
+    tasks: TaskGroup,
+}
 
 impl Drop for Attempts {
     fn drop(&mut self) {
-        self.0.abort();
+        self.tasks.abort();
     }
 }
 
 /// Runs the effects of `kind`, which has this `number` in the leader's work, with the fencing `token`. Never returns.
 pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind, token: u64) {
-    let attempts = Attempts(replica.local.node.tasks.child());
+    let attempts = Attempts {
+        tasks: replica.local.node.tasks.child(),
+    };
     let mut running = FuturesUnordered::new();
     let mut schedule = Schedule::default();
     let mut progress = replica.local.progress.subscribe();
@@ -118,7 +124,7 @@ pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind
             }
         };
         for effect in schedule.start(pending, Instant::now()) {
-            running.push(attempts.0.spawn(attempt(Arc::clone(replica), effect, token)));
+            running.push(attempts.tasks.spawn(attempt(Arc::clone(replica), effect, token)));
         }
         replica.note_work(number, schedule.lasting_failure());
         sleep(rest(took)).await;
@@ -129,7 +135,7 @@ pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind
             _ = progress.changed() => None,
             () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => None,
         };
-        // All attempts that have ended share the next look.
+        // Collect all attempts that have ended, so that the state is asked only once for them.
         while let Some(joined) = ended {
             if let Ok(Some((id, result))) = joined {
                 schedule.ended(id, result, Instant::now());

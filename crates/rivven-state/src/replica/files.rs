@@ -10,8 +10,16 @@ use rivven_cluster::{NodeId, disk};
 
 use crate::{local::remove_tree, machine::Failure};
 
-/// Complete data directories in `dir`, the newest last, and a number that no directory has had.
-fn list(dir: &Path) -> io::Result<(Vec<PathBuf>, u64)> {
+/// Data directories of a replica.
+struct Listing {
+    /// Complete directories, oldest first.
+    complete: Vec<PathBuf>,
+    /// Number for a new directory.
+    next_number: u64,
+}
+
+/// Lists the data directories in `dir`. One is incomplete while a file `data-N.partial` stands beside it.
+fn list(dir: &Path) -> io::Result<Listing> {
     let names = if disk::exists(dir)? {
         disk::names(dir)?
     } else {
@@ -22,24 +30,24 @@ fn list(dir: &Path) -> io::Result<(Vec<PathBuf>, u64)> {
         .filter_map(|name| name.strip_prefix("data-")?.parse().ok())
         .collect();
     numbers.sort_unstable();
-    let next = numbers.last().map_or(1, |last| last.saturating_add(1));
+    let next_number = numbers.last().map_or(1, |last| last.saturating_add(1));
     numbers.retain(|number| !names.contains(&format!("data-{number}.partial")));
-    Ok((
-        numbers
-            .iter()
-            .map(|number| dir.join(format!("data-{number}")))
-            .collect(),
-        next,
-    ))
+    let complete = numbers.iter().map(|number| dir.join(format!("data-{number}")));
+    Ok(Listing {
+        complete: complete.collect(),
+        next_number,
+    })
 }
 
+/// Directory that is in use.
 pub(super) fn current(dir: &Path) -> Result<Option<PathBuf>, Failure> {
-    Ok(list(dir).map_err(|error| Failure::of_file(dir, error))?.0.pop())
+    let mut listing = list(dir).map_err(|error| Failure::of_file(dir, error))?;
+    Ok(listing.complete.pop())
 }
 
 /// Oldest directory that is no longer in use.
 pub(super) fn set_aside(dir: &Path) -> Option<PathBuf> {
-    let (mut complete, _) = list(dir).ok()?;
+    let mut complete = list(dir).ok()?.complete;
     complete.pop();
     complete.into_iter().next()
 }
@@ -49,13 +57,14 @@ pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failur
     let begin = || {
         disk::create_dir(dir)?;
         remove_partial(dir)?;
-        let new = dir.join(format!("data-{}", list(dir)?.1));
+        let new = dir.join(format!("data-{}", list(dir)?.next_number));
+        // The marker is durable before the directory exists, so a crash never leaves one that passes for complete.
         mark_partial(&new)?;
         disk::create_dir(&new)?;
         Ok(new)
     };
     let new = begin().map_err(|error: io::Error| Failure::of_file(dir, error))?;
-    // The next attempt removes what is left.
+    // If the clean-up fails too, the next attempt removes the rest.
     let filled = fill(&new).inspect_err(|_| drop(remove_partial(dir)))?;
     let finish = || {
         disk::sync_dir(&new)?;

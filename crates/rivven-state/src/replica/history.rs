@@ -7,7 +7,10 @@ use rivven_cluster::{NodeId, raft::internal::GroupControl as _, transport::CallC
 use tokio::time::{Instant, timeout_at};
 
 use super::data::Replica;
-use crate::{local::REPORT_TIMEOUT, wire::AskAcknowledged};
+use crate::{
+    local::REPORT_TIMEOUT,
+    wire::{AskAcknowledged, GroupId},
+};
 
 /// Time after the start of a node in which local reads wait for a leader, which tells how far the replay must go.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +33,7 @@ impl fmt::Display for Risk {
 }
 
 impl Replica {
-    /// Leaves the bound of the acknowledged commands for the next start.
+    /// Stores the highest index that this node may have acknowledged, for the next start.
     pub(crate) async fn store_acknowledged(&self) {
         let local = Arc::clone(&self.local);
         self.local.blocking(move || local.acknowledged.write_file()).await;
@@ -59,7 +62,10 @@ impl Replica {
             return Some(Risk::Silent(node));
         }
         let context = &local.node.context;
-        let request = (local.name.clone(), generation);
+        let request = GroupId {
+            name: local.name.clone(),
+            generation,
+        };
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
         let may_have_applied = match context
             .transport
@@ -77,8 +83,8 @@ impl Replica {
         may_have_applied.then_some(Risk::Applied(node))
     }
 
-    /// Index from which on the data is no replay: it has all that this node may have acknowledged, as far as its own log
-    /// shows that. Needs no quorum.
+    /// Index that a local read must wait for after a restart, so that it sees all commands that this node may have
+    /// acknowledged. It is at most the end of this node's own log, so it needs no quorum.
     pub(super) async fn replay_end(&self, deadline: Instant) -> u64 {
         let local = &self.local;
         let highest = || local.acknowledged.highest(local.progress.borrow().generation);

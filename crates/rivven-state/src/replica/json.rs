@@ -7,19 +7,19 @@ use tokio::time::Instant;
 
 use super::data::Replica;
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     machine::{EncodedCommand, Failure, Hashing, JsonCodec},
-    wire::{Answered, Commands, Freshness, JsonCommand, MAX_REPLY_BYTES, Submission, Submitted},
+    wire::{Answered, Commands, Freshness, JsonCommand, JsonReply, MAX_REPLY_BYTES, Submission, Submitted},
 };
 
 impl Replica {
-    /// Returns the index of the data, and the reply.
+    /// Answers a query that is given as JSON.
     pub(crate) async fn query_json(
         self: &Arc<Self>,
         freshness: Freshness,
         json: Bytes,
         deadline: Instant,
-    ) -> Result<(u64, String), StateError> {
+    ) -> Result<JsonReply, StateError> {
         let codec = self.json_codec()?;
         let query = self.local.blocking(move || (codec.query)(&json)).await;
         let query = query.map_err(|failure| self.bad_json("query", &failure))?;
@@ -27,15 +27,15 @@ impl Replica {
             .query(freshness, query.into(), Hashing::Off, deadline)
             .await?;
         let json = self.to_json("the reply", codec.reply, reply.bytes.into()).await?;
-        Ok((index, json))
+        Ok(JsonReply { index, json })
     }
 
-    /// Returns the index of the command, and its answer.
+    /// Applies a command that is given as JSON.
     pub(crate) async fn propose_json(
         self: &Arc<Self>,
         command: JsonCommand,
         deadline: Instant,
-    ) -> Result<(u64, String), StateError> {
+    ) -> Result<JsonReply, StateError> {
         let name = &self.local.name;
         let codec = self.json_codec()?;
         let JsonCommand { caller, key, json } = command;
@@ -60,13 +60,14 @@ impl Replica {
             answered.ok_or_else(|| self.unavailable("the command has got no index").or_acted(true))?;
         let json = self.to_json("the answer", codec.answer, answer?).await;
         let lost = |error| StateError::answer_lost(name, format!("command {index} was applied, but {error}"));
-        Ok((index, json.map_err(lost)?))
+        let json = json.map_err(lost)?;
+        Ok(JsonReply { index, json })
     }
 
     fn json_codec(&self) -> Result<JsonCodec, StateError> {
         let cause = "it takes no JSON; set `SERVES_JSON` in its program";
         let codec = self.program.json;
-        codec.ok_or_else(|| StateError::new("state-serves-no-json", &self.local.name, cause))
+        codec.ok_or_else(|| StateError::new(StateErrorKind::ServesNoJson, &self.local.name, cause))
     }
 
     async fn to_json(
@@ -85,7 +86,7 @@ impl Replica {
                 let cause = format!(
                     "{what} has no form in JSON: {failure}; the keys of a map must be texts or numbers"
                 );
-                Err(StateError::new("query-failed", name, cause))
+                Err(StateError::new(StateErrorKind::QueryFailed, name, cause))
             }
         }
     }
@@ -94,6 +95,6 @@ impl Replica {
         let cause = format!(
             "the JSON is no {what} of this state: {failure}; write a variant as \"Name\" or {{\"Name\": FIELDS}}"
         );
-        StateError::new("state-encoding", &self.local.name, cause)
+        StateError::new(StateErrorKind::Encoding, &self.local.name, cause)
     }
 }

@@ -50,7 +50,8 @@ async fn work(replica: &Arc<Replica>, effects: &[EffectKind], leadership: Leader
     }
     let is_founded = |record: Option<&StateRecord>| record.filter(|record| record.is_founded).cloned();
     let record = replica.local.await_record(is_founded).await;
-    // The term rises with each leader of a group, and the first index jumps beyond it at a restore or a recovery.
+    // The fencing token must rise with each leader. Within a group the term does that. A restore or a recovery may lower
+    // the term, but raises the first index by more.
     let token = record.first_index.saturating_add(leadership.term);
     let run_effects = async {
         // Data that is behind would show effects that the leader before has completed.

@@ -1,4 +1,20 @@
 //! Ways of a replica out of an [`Interruption`]: it opens its data, begins the state, gets an image, or tries again.
+//!
+//! A *refill* replaces the data by the image of another replica, its *source*. A replica is *stopped* if the fault is its
+//! own and an operator may have to act. Otherwise it is *refilling*.
+//!
+//! | Interruption | Tries again by itself | Is refilled | Meanwhile |
+//! |---|---|---|---|
+//! | no data | after a pause | at once; the founder of a group creates the data | refilling |
+//! | gap in the log | no | at once | refilling |
+//! | outvoted | no | at once, from a node of the majority | refilling |
+//! | an error of the data or of a command | after a pause | once the pause has grown to [`LASTING`] | stopped |
+//! | a panic of the program | no | at once | stopped |
+//! | a program that is too old, or has other types | no | no | stopped |
+//!
+//! A failed command needs a source that has applied it. The replica also goes on once an operator has skipped that command.
+//!
+//! An error may pass, as that of a full disk does, and another attempt costs far less than a refill. A panic would repeat.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,9 +25,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     answers::Answers,
-    apply::{Applier, Interruption},
+    apply::{Applier, Unsynced},
     files,
     history::Risk,
+    interruption::Interruption,
     transfer::NotRefilled,
     types,
 };
@@ -20,6 +37,7 @@ use crate::{
     local::{MAX_DELAY, Phase, Reports},
     machine::{Failure, Open},
     queue::Mode,
+    wire::Report,
 };
 
 /// Pauses between two looks at the other replicas.
@@ -34,8 +52,7 @@ impl Applier {
         self.update_record()?;
         let expected = self.mark(0);
         let opened = self.replica.write(move |replica, data| {
-            let failed = |failure| Interruption::Failed(failure, None);
-            let dir = files::current(&replica.local.dir).map_err(failed)?;
+            let dir = files::current(&replica.local.dir).map_err(Interruption::DataFailed)?;
             let dir = dir.ok_or_else(|| Interruption::NoData("it has no data".into()))?;
             if let Some(what) = types::changed(&replica.local.dir, expected.id, &replica.program.shapes) {
                 return Err(Interruption::OtherType(what));
@@ -44,7 +61,7 @@ impl Applier {
             let Open { machine, mark } = replica
                 .opener
                 .open(&dir)
-                .map_err(failed)?
+                .map_err(Interruption::DataFailed)?
                 .ok_or_else(|| lacks("no data"))?;
             if (mark.id, mark.generation) != (expected.id, expected.generation) {
                 return Err(lacks("the data of another cluster or an earlier state"));
@@ -55,8 +72,8 @@ impl Applier {
         });
         let index = opened.await?;
         self.opened(index);
-        // A crash of the process may have left it in the cache of the system.
-        self.unsynced = Some((0, Instant::now()));
+        // After a crash of the process, the data may exist only in the page cache, so it needs a sync.
+        self.unsynced = Some(Unsynced::starting_now());
         self.replica.note_set_aside().await;
         Ok(())
     }
@@ -71,12 +88,13 @@ impl Applier {
         let mut retry_at = began + self.retry.advance();
         let mut refill_at = began;
         for attempt in 0.. {
+            // The record has the skipped commands. A version that is too new is noticed when the replica goes on.
             let _ = self.update_record();
             if self.may_go_on(&interruption, retry_at) {
                 return;
             }
             // A restart must not make the command look acknowledged.
-            if matches!(interruption, Interruption::Failed(_, Some(_))) {
+            if interruption.failed_index().is_some() {
                 replica.store_acknowledged().await;
             }
             let reports = local.ask_all().await;
@@ -84,6 +102,7 @@ impl Applier {
             let sources = self.sources(&interruption, &reports);
             let is_due =
                 Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&interruption));
+            // Each attempt asks the next source, so that one which cannot send does not block the refill.
             let source = sources.get(attempt % sources.len().max(1)).copied();
             let begins = *local.claimed.borrow() == self.record.generation && !self.record.is_founded;
             let result = match source {
@@ -105,7 +124,7 @@ impl Applier {
                 }
                 None => {}
             }
-            // Other replicas may be about to fail at the same command.
+            // Other replicas may be about to fail at the same command, and the advice to the operator depends on that.
             let is_decided = began.elapsed() >= MAX_DELAY
                 || !sources.is_empty()
                 || reports
@@ -120,60 +139,58 @@ impl Applier {
         }
     }
 
-    /// Remembers that another replica has applied the failed command, in case that its node is lost.
+    /// Remembers how far the other replicas have applied. If their nodes are lost, this node still knows that the failed
+    /// command may have been acknowledged.
     fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);
         let highest = current.filter_map(|report| report.index).max();
-        if let (Interruption::Failed(_, Some(_)), Some(highest)) = (interruption, highest) {
+        if interruption.failed_index().is_some()
+            && let Some(highest) = highest
+        {
             // The next round writes the file again.
             self.replica.local.acknowledged.raise(generation, highest);
         }
     }
 
+    /// Cause of the interruption, if that is a fault of this node's program or disk.
     fn own_failure(&self, interruption: &Interruption) -> Option<String> {
         match interruption {
-            Interruption::Failed(failure, _) => Some(failure.to_string()),
+            Interruption::DataFailed(_) | Interruption::CommandFailed(_) => Some(interruption.reason()),
             Interruption::TooOld(needed) => Some(format!(
                 "it needs version {needed}, and this program has {}",
                 self.replica.local.version
             )),
             Interruption::OtherType(what) => Some(types::refusal(what, self.replica.local.version)),
-            _ => None,
+            Interruption::NoData(_) | Interruption::Gap | Interruption::Outvoted(_) => None,
         }
     }
 
+    /// Whether further attempts are unlikely to end the interruption.
     fn is_lasting(&self, interruption: &Interruption) -> bool {
-        !matches!(interruption, Interruption::Failed(failure, _) if !failure.is_panic)
-            || self.retry.pause() >= LASTING
+        let may_pass = interruption.failure().is_some_and(|failure| !failure.is_panic);
+        !may_pass || self.retry.pause() >= LASTING
     }
 
-    /// Whether the command was skipped, or it is time to repeat what has failed with an error or found no data.
+    /// Whether the failed command was skipped, or it is time for another attempt after an error or without data.
     fn may_go_on(&mut self, interruption: &Interruption, retry_at: Instant) -> bool {
-        let may = match interruption {
-            Interruption::Failed(_, Some(index)) if self.record.skipped.contains(index) => true,
-            Interruption::Failed(failure, _) => !failure.is_panic && Instant::now() >= retry_at,
-            // An operator may have put it back.
-            Interruption::NoData(_) => Instant::now() >= retry_at,
-            Interruption::Gap
-            | Interruption::Outvoted(_)
-            | Interruption::TooOld(_)
-            | Interruption::OtherType(_) => false,
-        };
-        if may && matches!(interruption, Interruption::Failed(_, Some(_))) {
+        let failed_index = interruption.failed_index();
+        let is_skipped = failed_index.is_some_and(|index| self.record.skipped.contains(&index));
+        let may_pass = interruption.failure().is_some_and(|failure| !failure.is_panic);
+        // An operator may have put missing data back.
+        let is_worth_retrying = may_pass || matches!(interruption, Interruption::NoData(_));
+        let may_go_on = is_skipped || (is_worth_retrying && Instant::now() >= retry_at);
+        if may_go_on && failed_index.is_some() {
             self.failed = None;
         }
-        may
+        may_go_on
     }
 
-    /// Nodes that have an image which helps, the leader last.
+    /// Nodes whose image would end the interruption. Those that serve come first, and of them the leader comes last, since
+    /// it has other work.
     fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let local = &self.replica.local;
-        let needed = if let Interruption::Failed(_, Some(index)) = interruption {
-            *index
-        } else {
-            0
-        };
+        let needed = interruption.failed_index().unwrap_or(0);
         let able = reports.iter().filter(|(node, report)| {
             let is_trusted =
                 !matches!(interruption, Interruption::Outvoted(majority) if !majority.contains(node));
@@ -187,6 +204,7 @@ impl Applier {
         able.into_iter().map(|(node, _)| *node).collect()
     }
 
+    /// Publishes that the replica waits for an image, and why it has none yet.
     fn wait(&self, interruption: &Interruption, reports: &Reports) {
         let versions = reports
             .values()
@@ -201,18 +219,15 @@ impl Applier {
         };
         self.set_phase(Phase::Refilling(format!(
             "{}, and {obstacle}",
-            reason(interruption)
+            interruption.reason()
         )));
     }
 
+    /// Publishes that the replica has stopped, with advice for the operator.
     async fn stop(&self, interruption: &Interruption, cause: &str, reports: &Reports, sources: &[NodeId]) {
         let local = &self.replica.local;
-        let index = if let Interruption::Failed(_, index) = interruption {
-            *index
-        } else {
-            None
-        };
-        let is_ahead = |report: &crate::wire::Report| report.index >= Some(index.unwrap_or(0));
+        let index = interruption.failed_index();
+        let is_ahead = |report: &Report| report.index >= Some(index.unwrap_or(0));
         let is_alone = reports
             .iter()
             .any(|(node, report)| *node != local.me() && is_ahead(report));
@@ -222,11 +237,13 @@ impl Applier {
             (_, Some(index)) => {
                 let risk = self.replica.risk(self.record.generation, index).await;
                 let remedy = remedy_for_command(&local.name, index, risk);
-                match interruption {
-                    Interruption::Failed(failure, _) if failure.migration.is_some() => {
-                        format!("{remedy}. A skipped migration is left out for good")
-                    }
-                    _ => remedy,
+                if interruption
+                    .failure()
+                    .is_some_and(|failure| failure.migration.is_some())
+                {
+                    format!("{remedy}. A skipped migration is left out for good")
+                } else {
+                    remedy
                 }
             }
             (_, None) => "mend the cause; the replica then goes on or is refilled by itself".to_owned(),
@@ -249,7 +266,8 @@ impl Applier {
             );
         }
         self.set_phase(phase);
-        // The log of this node must not grow for as long as its program fails.
+        // The replica will be refilled, so its queue may drop commands. The log may forget them too if most voters have
+        // applied them. Otherwise the log would grow for as long as the program fails.
         if !sources.is_empty() {
             let voters = self
                 .replica
@@ -296,6 +314,7 @@ impl Applier {
         Ok(())
     }
 
+    /// Replaces the data by an image of `source`. A replica that `is_stopped` keeps that phase meanwhile.
     async fn refill(
         &mut self,
         interruption: &Interruption,
@@ -307,16 +326,12 @@ impl Applier {
             return Err(NotRefilled::There("the program cannot read the data".into()));
         }
         local.queue.set_mode(Mode::Holding);
-        let needed = if let Interruption::Failed(_, Some(index)) = interruption {
-            *index
-        } else {
-            0
-        };
+        let needed = interruption.failed_index().unwrap_or(0);
         // Before its version is in use, a replica is outvoted only to align it.
         let aligns = matches!(interruption, Interruption::Outvoted(_)) && local.is_upgrading();
         let reason = match aligns {
-            true => format!("after the upgrade, {}", reason(interruption)),
-            false => reason(interruption),
+            true => format!("after the upgrade, {}", interruption.reason()),
+            false => interruption.reason(),
         };
         let old = self.replaced_data(interruption).await;
         if !is_stopped {
@@ -343,8 +358,11 @@ impl Applier {
         Ok(())
     }
 
-    /// Directory that new data makes useless. Data that is damaged, differs or is another's is kept, unless this process
-    /// has received it itself and keeps an earlier one.
+    /// Directory of the present data, if it may be removed once new data is in place.
+    ///
+    /// Data that is merely behind the log is removed. Any other data may be the last copy of something, and is set aside for
+    /// the operator. The exception is data that this process has received, while an earlier directory is set aside already:
+    /// repeated refills must not fill the disk.
     async fn replaced_data(&self, interruption: &Interruption) -> Option<PathBuf> {
         let dir = self.replica.local.dir.clone();
         let is_received = self.is_received;
@@ -359,11 +377,13 @@ impl Applier {
 
     async fn replaced(&mut self, index: u64, old: Option<PathBuf>) {
         self.opened(index);
-        (self.failed, self.careful_until, self.is_received) = (None, 0, true);
+        self.failed = None;
+        self.careful_until = 0;
+        self.is_received = true;
         *lock(&self.replica.answers) = Answers::default();
         lock(&self.replica.notes).difference = None;
         if let Some(old) = old {
-            // After a failure it counts as set aside.
+            // If the removal fails, the directory counts as set aside.
             drop(self.replica.local.blocking(move || files::remove(&old)).await);
         }
         self.replica.note_set_aside().await;
@@ -381,16 +401,5 @@ fn remedy_for_command(name: &str, index: u64, risk: Option<Risk>) -> String {
             "{risk}, so {deploy}, such as the one that ran before. Only if there is none, give the command up with \
              `{skip} --lose-acknowledged`"
         ),
-    }
-}
-
-fn reason(interruption: &Interruption) -> String {
-    match interruption {
-        Interruption::NoData(cause) => cause.clone(),
-        Interruption::Gap => "the log no longer has the commands that it lacks".into(),
-        Interruption::Outvoted(majority) => format!("its data differs from that of nodes {majority:?}"),
-        Interruption::Failed(failure, _) => failure.to_string(),
-        Interruption::TooOld(needed) => format!("it needs version {needed}"),
-        Interruption::OtherType(what) => format!("the program has another {what}"),
     }
 }

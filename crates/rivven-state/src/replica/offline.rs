@@ -66,7 +66,10 @@ fn check_state(states: &Path, name: String) -> FileCheck {
 /// Checks the log of the last generation, and returns its number of entries.
 fn check_log(dir: &Path) -> Result<u64, String> {
     let names = disk::names(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    let generation = |name: &String| name.strip_prefix("log-")?.split_once('-')?.1.parse::<u64>().ok();
+    let generation = |name: &String| {
+        let (_id, generation) = name.strip_prefix("log-")?.split_once('-')?;
+        generation.parse::<u64>().ok()
+    };
     let is_complete = |name: &&String| disk::exists(&dir.join(name).join(FOUNDING_FILE)).unwrap_or(false);
     let logs = names.iter().filter(is_complete);
     let newest = logs.filter_map(|name| Some((generation(name)?, name))).max();

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{data::Replica, readers::MAX_WAITING};
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     machine::{Hashing, Reply},
     wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
 };
@@ -92,7 +92,8 @@ impl Replica {
         let name = &self.local.name;
         let crowded = || format!("the fixed limit of {MAX_WAITING} queries waits; back off and repeat");
         let asked = self.ask(query, lowest, hashing);
-        let mut asked = pin!(asked.ok_or_else(|| StateError::new("overloaded", name, crowded()))?);
+        let mut asked =
+            pin!(asked.ok_or_else(|| StateError::new(StateErrorKind::Overloaded, name, crowded()))?);
         let mut answer = timeout_at(deadline.min(Instant::now() + HURRY_AFTER), &mut asked).await;
         if answer.is_err() {
             self.readers.hurry(&self.local.node.tasks);
@@ -104,7 +105,7 @@ impl Replica {
             .ok()
             .flatten()
             .ok_or_else(|| self.unavailable("this replica loads its data"))?;
-        let reply = reply.map_err(|failure| StateError::new("query-failed", name, failure))?;
+        let reply = reply.map_err(|failure| StateError::new(StateErrorKind::QueryFailed, name, failure))?;
         match reply.bytes.len() {
             size if size > MAX_REPLY_BYTES => {
                 Err(StateError::too_large(name, "the reply", size, MAX_REPLY_BYTES))

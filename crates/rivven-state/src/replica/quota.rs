@@ -6,7 +6,7 @@ use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
 use super::data::Replica;
-use crate::error::{SIZE_QUOTA, StateError};
+use crate::error::{StateError, StateErrorKind};
 
 const SETTING: &str = "state-size";
 
@@ -34,7 +34,7 @@ impl Replica {
              settings set {SETTING} SIZE`",
             size.bytes
         );
-        Err(StateError::new(SIZE_QUOTA, &local.name, cause))
+        Err(StateError::new(StateErrorKind::SizeQuota, &local.name, cause))
     }
 
     async fn measure_size(self: Arc<Self>, index: u64) {

@@ -21,7 +21,7 @@ pub(super) const MAX_WAITING: usize = 16_384;
 struct Line {
     waiting: VecDeque<Box<dyn FnOnce() + Send>>,
     threads: usize,
-    /// Whether one of them has yet to take its first query.
+    /// Whether a thread has yet to take its first query. Queries that arrive meanwhile need no further thread.
     is_starting: bool,
 }
 

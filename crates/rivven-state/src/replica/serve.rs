@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::data::{Purpose, Replica};
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     local::{MAX_DELAY, Phase, Progress},
     pin::Shapes,
     sequencer::Sequencer,
@@ -59,7 +59,7 @@ impl Replica {
                         "its data ends before command {index}, and {risk}; follow `rivven-node status`, or save what \
                          there is with `--stale`"
                     );
-                    return Err(StateError::new("state-stopped", &self.local.name, cause));
+                    return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
                 }
                 Freshness::AtLeast(progress.index)
             }
@@ -99,7 +99,7 @@ impl Replica {
         let progress = self.await_index(needed, deadline).await;
         match progress.phase {
             Phase::Applying if progress.index >= needed => Ok(needed),
-            // The data is whole up to the failed command.
+            // All replicas have stopped at one command, and the data is whole up to that command.
             Phase::Stopped {
                 index: Some(_),
                 is_alone: false,
@@ -124,7 +124,7 @@ impl Replica {
         progress.borrow().clone()
     }
 
-    /// Raft node, if this node may act for the cluster.
+    /// Raft node of the group, if this node is a current member of the cluster and of the group.
     pub(super) fn current_raft(&self) -> Result<RaftNode<Sequencer>, StateError> {
         let context = &self.local.node.context;
         if let Some(cause) = context.abandonment() {
@@ -144,8 +144,9 @@ impl Replica {
         }
         let view = self.group.view.borrow();
         if let Some(cause) = view.loss(&self.local.name) {
-            return Err(StateError::new("state-stopped", &self.local.name, cause));
+            return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
         }
+        // A slow follower refuses, so that the request is passed on to the leader. The leader has nobody to pass it to.
         if self.local.queue.delay() >= MAX_DELAY && view.leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica applies its commands late"));
         }
@@ -184,7 +185,7 @@ impl Replica {
                 cause,
                 is_alone: false,
                 ..
-            } => StateError::new("state-stopped", &self.local.name, cause),
+            } => StateError::new(StateErrorKind::Stopped, &self.local.name, cause),
             Phase::Stopped { cause, .. } | Phase::Refilling(cause) => self.unavailable(cause),
             Phase::Opening | Phase::Searching => self.unavailable("this replica loads its data"),
             Phase::Applying => self.unavailable(format!(

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Shortest time between two measurements, which is also at least so many times the duration of one.
+/// Shortest pause between two measurements.
 const INTERVAL: Duration = Duration::from_millis(200);
+
+/// The pause is also at least this many times the duration of the last measurement.
 const REST_FACTOR: u32 = 10;
 
 /// Size of the image of a replica.

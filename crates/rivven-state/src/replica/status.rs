@@ -9,16 +9,46 @@ use rivven_cluster::{
 use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
-use super::data::Replica;
+use super::data::{Replica, Unfounded};
 use crate::{
     group::{View, founding},
     local::{IDLE_INTERVAL, MAX_DELAY, Phase, Progress},
-    wire::{DataOrigin, LogState, Report},
+    wire::{DataOrigin, LogEnd, LogState, Report},
 };
 
-/// Time after which a state that is not founded, or has no leader, no longer keeps its node from being ready: it may wait for nodes that a
-/// rolling deployment starts only then.
+/// Time after which a state that is not founded, or has no leader, no longer keeps its node from being ready. The state may
+/// need nodes that a rolling deployment starts only once this node is ready.
 const READINESS_GRACE: Duration = Duration::from_secs(5);
+
+/// Condition of a replica, as its status shows it.
+struct Assessment {
+    condition: StateCondition,
+    cause: Option<String>,
+    /// Whether the node counts as ready, as far as this replica is concerned.
+    is_ready: bool,
+}
+
+impl Assessment {
+    const SERVING: Self = Self {
+        condition: StateCondition::Serving,
+        cause: None,
+        is_ready: true,
+    };
+
+    /// Replica that does not serve, and keeps its node from being ready.
+    fn unready(condition: StateCondition, cause: impl Into<String>) -> Self {
+        Self {
+            condition,
+            cause: Some(cause.into()),
+            is_ready: false,
+        }
+    }
+
+    const fn ready_if(mut self, is_ready: bool) -> Self {
+        self.is_ready = is_ready;
+        self
+    }
+}
 
 impl Replica {
     pub(crate) async fn report(&self) -> Report {
@@ -30,13 +60,15 @@ impl Replica {
         };
         let progress = local.progress.borrow().clone();
         let is_trusted = view.log == LogState::Running && view.lost.is_none();
-        let applies =
-            is_trusted && (progress.generation, &progress.phase) == (view.generation, &Phase::Applying);
+        let applies = is_trusted && progress.is_applying(view.generation);
         Report {
             version: local.version,
             generation: view.generation,
             log: view.log,
-            log_end: end.map(|(end, _)| (end.term, end.index)),
+            log_end: end.map(|(end, _)| LogEnd {
+                term: end.term,
+                index: end.index,
+            }),
             leader: view.leader.filter(|_| view.log == LogState::Running),
             index: applies.then_some(progress.index),
             is_serving: local.serves(view.generation)
@@ -78,73 +110,78 @@ impl Replica {
         let progress = local.progress.borrow().clone();
         let record = local.record().unwrap_or_default();
         let raft = view.raft.as_ref().map(|raft| raft.status());
+        let assessment = self.assess(&view, &progress, record.is_founded);
+
         let mut status = StateStatus::default();
-        (status.condition, status.cause, status.is_ready) = match &progress.phase {
-            Phase::Stopped { cause, is_alone, .. } => {
-                (StateCondition::Stopped, Some(cause.clone()), !is_alone)
-            }
-            _ if !record.is_founded => {
-                let has_waited = lock(&self.notes)
-                    .founding
-                    .as_ref()
-                    .is_some_and(|(since, _)| since.elapsed() >= READINESS_GRACE);
-                (StateCondition::Founding, Some(self.founding_cause()), has_waited)
-            }
-            _ if view.lost.is_some() || view.contradiction.is_some() => {
-                (StateCondition::Stopped, view.loss(&local.name), false)
-            }
-            Phase::Refilling(cause) => (
-                StateCondition::Refilling,
-                Some(view.log_failure.as_ref().map_or_else(
-                    || cause.clone(),
-                    |log_failure| format!("{cause}; also, {log_failure}"),
-                )),
-                false,
-            ),
-            _ => match self.delay(&view, &progress) {
-                Some((cause, is_ready)) => (StateCondition::Behind, Some(cause), is_ready),
-                None => (StateCondition::Serving, None, true),
-            },
-        };
+        status.condition = assessment.condition;
+        status.cause = assessment.cause;
+        status.is_ready = assessment.is_ready;
         if let Phase::Stopped { index, .. } = progress.phase {
             status.failed_index = index;
         }
         status.may_have_acknowledged = local.acknowledged.highest(progress.generation);
-        (status.name, status.index, status.waiting) = (
-            local.name.clone(),
-            progress.index,
-            local.queue.waiting(progress.index),
-        );
-        (status.version, status.cluster_version) = (local.version, record.version);
-        (status.leader, status.voters) = (view.leader, raft.map(|raft| raft.voters).unwrap_or_default());
+        status.name.clone_from(&local.name);
+        status.index = progress.index;
+        status.waiting = local.queue.waiting(progress.index);
+        status.version = local.version;
+        status.cluster_version = record.version;
+        status.leader = view.leader;
+        status.voters = raft.map(|raft| raft.voters).unwrap_or_default();
         let notes = lock(&self.notes);
         status.set_aside.clone_from(&notes.set_aside);
-        (status.difference, status.image_failure) = (notes.difference.clone(), notes.image_failure.clone());
+        status.difference.clone_from(&notes.difference);
+        status.image_failure.clone_from(&notes.image_failure);
         status
     }
 
-    /// Reason why a replica with data is behind, and whether its node is ready all the same.
-    fn delay(&self, view: &View, progress: &Progress) -> Option<(String, bool)> {
+    fn assess(&self, view: &View, progress: &Progress, is_founded: bool) -> Assessment {
+        if let Phase::Stopped { cause, is_alone, .. } = &progress.phase {
+            // If all replicas have stopped, unready nodes would only block the deployment of a corrected program.
+            return Assessment::unready(StateCondition::Stopped, cause).ready_if(!is_alone);
+        }
+        if !is_founded {
+            let has_waited = lock(&self.notes)
+                .unfounded
+                .as_ref()
+                .is_some_and(|unfounded| unfounded.since.elapsed() >= READINESS_GRACE);
+            return Assessment::unready(StateCondition::Founding, self.founding_cause()).ready_if(has_waited);
+        }
+        if let Some(loss) = view.loss(&self.local.name) {
+            return Assessment::unready(StateCondition::Stopped, loss);
+        }
+        if let Phase::Refilling(cause) = &progress.phase {
+            let cause = match &view.log_failure {
+                Some(log_failure) => format!("{cause}; also, {log_failure}"),
+                None => cause.clone(),
+            };
+            return Assessment::unready(StateCondition::Refilling, cause);
+        }
+        self.assess_delay(view, progress)
+    }
+
+    /// Assesses a replica that has its data, and so either serves or is behind.
+    fn assess_delay(&self, view: &View, progress: &Progress) -> Assessment {
+        let behind = |cause: &str| Assessment::unready(StateCondition::Behind, cause);
         let me = self.local.me();
         let raft = view.raft.as_ref().map(|raft| raft.status());
         let suspension = raft
             .as_ref()
             .and_then(|raft| raft.suspended.clone().or_else(|| raft.refilling.clone()));
         if let Some(cause) = view.log_failure.clone().or(suspension) {
-            return Some((cause, false));
+            return behind(&cause);
         }
         if matches!(progress.phase, Phase::Opening | Phase::Searching) {
-            return Some(("it loads its data".into(), false));
+            return behind("it loads its data");
         }
         if view.leader.is_none() {
-            return Some((
-                "its Raft group has no leader; a majority of its voters must run the state".into(),
-                view.unled_since
-                    .is_some_and(|since| since.elapsed() >= READINESS_GRACE),
-            ));
+            let has_waited = view
+                .unled_since
+                .is_some_and(|since| since.elapsed() >= READINESS_GRACE);
+            return behind("its Raft group has no leader; a majority of its voters must run the state")
+                .ready_if(has_waited);
         }
         if view.start_index.is_none_or(|start| progress.index < start) {
-            return Some(("it catches up after its start".into(), false));
+            return behind("it catches up after its start");
         }
         let votes = self
             .local
@@ -153,18 +190,21 @@ impl Replica {
             .get()
             .is_some_and(|cluster| cluster.status().voters.contains(&me));
         if votes && !raft.is_some_and(|raft| raft.voters.contains(&me)) {
-            return Some(("it is no voter of the state's Raft group yet".into(), false));
+            return behind("it is no voter of the state's Raft group yet");
         }
-        let slow = format!("commands wait more than {MAX_DELAY:?} for the program's `apply`");
-        (self.local.queue.delay() >= MAX_DELAY).then_some((slow, true))
+        if self.local.queue.delay() >= MAX_DELAY {
+            let cause = format!("commands wait more than {MAX_DELAY:?} for the program's `apply`");
+            return behind(&cause).ready_if(true);
+        }
+        Assessment::SERVING
     }
 
     /// Reason why the state is not founded.
     pub(super) fn founding_cause(&self) -> String {
         let obstacle = lock(&self.notes)
-            .founding
-            .clone()
-            .and_then(|(_, obstacle)| obstacle);
+            .unfounded
+            .as_ref()
+            .and_then(|unfounded| unfounded.obstacle.clone());
         obstacle.unwrap_or_else(|| "it takes commands once more than half of the voters run it".into())
     }
 
@@ -179,12 +219,10 @@ impl Replica {
             let obstacle = founding::obstacle(local).await;
             let waits =
                 local.node.context.has_caught_up() && !local.record().is_some_and(|record| record.is_founded);
-            let noted = &mut lock(&self.notes).founding;
-            *noted = waits.then(|| {
-                (
-                    noted.as_ref().map_or_else(Instant::now, |(since, _)| *since),
-                    obstacle,
-                )
+            let noted = &mut lock(&self.notes).unfounded;
+            *noted = waits.then(|| Unfounded {
+                since: noted.as_ref().map_or_else(Instant::now, |before| before.since),
+                obstacle,
             });
         }
     }

@@ -1,4 +1,4 @@
-//! Way of commands from a caller into the log, and of their answers back.
+//! Submission of commands: checks them, appends them to the log, and waits for their answers.
 
 use std::{ops::Range, sync::Arc};
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{data::Replica, serve::remaining};
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     local::Phase,
     machine::EncodedCommand,
     sequencer::{Entry, MAX_KEYS, Placement, Sequenced, Sequencer},
@@ -103,7 +103,9 @@ impl Replica {
     ) -> Result<Submitted, StateError> {
         let Admitted { raft, lowest } = self.admit(submission.commands.version())?;
         let checked = self.check(&submission)?;
-        let places = match self.check_room(checked.may_grow && submission.caller.is_some()) {
+        // The quota concerns only clients, and never a command that frees space.
+        let is_limited = checked.may_grow && submission.caller.is_some();
+        let places = match self.check_room(is_limited) {
             Err(refusal) => self.find_repeats(&raft, submission, refusal, deadline).await?,
             Ok(()) => {
                 let entry = self.entry(submission, lowest, earliest_ms).await?;
@@ -123,14 +125,14 @@ impl Replica {
     fn check_room(self: &Arc<Self>, is_limited: bool) -> Result<(), StateError> {
         let local = &self.local;
         match local.free_space.shortage(&local.node.tasks) {
-            Some(cause) => Err(StateError::new("state-disk-full", &local.name, cause)),
+            Some(cause) => Err(StateError::new(StateErrorKind::DiskFull, &local.name, cause)),
             None if is_limited => self.check_quota(),
             None => Ok(()),
         }
     }
 
-    /// Places of commands that get no entry for a lack of room. A repeat needs none, and its caller must not be told that
-    /// it was not done.
+    /// Places of commands that there is no room for in the log. New commands get the `refusal`. A repeated command with a
+    /// key gets its earlier index, because its caller must not be told that it was not done.
     async fn find_repeats(
         &self,
         raft: &RaftNode<Sequencer>,
@@ -182,7 +184,7 @@ impl Replica {
                  `rivven-node status` shows their versions",
                 record.version
             );
-            return Err(StateError::new("state-upgrade-pending", name, cause));
+            return Err(StateError::new(StateErrorKind::UpgradePending, name, cause));
         }
         let progress = local.progress.borrow().clone();
         if progress.phase != Phase::Applying {
@@ -222,11 +224,11 @@ impl Replica {
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
         let level = &self.local.level;
-        // Commands of an earlier version go on during the upgrade that brings the context.
+        // While an upgrade introduces the context, commands of the earlier version must not wait for the feature level.
         let is_earlier = submission.commands.version() < self.program.version;
         let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {
-            Commands::Batch(batch) if !has_context => Ok(Entry::Commands(batch, lowest)),
+            Commands::Batch(batch) if !has_context => Ok(Entry::Commands { batch, lowest }),
             Commands::Batch(_) | Commands::Keyed { .. } | Commands::Single { .. } => {
                 level.require(&self.local.name).await?;
                 Ok(Entry::Stamped {
@@ -264,11 +266,11 @@ impl Replica {
         let last = indexes.max().unwrap_or(0);
         let progress = self.await_index(last, deadline).await;
         let failure = (progress.index < last).then(|| self.not_serving(&progress).or_acted(true));
-        if let Some(error) = failure.clone().filter(StateError::is_passing) {
+        if let Some(error) = failure.clone().filter(StateError::is_transient) {
             return Err(error);
         }
         let answers = lock(&self.answers);
-        // After a refill, the leader has the answers.
+        // A refilled replica has not applied these commands itself. The request is then passed on to the leader.
         let lacks_answers = first.is_some_and(|first| first <= progress.index && !answers.has(first));
         if lacks_answers && self.group.view.borrow().leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica lacks the answers").or_acted(true));
@@ -294,7 +296,7 @@ fn key_reused(name: &str) -> StateError {
         "this caller has used the key for another command within {} s; give each command its own key",
         KEY_TIME.as_secs()
     );
-    StateError::new("command-key-reused", name, cause)
+    StateError::new(StateErrorKind::KeyReused, name, cause)
 }
 
 fn too_many_keys(name: &str) -> StateError {
@@ -302,5 +304,5 @@ fn too_many_keys(name: &str) -> StateError {
         "this caller has its share of the fixed limit of {MAX_KEYS} keys in {} s; send fewer commands with a key",
         KEY_TIME.as_secs()
     );
-    StateError::new("too-many-command-keys", name, cause)
+    StateError::new(StateErrorKind::TooManyKeys, name, cause)
 }

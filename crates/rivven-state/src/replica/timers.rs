@@ -6,18 +6,23 @@ use rivven_types::internal::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::data::Replica;
-use crate::{error::StateError, local::Phase, machine::Timer};
+use crate::{
+    error::{StateError, StateErrorKind},
+    local::Phase,
+    machine::Timer,
+};
 
 /// Number of the timers among the kinds of the leader's work.
 const WORK: usize = 0;
 
-/// Shortest and longest pause after a look at the state. Between them, looks take a tenth of the time.
+/// Shortest and longest pause after the state was asked for its timer or its effects. Within these bounds, the pause is
+/// [`REST_FACTOR`] times as long as the question took.
 const MIN_REST: Duration = Duration::from_millis(10);
 const MAX_REST: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 10;
 
-/// Number of equal timers in a row from which on their command counts as having no effect. Fewer are usual, because the
-/// commands of one entry share their time.
+/// Number of equal timers in a row at which their command counts as having no effect. Shorter rows are usual, because the
+/// commands of one entry share their time, and so set equal timers.
 const MAX_EQUAL_TIMERS: u32 = 4_096;
 
 /// Pauses after a failure.
@@ -61,11 +66,11 @@ pub(super) async fn run(replica: &Arc<Replica>) {
                 let cause = format!(
                     "its command has left it due {MAX_EQUAL_TIMERS} times; let that command remove it"
                 );
-                step = Err(StateError::new("state-work-failed", &local.name, cause));
+                step = Err(StateError::new(StateErrorKind::WorkFailed, &local.name, cause));
             }
         }
-        let failure = step.as_ref().err().filter(|error| !error.is_passing());
-        // One failure may be a moment of an upgrade.
+        let failure = step.as_ref().err().filter(|error| !error.is_transient());
+        // Report a failure only once it has lasted, because an upgrade can cause a single one.
         if failure.is_none() || pauses.pause() >= MAX_REST {
             replica.note_work(
                 WORK,
@@ -117,7 +122,7 @@ async fn step(replica: &Arc<Replica>, took: &mut Duration) -> Result<Step, State
         replica.begin_version(version, deadline).await?;
         return Ok(Step::Proposed(None));
     }
-    let timer = timer.map_err(|failure| StateError::new("state-work-failed", &local.name, failure))?;
+    let timer = timer.map_err(|failure| StateError::new(StateErrorKind::WorkFailed, &local.name, failure))?;
     let Some(timer) = timer else {
         return Ok(Step::Wait(None));
     };

@@ -19,17 +19,17 @@ use tokio::{
 };
 
 use super::{
-    data::{Purpose, Replica},
+    data::{ArrivedImage, ExpectedImage, Purpose, Replica},
     files, types,
 };
 use crate::{
     image::{ImageReader, Mark},
-    local::Phase,
     machine::{Failure, Open},
     wire::{Describe, Image, ImageRequest, Request, SendImage},
 };
 
-/// Number of pieces between the program and the network. The receiver has 32 MiB, which bridge a sync of the program.
+/// Number of pieces that are buffered between the program and the network. The receiver buffers 32 MiB, so that the
+/// transfer goes on while its program syncs.
 const SENT_PIECES: usize = 8;
 const RECEIVED_PIECES: usize = 128;
 
@@ -46,6 +46,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) enum NotRefilled {
     /// The program or the disk of this node has failed.
     Here(Failure),
+    /// The source or the transfer has failed, so another source may succeed.
     There(String),
 }
 
@@ -53,10 +54,11 @@ impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         self.check_types_of(source).await?;
-        // A copy of a copy is no further witness either.
+        // If the source is itself an unconfirmed copy, the new data counts as a copy of the original in comparisons.
         let origin = self.local.ask_origin(source).await;
         let witness = origin.and_then(|origin| origin.copied_from).unwrap_or(source);
-        let (offered, done) = self.request(source, lowest).await.map_err(NotRefilled::There)?;
+        let ArrivedImage { offered, done } =
+            self.request(source, lowest).await.map_err(NotRefilled::There)?;
         let (pieces, received) = self.pipe(RECEIVED_PIECES);
         let pump = async move {
             let mut incoming = offered.accept_from(0).await;
@@ -101,7 +103,8 @@ impl Replica {
             pump.await;
             install.await
         } else {
-            tokio::join!(pump, install).1
+            let ((), installed) = tokio::join!(pump, install);
+            installed
         };
         let _ = done.send(());
         installed
@@ -131,14 +134,18 @@ impl Replica {
         }
     }
 
-    async fn request(&self, source: NodeId, lowest: Mark) -> Result<(Offered, oneshot::Sender<()>), String> {
+    /// Asks `source` for an image, and waits until its transfer arrives.
+    async fn request(&self, source: NodeId, lowest: Mark) -> Result<ArrivedImage, String> {
         let (arrived, arrival) = oneshot::channel();
         let request = ImageRequest {
             name: self.local.name.clone(),
             generation: lowest.generation,
             at_least: lowest.index,
         };
-        *lock(&self.expected) = Some((request.clone(), arrived));
+        *lock(&self.expected) = Some(ExpectedImage {
+            request: request.clone(),
+            arrived,
+        });
         let transport = &self.local.node.context.transport;
         let asked = transport
             .call::<SendImage>(source, &request, CallCtx::timeout(IMAGE_TIMEOUT))
@@ -154,11 +161,13 @@ impl Replica {
     /// Passes a transfer to the refill that expects it, and waits for its end.
     pub(crate) async fn accept(&self, request: &ImageRequest, offered: Offered) -> Result<(), Rejection> {
         let unexpected = || Rejection::new("state-unavailable", "this node does not wait for the image");
-        let (_, arrived) = lock(&self.expected)
-            .take_if(|(expected, _)| expected == request)
+        let ExpectedImage { arrived, .. } = lock(&self.expected)
+            .take_if(|expected| expected.request == *request)
             .ok_or_else(unexpected)?;
         let (done, end) = oneshot::channel();
-        arrived.send((offered, done)).map_err(|_| unexpected())?;
+        arrived
+            .send(ArrivedImage { offered, done })
+            .map_err(|_| unexpected())?;
         end.await.map_err(|_| unexpected())
     }
 
@@ -168,10 +177,8 @@ impl Replica {
             .try_acquire_owned()
             .map_err(|_| "it sends other images")?;
         let mut progress = self.local.progress.subscribe();
-        let reached = progress.wait_for(|now| {
-            (now.generation, &now.phase) == (request.generation, &Phase::Applying)
-                && now.index >= request.at_least
-        });
+        let reached =
+            progress.wait_for(|now| now.is_applying(request.generation) && now.index >= request.at_least);
         let has_reached = matches!(timeout(CATCH_UP_TIMEOUT, reached).await, Ok(Ok(_)));
         if !has_reached {
             return Err("it is behind".into());
@@ -208,7 +215,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A simulation runs blocking work at once, so there a pipe must take a whole image.
+    /// Channel for so many `pieces`. A simulation runs blocking work to its end at once, so there the channel must take a
+    /// whole image.
     fn pipe(&self, pieces: usize) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
         mpsc::channel(if self.is_simulated() { 1 << 20 } else { pieces })
     }

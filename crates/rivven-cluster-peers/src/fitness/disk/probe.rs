@@ -9,7 +9,7 @@ use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep};
 
-use super::DiskWatch;
+use super::{DiskWatch, Probed};
 
 /// File of the probe. It is deleted as soon as it is open.
 const PROBE_FILE: &str = "probe.tmp";
@@ -20,7 +20,7 @@ const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 /// Number of the input/output error on Unix.
 const EIO: i32 = 5;
 
-/// Probes within the limit for one write.
+/// Number of probes within the time limit for one write.
 const PROBES: u32 = 3;
 
 impl DiskWatch {
@@ -35,6 +35,7 @@ impl DiskWatch {
         loop {
             let interval = limit() / PROBES;
             let idle = node.log_activity().idle_for().filter(|idle| *idle < interval);
+            // Recent writes of the log make a probe needless. Only a probe clears a refusal, though.
             if let Some(idle) = idle.filter(|_| self.refusal().is_none()) {
                 sleep(interval.saturating_sub(idle)).await;
                 continue;
@@ -62,8 +63,10 @@ impl DiskWatch {
         lock(&self.probing).get_or_insert_with(Instant::now);
     }
 
-    /// Only an error that the next write of the log would get too counts. Its files are open and have space reserved,
-    /// so it needs no free block, no free file descriptor, and no access to the directory.
+    /// Records the result of a probe.
+    ///
+    /// An error counts as a refusal only if the next write of the log would get it too. The log's files are open and have
+    /// space reserved, so the log needs no free block, no free file descriptor, and no access to the directory.
     fn end_probe(&self, failed: Option<Failed>) {
         let refusal = match failed {
             Some(Failed::Open(error) | Failed::Write(error))
@@ -74,12 +77,17 @@ impl DiskWatch {
             Some(Failed::Write(error)) if cfg!(unix) && error.raw_os_error() == Some(EIO) => {
                 Some(error.to_string())
             }
+            // Nothing was written, so nothing new is known about the disk.
             Some(Failed::Open(_)) => self.refusal(),
             Some(Failed::Write(_)) | None => None,
         };
+        // A refused probe stays in progress, so that its growing age makes the disk count as hung.
         if refusal.is_none() {
             let since = lock(&self.probing).take();
-            *lock(&self.probed) = since.map(|since| (Instant::now(), since.elapsed()));
+            *lock(&self.probed) = since.map(|since| Probed {
+                ended: Instant::now(),
+                took: since.elapsed(),
+            });
         }
         *lock(&self.refusal) = refusal;
     }

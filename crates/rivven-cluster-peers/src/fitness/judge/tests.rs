@@ -67,10 +67,10 @@ fn judge(nodes: &[Node], ms: u64) -> Judge {
     while now <= began + Duration::from_millis(ms) {
         let since = now.saturating_duration_since(began);
         let voters = starts.iter().map(|start| start.node).collect();
-        judge.observe((now, limits), (&starts, voters), nodes[0].report(since).unwrap());
+        judge.observe(now, limits, &starts, voters, nodes[0].report(since).unwrap());
         for (id, node) in (1..).zip(nodes).skip(1) {
             if let Some(report) = node.report(since) {
-                judge.handle_report(id, (now, now), report);
+                judge.handle_report(id, Exchange::instant(now), report);
             }
         }
         now += STEP;
@@ -157,8 +157,10 @@ fn neither_a_new_process_nor_a_controller_that_was_suspended_inherits_a_lapse() 
         let mut judge = judge(&[Well, Silent], 5_000);
         let starts = [start(1, 1), start(2, boot)];
         judge.observe(
-            (judge.now + pause, judge.limits),
-            (&starts, [1, 2].into()),
+            judge.now + pause,
+            judge.limits,
+            &starts,
+            [1, 2].into(),
             SelfReport::FIT,
         );
         assert_eq!(judge.verdicts()[&starts[1]], Unknown, "start {boot}");
@@ -189,7 +191,7 @@ fn an_hour_at_5_percent_loss_makes_no_node_unfit() {
     let step = limits.interval();
     assert_eq!(step, limits.renewal / REHEARSALS, "one step for both");
     for now in (0..19_200).map(|steps| begun + step * steps) {
-        judge.observe((now, limits), (&starts, [1, 2, 3].into()), SelfReport::FIT);
+        judge.observe(now, limits, &starts, [1, 2, 3].into(), SelfReport::FIT);
         let verdicts = judge.verdicts();
         assert!(
             verdicts.values().all(|verdict| *verdict != LeaseLapsed),
@@ -201,7 +203,7 @@ fn an_hour_at_5_percent_loss_makes_no_node_unfit() {
                 let renewed = Some(now - *renewed);
                 judge.handle_report(
                     node,
-                    (now, now),
+                    Exchange::instant(now),
                     SelfReport {
                         renewed,
                         ..SelfReport::FIT

@@ -57,7 +57,7 @@ fn after(phases: &[(u64, [Node; 3])]) -> (Vec<(NodeId, Slowness)>, Vec<NodeId>) 
             ms += 100;
             let seen = (1..).zip(nodes).map(|(id, node)| (id, node.seen(ms))).collect();
             let now = begun + Duration::from_millis(ms);
-            ranks = ranking.observe((now, limits), &[1, 2, 3].into(), &seen);
+            ranks = ranking.observe(now, limits, &[1, 2, 3].into(), &seen);
         }
     }
     let faults = ranks
