@@ -94,7 +94,33 @@ pub(super) enum Found {
     LostBytes,
 }
 
-/// Content of a file, without an interrupted commit at its end.
+/// Content of a file, without a torn write at its end.
+///
+/// # Terms
+///
+/// - A *commit* is one write and one sync of entries. It begins only after the commit before it was synced.
+/// - Each entry names the position of its commit. An intact prefix thus proves that the file was synced up to there.
+/// - The *known end* is the position up to which the list of the journal says that the file was synced.
+/// - The *synced end* is the highest position that an entry or the list proves to be synced.
+/// - A *fault* is a part that cannot be read: [`Found::LostBatch`] or [`Found::LostBytes`].
+///
+/// # Cases of recovery
+///
+/// A power cut can keep any sectors of the last commit, and changes nothing before it. So the position of a fault tells a
+/// torn write from damage.
+///
+/// | Case | Found | Meaning | Result |
+/// |---|---|---|---|
+/// | clean end | no fault from the synced end on, then only zeroes | the last commit is whole | all entries count |
+/// | torn write | a fault at or after the synced end | the last commit was interrupted, and never acknowledged | the content ends before that fault |
+/// | damaged batch | an intact prefix without an intact batch, before the synced end | one replica has lost durable records | [`Found::LostBatch`] |
+/// | damaged prefix | bytes that are no entry, before the synced end | any replica may have lost durable records | [`Found::LostBytes`] |
+/// | cut short | the entries end before the known end | durable entries were removed or zeroed | [`Found::LostBytes`] |
+///
+/// A file ends in one of the first two cases, and may have any of the others before that. Entries after damage still
+/// count. Entries after a torn write do not, even if they are intact: they would leave a gap in their replica.
+///
+/// Damage to the last commit cannot be told from a torn write, unless the known end covers it.
 pub(super) struct Content {
     pub(super) parts: Vec<Found>,
     /// Position and bytes of the last commit, if its sync may have failed. Otherwise the end, and no bytes.
@@ -106,42 +132,129 @@ impl Content {
     pub(super) fn read(file: &File, name: Name, known_end: u64) -> io::Result<Self> {
         let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
         read_sectors(file, &mut bytes, 0)?;
-        let used = bytes
-            .iter()
-            .rposition(|byte| *byte != 0)
-            .map_or(0, |last| last + 1);
-        let mut parts = Vec::new();
-        let mut at = 0;
-        let mut synced = 0;
-        while at < used {
-            let Some((part, size, commit)) = decode(name.salt, &bytes, at) else {
-                if !matches!(parts.last(), Some((_, Found::LostBytes))) {
-                    parts.push((at, Found::LostBytes));
-                }
-                at += 1;
-                continue;
-            };
-            parts.push((at, part));
-            (at, synced) = (at + size, synced.max(commit.min(at)));
-        }
-        let known_end = usize::try_from(known_end).map_err(io::Error::other)?;
-        if at < known_end {
-            parts.push((at, Found::LostBytes));
-        }
-        (at, synced) = (at.max(known_end), synced.max(known_end));
-        // A power cut keeps any part of the last commit. Each earlier one was synced before the next began.
-        let is_torn = |(at, part): &(usize, Found)| *at >= synced && !matches!(part, Found::Entry(_));
-        let end = parts.iter().find(|part| is_torn(part)).map_or(at, |(at, _)| *at);
-        parts.retain(|(at, _)| *at < end);
+        let mut scan = Scan::of(name.salt, &bytes);
+        scan.extend_to(usize::try_from(known_end).map_err(io::Error::other)?);
+
+        let end = match scan.ending() {
+            Ending::Clean => scan.end,
+            Ending::TornWrite { at } => at,
+        };
+        debug_assert!(scan.synced_end <= end, "recovery discards synced bytes");
+        let kept = scan.parts.into_iter().filter(|part| part.at < end);
+        // These bytes may be only in the page cache, so the caller writes and syncs them again.
+        let unsynced = bytes.get(scan.synced_end..end).unwrap_or_default();
         Ok(Self {
-            parts: parts.into_iter().map(|(_, part)| part).collect(),
-            last_commit: (synced as u64, bytes.get(synced..end).unwrap_or_default().to_vec()),
+            parts: kept.map(|part| part.found).collect(),
+            last_commit: (scan.synced_end as u64, unsynced.to_vec()),
         })
     }
 }
 
-/// Entry that begins at `at`, with its size and the position of its commit.
-fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<(Found, usize, usize)> {
+/// Way in which a file ends. See [`Content`].
+enum Ending {
+    Clean,
+    TornWrite {
+        /// Position of the first fault in the last commit.
+        at: usize,
+    },
+}
+
+/// Part of a file with its position.
+struct Part {
+    at: usize,
+    found: Found,
+}
+
+/// All parts of a file, before a torn write is told from damage.
+#[derive(Default)]
+struct Scan {
+    /// Sorted by position.
+    parts: Vec<Part>,
+    /// Position after the last part.
+    end: usize,
+    /// Position up to which the file is proven to be synced. At most `end`.
+    synced_end: usize,
+}
+
+impl Scan {
+    fn of(salt: u64, bytes: &[u8]) -> Self {
+        // The writer fills the file with zeroes ahead of its commits. An entry may end with zeroes too, so the last one may
+        // reach beyond `used`.
+        let used = bytes
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .map_or(0, |last| last + 1);
+        let mut scan = Self::default();
+        while scan.end < used {
+            match decode(salt, bytes, scan.end) {
+                Some(entry) => scan.add_entry(entry),
+                None => scan.skip_byte(),
+            }
+        }
+        scan
+    }
+
+    fn add_entry(&mut self, entry: Decoded) {
+        let at = self.end;
+        self.parts.push(Part {
+            at,
+            found: entry.found,
+        });
+        // A commit begins at or before its entries. The value is from the disk, so it is bounded and not asserted.
+        self.synced_end = self.synced_end.max(entry.commit.min(at));
+        self.end += entry.size;
+    }
+
+    /// Passes a byte at which no entry begins. The size in a damaged prefix is of no use, so the next entry is searched byte
+    /// by byte. All bytes up to it form one part.
+    fn skip_byte(&mut self) {
+        let continues_a_loss = self
+            .parts
+            .last()
+            .is_some_and(|part| matches!(part.found, Found::LostBytes));
+        if !continues_a_loss {
+            self.add_lost_bytes();
+        }
+        self.end += 1;
+    }
+
+    fn add_lost_bytes(&mut self) {
+        self.parts.push(Part {
+            at: self.end,
+            found: Found::LostBytes,
+        });
+    }
+
+    /// Adds the evidence of the list, by which the file was synced up to `known_end`.
+    fn extend_to(&mut self, known_end: usize) {
+        let is_cut_short = self.end < known_end;
+        if is_cut_short {
+            self.add_lost_bytes();
+            self.end = known_end;
+        }
+        self.synced_end = self.synced_end.max(known_end);
+    }
+
+    fn ending(&self) -> Ending {
+        let mut unsynced = self.parts.iter().filter(|part| part.at >= self.synced_end);
+        match unsynced.find(|part| !matches!(part.found, Found::Entry(_))) {
+            Some(fault) => Ending::TornWrite { at: fault.at },
+            None => Ending::Clean,
+        }
+    }
+}
+
+/// Entry whose prefix is intact.
+struct Decoded {
+    found: Found,
+    /// Size in bytes, with the prefix.
+    size: usize,
+    /// Position at which its commit begins.
+    commit: usize,
+}
+
+/// Entry that begins at `at`; `None` if no intact prefix does.
+fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<Decoded> {
     let (mut prefix, rest) = bytes.get(at..)?.split_at_checked(PREFIX_BYTES)?;
     let sum = prefix.get_u32_le();
     let checked = prefix;
@@ -155,11 +268,16 @@ fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<(Found, usize, usize)> {
     let batch = rest
         .get(..size)
         .and_then(|batch| Batch::decode(Bytes::copy_from_slice(batch)).ok());
-    let part = match batch {
+    let found = match batch {
         None if size > 0 => Found::LostBatch(key, end),
+        // An entry of size 0 has no batch, and is a reset.
         batch => Found::Entry((key, batch)),
     };
-    Some((part, PREFIX_BYTES + size, commit))
+    Some(Decoded {
+        found,
+        size: PREFIX_BYTES + size,
+        commit,
+    })
 }
 
 #[cfg(test)]
