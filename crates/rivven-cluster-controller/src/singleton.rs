@@ -369,7 +369,7 @@ impl JobRunner {
     /// Waits until this node must not offer the job any more.
     async fn stopped(&self) {
         let mut stop = self.stop.subscribe();
-        let mut stage = self.host.context.stage.clone();
+        let mut stage = self.host.context.subscribe_stage();
         // The senders live as long as this task.
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}

@@ -23,9 +23,9 @@ use rivven_cluster_runtime::{
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
-use rivven_transport::{CallError, PeerStatus, gossip_keys::KeyRingStore};
+use rivven_transport::{PeerStatus, gossip_keys::KeyRingStore};
 use rivven_transport_rpc::internal::lock;
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::NodeId;
 use tokio::sync::watch::Sender;
 
 use self::{
@@ -216,7 +216,7 @@ impl Monitor {
             foreign_store: context.problems.message(ProblemKind::ForeignStore),
             live_members: members.iter().filter(|view| view.state.is_live()).count(),
             unknown_to_gossip: active.into_iter().filter(is_unknown_to_gossip).collect(),
-            unanswered: self.unanswered(),
+            unanswered: context.unanswered(),
             datagrams_blocked: swim.datagrams_blocked(),
             silent,
             ahead_ms: self.peers.collect(|report| report.answers?.ahead_ms),
@@ -228,16 +228,6 @@ impl Monitor {
             lapsed_lease: self.peers.lapsed_lease(),
             services: context.services.reports(),
         }
-    }
-
-    /// Configured addresses at which no node has answered, with the causes.
-    pub(crate) fn unanswered(&self) -> Vec<(PeerAddr, String)> {
-        let failures = self.context.resolver.failures().into_iter();
-        let explained = failures.map(|(addr, error)| match error {
-            CallError::Unreachable { cause, .. } => (addr, cause),
-            error => (addr, error.to_string()),
-        });
-        explained.collect()
     }
 
     /// Numbers for monitoring.

@@ -19,9 +19,9 @@ use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
 use rivven_swim::SwimNode;
-use rivven_transport::{LocalIdentity, Router, Transport, identity::IdentityWatch};
+use rivven_transport::{CallError, LocalIdentity, Router, Transport, identity::IdentityWatch};
 use rivven_transport_rpc::internal::{TransportParts as _, lock};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, PeerAddr};
 use tokio::{sync::watch, time::Sleep};
 
 use crate::{ClusterStatus, Phase, catalogue::root_causes, machine::Machine};
@@ -46,43 +46,103 @@ pub struct Context {
     pub identity: IdentityWatch,
     /// Calls to other nodes.
     pub transport: Transport,
+    /// Gossip.
+    pub swim: SwimNode,
+    /// Founding, or the agreement on one.
+    pub founders: Arc<Founders>,
+    /// Problems that tasks of this node have run into.
+    pub problems: Problems,
+    /// Audit log.
+    pub audit: AuditLog,
+    /// Simulated machine that this node runs on.
+    pub machine: Option<Machine>,
+    /// Protocols that run on this node.
+    pub services: Services,
+    /// Starts of this data directory that the cluster may know.
+    pub(crate) starts: Arc<Starts>,
+    /// Finder of the nodes behind `raft.peers`.
+    pub(crate) resolver: Arc<Resolver>,
     /// Address that QUIC is bound to.
-    pub bound: SocketAddr,
+    bound: SocketAddr,
+    /// Whether the node runs or stops.
+    stage: watch::Receiver<Stage>,
+    /// While this node asks to join a running cluster: a message with the contact and its latest answer.
+    joins: Mutex<Option<String>>,
+}
+
+/// Parts that a starting node opens before its [`Context`], which takes them over.
+#[derive(Debug)]
+pub struct OpenedParts {
+    /// Settings of this node.
+    pub config: CheckedConfig,
+    /// Cluster, id, data directory and start of this node.
+    pub local: LocalIdentity,
+    /// Certificate and authorities of this node.
+    pub identity: IdentityWatch,
+    /// Calls to other nodes.
+    pub transport: Transport,
     /// Gossip.
     pub swim: SwimNode,
     /// Founding, or the agreement on one.
     pub founders: Arc<Founders>,
     /// Starts of this data directory that the cluster may know.
     pub starts: Arc<Starts>,
-    /// Finder of the nodes behind `raft.peers`.
-    pub resolver: Arc<Resolver>,
-    /// Problems that tasks of this node have run into.
-    pub problems: Problems,
-    /// Audit log.
-    pub audit: AuditLog,
-    /// Whether the node runs or stops.
-    pub stage: watch::Receiver<Stage>,
-    /// While this node asks to join a running cluster: a message with the contact and its latest answer.
-    pub joins: Mutex<Option<String>>,
     /// Simulated machine that this node runs on.
     pub machine: Option<Machine>,
-    /// Protocols that run on this node.
-    pub services: Services,
 }
 
 impl Context {
-    /// Opens the audit log of a node, which also records the refusals of `router`.
-    pub fn open_audit(config: &CheckedConfig, router: &Router, machine: Option<&Machine>) -> AuditLog {
-        AuditLog::of_node(config, router, machine.is_some())
+    /// Creates the context of a node that starts on the current runtime. Opens its audit log, which also records the
+    /// refusals of `router`.
+    pub fn new(parts: OpenedParts, router: &Router, stage: watch::Receiver<Stage>) -> Self {
+        let OpenedParts {
+            config,
+            local,
+            identity,
+            transport,
+            swim,
+            founders,
+            starts,
+            machine,
+        } = parts;
+        let is_simulated = machine.is_some();
+        Self {
+            audit: AuditLog::of_node(&config, router, is_simulated),
+            resolver: Resolver::new(transport.clone(), config.peers.clone()),
+            problems: Problems::new(local.node),
+            bound: transport.local_addr().unwrap_or(config.bind_address),
+            services: Services::new(&local, &config.data_dir, is_simulated),
+            config,
+            local,
+            identity,
+            transport,
+            swim,
+            founders,
+            starts,
+            stage,
+            joins: Mutex::default(),
+            machine,
+        }
     }
 
-    /// Creates the empty set of services of a node that starts on the current runtime.
-    pub fn open_services(
-        config: &CheckedConfig,
-        local: &LocalIdentity,
-        machine: Option<&Machine>,
-    ) -> Services {
-        Services::new(local, &config.data_dir, machine.is_some())
+    /// Task that dials the addresses in `raft.peers`, until their nodes are found.
+    pub fn resolve_peers(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.resolver).run()
+    }
+
+    /// Configured addresses at which no node has answered, with the causes.
+    pub fn unanswered(&self) -> Vec<(PeerAddr, String)> {
+        let failures = self.resolver.failures().into_iter();
+        let explained = failures.map(|(addr, error)| match error {
+            CallError::Unreachable { cause, .. } => (addr, cause),
+            error => (addr, error.to_string()),
+        });
+        explained.collect()
+    }
+
+    /// Address that QUIC is bound to.
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.bound
     }
 
     /// Status of this node with the root causes of its `problems`. The flag beside the status of `raft` tells that the
@@ -112,6 +172,11 @@ impl Context {
     /// Whether this node has caught up since its start, and so knows that its data directory is no old copy.
     pub fn has_caught_up(&self) -> bool {
         self.starts.is_recorded()
+    }
+
+    /// Whether the data directory was recognised as an old copy, in this start or an earlier one.
+    pub fn is_old_copy(&self) -> bool {
+        self.starts.is_old_copy()
     }
 
     /// Pause of a periodic check: about `time`, so that it ends together with those of this node's other checks.
@@ -148,6 +213,11 @@ impl Context {
     /// Whether the node runs or stops at present.
     pub fn stage(&self) -> Stage {
         *self.stage.borrow()
+    }
+
+    /// Receiver that changes with [`Self::stage`].
+    pub fn subscribe_stage(&self) -> watch::Receiver<Stage> {
+        self.stage.clone()
     }
 
     /// Ids of the nodes that have answered at a configured address, and of the founders.

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::founders::Founders;
 pub use self::other_side::Sides;
-pub use self::resolver::Resolver;
+pub(crate) use self::resolver::Resolver;
 pub use self::starts::Starts;
 
 /// Maximum size in bytes of the messages below: enough for the maximum number of founders with the longest host names.

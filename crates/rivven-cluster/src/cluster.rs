@@ -217,7 +217,7 @@ impl Cluster {
     /// The address QUIC listens on.
     #[must_use]
     pub fn local_addr(&self) -> std::net::SocketAddr {
-        self.0.context.bound
+        self.0.context.local_addr()
     }
 
     /// TLS over TCP with the certificate of this node, for an API of your own. `None` in a simulation.

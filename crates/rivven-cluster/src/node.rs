@@ -34,11 +34,10 @@ use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
     BuiltInRows, StartError, backup,
     bootstrap::{self, HostParts},
-    catalogue::Problems,
     certificates,
-    context::Context,
+    context::{Context, OpenedParts},
     error::discard_damaged,
-    founding::{Founders, Resolver, Starts},
+    founding::{Founders, Starts},
     machine::{self, Machine},
     members::{self, PeerCheck, RingMeta, compare_foundings, watch_gossip},
     offline::{self, FOUNDING_FILE},
@@ -151,12 +150,7 @@ impl LocalNode {
         let (transport, swim) = connected?;
         observe::serve_probes(&router, &transport, &founders);
         let stage = watch::Sender::new(Stage::Up);
-        let context = Arc::new(Context {
-            audit: Context::open_audit(&config, &router, machine.as_ref()),
-            resolver: Resolver::new(transport.clone(), config.peers.clone()),
-            problems: Problems::new(local.node),
-            bound: transport.local_addr().unwrap_or(config.bind_address),
-            services: Context::open_services(&config, &local, machine.as_ref()),
+        let parts = OpenedParts {
             config,
             local,
             identity,
@@ -164,10 +158,9 @@ impl LocalNode {
             swim,
             founders,
             starts,
-            stage: stage.subscribe(),
-            joins: Mutex::default(),
             machine,
-        });
+        };
+        let context = Arc::new(Context::new(parts, &router, stage.subscribe()));
         let raft = Arc::new(RaftHandle::new(&context));
         let published = Arc::new(Published::new());
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
@@ -225,7 +218,7 @@ impl LocalNode {
             tasks.spawn(self.tokens.renewer().run());
         }
         tasks.spawn(Arc::clone(&self.tokens).follow_key(tasks.clone()));
-        tasks.spawn(Arc::clone(&context.resolver).run());
+        tasks.spawn(context.resolve_peers());
         tasks.spawn(watch_gossip(Arc::clone(raft), Arc::clone(context)));
         gossip_keys::serve(&self.router, keys, raft, Arc::clone(published));
         authorities::serve(&self.router, &self.tokens, tasks);

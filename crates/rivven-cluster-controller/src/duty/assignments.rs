@@ -60,7 +60,7 @@ impl Assignments {
             lease,
             reports,
             published: Arc::clone(published),
-            stage: context.stage.clone(),
+            stage: context.subscribe_stage(),
             conditions: watch::Sender::default(),
             follows_ended: AtomicBool::new(false),
             raft: Arc::downgrade(raft),

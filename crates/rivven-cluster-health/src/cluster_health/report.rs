@@ -300,7 +300,7 @@ impl Reporter {
         Box::pin(context.services.renew_reports()).await;
         let status = monitor.status();
         let mut raft_status = raft.map(RaftNode::status);
-        if let Some(raft) = raft_status.as_mut().filter(|_| context.starts.is_old_copy()) {
+        if let Some(raft) = raft_status.as_mut().filter(|_| context.is_old_copy()) {
             raft.suspended = Some("its data directory is an old copy".to_owned());
         }
         let is_member = raft_status.as_ref().is_some_and(|raft| raft.initialized);

@@ -146,7 +146,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             }
         }
     });
-    let unanswered = monitor.unanswered().into_iter();
+    let unanswered = monitor.context.unanswered().into_iter();
     Survey {
         cluster_id: local.cluster.to_string(),
         asked: local.node,

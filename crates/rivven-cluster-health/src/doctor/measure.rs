@@ -168,6 +168,7 @@ impl Instruments {
         let buffers = UdpBuffers::measure().map(|sizes| (sizes.wanted, sizes.receive, sizes.send));
         let (wanted, receive, send) = buffers.unwrap_or_default();
         let unreached = monitor
+            .context
             .unanswered()
             .into_iter()
             .filter(|_| monitor.raft.get().is_none());

@@ -38,7 +38,7 @@ impl Monitor {
     pub fn cluster_watch(self: &Arc<Self>) -> ClusterWatch {
         ClusterWatch {
             monitor: Arc::downgrade(self),
-            stage: self.context.stage.clone(),
+            stage: self.context.subscribe_stage(),
             raft: None,
             last: None,
         }

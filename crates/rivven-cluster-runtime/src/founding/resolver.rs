@@ -40,7 +40,7 @@ const EXPECTED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Dials the configured peers of this node.
 #[derive(Debug)]
-pub struct Resolver {
+pub(crate) struct Resolver {
     transport: Transport,
     addrs: Vec<PeerAddr>,
     discovery: Mutex<Discovery>,
@@ -52,7 +52,7 @@ pub struct Resolver {
 
 impl Resolver {
     /// Creates the resolver of `addrs`. It asks nothing before [`Self::run`].
-    pub fn new(transport: Transport, addrs: Vec<PeerAddr>) -> Arc<Self> {
+    pub(crate) fn new(transport: Transport, addrs: Vec<PeerAddr>) -> Arc<Self> {
         Arc::new(Self {
             transport,
             discovery: Mutex::new(Discovery::new(addrs.iter().cloned())),
@@ -64,7 +64,7 @@ impl Resolver {
 
     /// Dials every address until this node belongs to a cluster, the address has answered, and another node was found.
     /// An absent peer is never fatal.
-    pub async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         join_all(self.addrs.iter().map(|addr| self.follow(addr))).await;
     }
 
@@ -181,7 +181,7 @@ impl Resolver {
     }
 
     /// Addresses that have not answered, with their last errors.
-    pub fn failures(&self) -> Vec<(PeerAddr, CallError)> {
+    pub(crate) fn failures(&self) -> Vec<(PeerAddr, CallError)> {
         let missing = self.missing();
         let failures = lock(&self.failures);
         let failed = missing.into_iter();
