@@ -28,13 +28,16 @@ pub struct ReplicaCheck {
     pub damaged: Vec<Range<u64>>,
     /// Offsets whose loss was accepted.
     pub lost: Vec<Range<u64>>,
-    /// Reason why the replica cannot be opened. A running node copies it from its leader, if it has one.
+    /// Reason why the replica cannot be opened. A running node copies such a replica from the partition's leader, if
+    /// there is a leader.
     pub error: Option<String>,
-    /// Whether its last records may be missing, as after damage of the journal. Not set once it is salvaged.
+    /// Whether the replica's last records may be missing, as after damage of the journal. Not set once the replica is
+    /// salvaged.
     pub may_lack_end: bool,
 }
 
-/// Reads every record of the store in `dir`. Changes only what a start would: it completes interrupted writes.
+/// Reads every record of the store in `dir`. Like a start of the node, it completes interrupted writes, and changes
+/// nothing else.
 ///
 /// # Errors
 /// There is no store, it is in use, or the disk fails for another reason than damage.
@@ -57,16 +60,18 @@ pub struct ReplicaTrim {
     pub topic_id: TopicId,
     /// Number of the partition.
     pub partition: u32,
-    /// Bytes before.
+    /// Size of the replica before the trim, in bytes.
     pub bytes: u64,
-    /// Bytes that are left.
+    /// Size of the replica after the trim, in bytes.
     pub kept_bytes: u64,
 }
 
-/// Deletes the oldest records of the store in `dir`, as a `retention-size` would that `keep_bytes` gives for each topic.
-/// With [`u64::MAX`] a topic keeps all. Works on a full disk.
+/// Deletes the oldest records of the store in `dir`. Works on a full disk.
 ///
-/// Keeps the records that a replica does not know to be committed, and leaves out replicas that cannot be opened.
+/// `keep_bytes` returns the size limit of each topic, which acts like its `retention-size`. With [`u64::MAX`], a topic
+/// keeps all records.
+///
+/// Keeps the records that a replica does not know to be committed. Skips replicas that cannot be opened.
 ///
 /// # Errors
 /// As [`check`]. Earlier replicas have been trimmed.
@@ -100,11 +105,15 @@ pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<R
     Ok(trims)
 }
 
-/// Builds a replica that cannot be opened anew from the intact batches in its files. The others stay damaged, so a
-/// running node fetches or reports them. Returns the result, and the directory to which the former files have moved.
+/// Rebuilds a replica that cannot be opened from the intact batches in its files.
 ///
-/// Needs space for a second copy, and memory for two segments. Records that are missing at the end leave no trace in the
-/// result. So unless a clean stop has recorded that end, only an operator can elect the replica before it is refilled.
+/// Damaged batches stay damaged, so a running node fetches or reports them. Returns the state of the rebuilt replica,
+/// and the directory to which the former files were moved.
+///
+/// Needs disk space for a second copy, and memory for two segments.
+///
+/// The rebuilt replica does not show whether records are missing at its end. So until it is refilled, only an operator
+/// can elect it, unless a clean stop has recorded its end.
 ///
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
@@ -128,7 +137,7 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
         );
         return Err(io::Error::new(ErrorKind::AlreadyExists, message));
     }
-    // All its batches may be in the journal.
+    // The replica may have no directory yet, if all its batches are in the journal.
     disk::create_dir(&place)?;
     let copy = SegmentStore::open(&work)?;
     let checkpoint = copy.salvage(replica, &store)?;
@@ -142,11 +151,13 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     Ok((check_replica(&store, replica)?, former))
 }
 
-/// Appends the records in the directory of one replica, such as `records/7-3`, to the partition of `topic` with
-/// the same number, and returns their number. It is for a partition that a restored cluster lacks; the node may run.
+/// Appends the records in the directory of one replica, such as `records/7-3`, to the same partition number of `topic`.
+/// Returns the number of records.
 ///
-/// Keeps the files, and needs memory for one segment. A repeated call appends only what is missing, also with the copy
-/// of another node that begins at the same offset.
+/// Use it for a partition that a restored cluster lacks. The node may be running.
+///
+/// Keeps the files, and needs memory for one segment. A repeated call appends only the missing records. The repeat may
+/// also use another node's copy, if that copy begins at the same offset.
 ///
 /// # Errors
 /// The directory is not that of a replica or cannot be read, it may lack records and the call does not skip these, or
@@ -187,7 +198,7 @@ pub async fn replay(
             .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, message))
     };
     let lacks_offsets = |start: u64, end: u64| lacks(format!("lacks the offsets {start} to {}", end - 1));
-    // Read first, because a running node moves these batches to the segments.
+    // Read the journal before the segments, because a running node moves batches from the journal to the segments.
     let journaled = segments::journaled(
         replica_dir.parent().unwrap_or(replica_dir),
         (TopicId(id), partition),

@@ -15,7 +15,7 @@ const MAX_PROBES: usize = 1 << 20;
 /// Storage of the replicas on one node, each named by its topic and partition.
 ///
 /// All methods of this trait and of [`StoredLog`] may block. An error of the kind
-/// [`InvalidData`](io::ErrorKind::InvalidData) says that stored data is damaged: never skip such data.
+/// [`InvalidData`](io::ErrorKind::InvalidData) means that stored data is damaged. A store must never skip damaged data.
 pub trait LogStore: Send + Sync + 'static {
     /// Lists the replicas that have data.
     ///
@@ -23,8 +23,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// The storage cannot be read.
     fn list(&self) -> io::Result<Vec<(TopicId, u32)>>;
 
-    /// Opens a replica, which is empty if it has no data. All that it then contains must be durable. Batches that were
-    /// never synced may be missing at its end.
+    /// Opens a replica, which is empty if it has no data. All batches of the opened replica must be durable. Batches
+    /// that were never synced may be missing at its end.
     ///
     /// The caller drops a replica before it opens or deletes it again.
     ///
@@ -32,8 +32,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// The replica is damaged or cannot be read. Its data is kept.
     fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>>;
 
-    /// Deletes a replica durably, also a damaged or missing one, so that it opens empty at offset 0.
-    /// A crash leaves what [`StoredLog::clear`] may leave.
+    /// Durably deletes a replica, even a damaged or missing one. Afterwards the replica opens empty at offset 0. A
+    /// crash may leave the same states as a crash during [`StoredLog::clear`].
     ///
     /// # Errors
     /// The storage cannot be changed.
@@ -41,21 +41,22 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Directory of the store, or any directory that is mounted, copied and lost with it. By default `None`.
     ///
-    /// The node keeps `owner.json` and `set-aside/` there. Without a directory, the store of another cluster is not
-    /// refused, and records that an unclean election has overruled are deleted.
+    /// The node keeps `owner.json` and `set-aside/` in this directory. Without a directory, the node cannot refuse the
+    /// store of another cluster, and it deletes the records that an unclean election has overruled.
     fn dir(&self) -> Option<&Path> {
         None
     }
 
-    /// Whether files of an open replica with records were deleted or replaced, so that the next start would lack what
-    /// is written now. By default `false`.
+    /// Whether the files of an open, non-empty replica were deleted or replaced. New writes to such a replica would be
+    /// missing after the next start. By default `false`.
     ///
-    /// The node asks at each upkeep, and opens such a replica again once another one is in sync.
+    /// The node calls this method at each upkeep. It reopens such a replica once another replica is in sync.
     fn has_lost_files(&self, _replica: (TopicId, u32)) -> bool {
         false
     }
 
-    /// Space of the disk, for the status, and to give up replicas that have no room. By default that of [`Self::dir`].
+    /// Size and free space of the disk. The node shows them in its status, and uses them to give up replicas that no
+    /// longer fit. By default, measures the disk of [`Self::dir`].
     fn space(&self) -> Option<Space> {
         disk::space(self.dir()?).ok()
     }
@@ -63,15 +64,17 @@ pub trait LogStore: Send + Sync + 'static {
     /// Whether one [`StoredLog::sync`] covers what [`StoredLog::append_shared`] has added to any replica, as with a
     /// write-ahead log. By default `false`.
     ///
-    /// If `true`, one thread appends to many replicas, and then syncs one after the other. That begins with feature
-    /// level 7. Otherwise each replica has a thread of its own.
+    /// If `true`, one thread appends to many replicas, and then syncs them one after the other. The node does so from
+    /// feature level 7 on. Otherwise each replica has a thread of its own.
     fn shares_syncs(&self) -> bool {
         false
     }
 
-    /// Moves some of the shared appends to their final place. Returns whether to call again at once. By default `false`.
+    /// Moves some of the shared appends to their final place. Returns whether the node should call again at once. By
+    /// default `false`.
     ///
-    /// The node calls it after a few MiB of such appends, and at each upkeep, from up to four threads.
+    /// The node calls this method after a few MiB of shared appends, and at each upkeep. Up to four threads call it at
+    /// a time.
     ///
     /// # Errors
     /// The storage cannot be changed. No batch is lost, and the node tries again later.
@@ -81,7 +84,7 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Tells the store to refuse appends that would leave less than `bytes` free on its disk. By default ignored.
     ///
-    /// The node calls it at each upkeep, because the Raft log needs more as the keys grow.
+    /// The node calls this method at each upkeep, because the Raft log needs more free space as the keys grow.
     fn keep_free(&self, _bytes: u64) {}
 
     /// Limits the memory of the shared appends that wait for [`Self::flush`]. By default ignored. Does not block, and may
@@ -96,17 +99,18 @@ pub trait StoredLog: Send + Sync {
     /// Offset of the first record, and the offset after the last one.
     fn offsets(&self) -> Range<u64>;
 
-    /// Bytes that the replica occupies, roughly.
+    /// Approximate size of the replica in bytes.
     fn size(&self) -> u64;
 
-    /// Adds batches, the first of which begins at the end of [`Self::offsets`]. They can be read at once, and need not
-    /// be durable before [`Self::sync`].
+    /// Appends batches, the first of which begins at the end of [`Self::offsets`]. The batches can be read at once, but
+    /// need not be durable before [`Self::sync`].
     ///
     /// # Errors
     /// After [`StorageFull`](io::ErrorKind::StorageFull) none of the batches is stored, and the replica stays usable.
     fn append(&mut self, batches: &[Batch]) -> io::Result<()>;
 
-    /// Like [`Self::append`], if other replicas are synced together with this one. See [`LogStore::shares_syncs`].
+    /// Like [`Self::append`], for a replica that is synced together with other replicas. See
+    /// [`LogStore::shares_syncs`].
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -120,15 +124,16 @@ pub trait StoredLog: Send + Sync {
     /// The batches may be lost.
     fn sync(&self) -> io::Result<()>;
 
-    /// Reads the batch that contains `offset`, and those that follow while all have at most `max_bytes`. May return
-    /// fewer, but none only if `offset` is outside [`Self::offsets`].
+    /// Reads the batch that contains `offset`, and further batches up to a total of `max_bytes`.
+    ///
+    /// A store may return fewer batches than fit. It returns none only if `offset` is outside [`Self::offsets`].
     ///
     /// # Errors
     /// The first batch is damaged or cannot be read.
     fn read(&self, offset: u64, max_bytes: usize) -> io::Result<Vec<Batch>>;
 
-    /// Offsets of the consecutive damaged batches around `offset`; empty if that can be read. By default tries one
-    /// offset after the other.
+    /// Offsets of the consecutive damaged batches around `offset`. The range is empty if `offset` can be read. By
+    /// default, tries to read one offset after the other.
     ///
     /// # Errors
     /// The storage cannot be read, for another reason than damage.
@@ -147,8 +152,10 @@ pub trait StoredLog: Send + Sync {
         Ok(first.unwrap_or(offset)..last + 1)
     }
 
-    /// Durably replaces damaged batches by these intact copies. They lie within a range of [`Self::damage_at`], and
-    /// begin or end where it does. A crash leaves each of them intact or damaged.
+    /// Durably replaces damaged batches by the intact copies in `batches`.
+    ///
+    /// The copies lie within a range that [`Self::damage_at`] has returned, and touch its start or its end. A crash
+    /// leaves each batch either intact or damaged.
     ///
     /// # Errors
     /// By default [`Unsupported`](io::ErrorKind::Unsupported): a damaged replica is then deleted and copied whole, if
@@ -159,7 +166,8 @@ pub trait StoredLog: Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Durably removes the batches from `offset` on, at which one begins. A crash may leave the first of them.
+    /// Durably removes the batches from `offset` on. `offset` is always the start of a batch. After a crash, the first
+    /// few of these batches may remain.
     ///
     /// # Errors
     /// The storage cannot be changed.
@@ -167,15 +175,16 @@ pub trait StoredLog: Send + Sync {
 
     /// Durably removes all batches and the checkpoint, and continues at `offset`.
     ///
-    /// A crash leaves a replica without batches and checkpoint, at any offset, or the checkpoint with consecutive
-    /// batches from the former start on, which may be none.
+    /// A crash leaves one of two states:
+    /// - no batches and no checkpoint, at any offset;
+    /// - the checkpoint, and zero or more consecutive batches from the former start on.
     ///
     /// # Errors
     /// The storage cannot be changed.
     fn clear(&mut self, offset: u64) -> io::Result<()>;
 
-    /// Removes the oldest batches as far as `retention` allows, or fewer. The end of [`Self::offsets`] stays. They
-    /// may return after a crash.
+    /// Removes the oldest batches, at most as many as `retention` allows. The end of [`Self::offsets`] does not change.
+    /// Removed batches may reappear after a crash.
     ///
     /// # Errors
     /// The storage cannot be changed. Must work on a full disk.
@@ -194,18 +203,21 @@ pub trait StoredLog: Send + Sync {
     fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()>;
 }
 
-/// Batches that [`StoredLog::trim`] may remove: those that end at or below `up_to`, and are beyond one of the limits.
+/// Limits for [`StoredLog::trim`]. A batch may be removed if it ends at or below `up_to`, and is beyond the size limit
+/// or the age limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retention {
     /// Offset of the first record that must stay in any case.
     pub up_to: u64,
-    /// A batch may go if the replica keeps at least so many bytes without it. [`u64::MAX`] for no limit.
+    /// Size limit. A batch may be removed if the replica keeps at least this many bytes without it. [`u64::MAX`] for no
+    /// limit.
     pub keep_bytes: u64,
-    /// A batch may go if its [time](Batch::time_ms) is lower. 0 for no limit.
+    /// Age limit. A batch may be removed if its [time](Batch::time_ms) is below this value. 0 for no limit.
     pub keep_from_ms: u64,
     /// Whether the store is nearly full, so that even a few bytes are worth the work to free them.
     pub is_urgent: bool,
-    /// Whether every batch that may go should leave the files, whatever that costs. It follows a deletion, and is rare.
+    /// Whether the store should erase every removable batch from its files, regardless of the cost. Set only after a
+    /// deletion of records, which is rare.
     pub is_thorough: bool,
 }

@@ -1,7 +1,11 @@
-//! Records from before an unclean election, a recovery or a restore that a follower has beyond the end of its leader.
+//! Adoption: a leader takes over records that a follower has beyond the end of the leader's log.
 //!
-//! That leader was elected before the follower could be compared. Until it has appended a record of its own, it takes
-//! these over at their offsets, as if it had had them at its election. Afterwards they can only be set aside.
+//! This happens after an unclean election, a recovery or a restore, when the leader was elected before the follower's
+//! log could be compared. The leader stores the records at their original offsets, as if it had had them at its
+//! election.
+//!
+//! Adoption is possible only until the leader appends a record of its own. After that, the follower can only set its
+//! extra records aside.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +48,8 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Offers the leader such records, if `piece` is a probe that ends before them. `None` if that must be repeated.
+    /// Offers the leader this replica's extra records, if `piece` is a probe that ends before them. Returns `None` if
+    /// the offer must be repeated.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
         let key = replica.key;
         let epoch = piece.epoch;

@@ -1,4 +1,4 @@
-//! [`Capacity`]: how much a store has, and how much more it may take. No I/O happens here.
+//! [`Capacity`]: how many bytes a store holds, and how many more it may take. No I/O happens here.
 
 use std::sync::{
     Mutex, PoisonError,
@@ -9,10 +9,11 @@ use rivven_cluster::disk::Space;
 
 use crate::{Batch, segments::reserved};
 
-/// Largest margin: the bytes that the appends of a node can have in flight.
+/// Upper bound of a safety margin. It equals the bytes of appends that a node can have in flight.
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 
-/// Free space from which a disk is never low. A smaller disk is low with a tenth of its size.
+/// A disk with this much free space never counts as low. A small disk counts as low when less than a tenth of it is
+/// free.
 const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Figures of a store at one time, in bytes.
@@ -22,9 +23,9 @@ pub(super) struct Capacity {
     pub(super) used: u64,
     /// Size from which appends are refused; [`u64::MAX`] if there is none.
     pub(super) limit: u64,
-    /// `None` if the store does not tell it.
+    /// Size and free space of the disk, or `None` if the store does not report them.
     pub(super) space: Option<Space>,
-    /// Free space that appends leave.
+    /// Disk space that appends must leave free.
     pub(super) reserve: u64,
 }
 
@@ -32,7 +33,7 @@ impl Capacity {
     /// `max_bytes` is the configured limit. `raft_bytes` is the reserve of a Raft log on the same volume, or 0.
     pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
         let share = space.map(default_limit);
-        // The margin above the reserve of the Raft log takes checkpoints, and the copies that make room.
+        // The margin above the Raft log's reserve leaves room for checkpoints, and for the copies of a segment split.
         let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
         Self {
             used,
@@ -47,12 +48,12 @@ impl Capacity {
         self.bytes().saturating_sub(self.used)
     }
 
-    /// Size that all replicas may have: the limit, or what the volume has above the reserve.
+    /// Total size that the replicas may reach: the limit, or the volume's space above the reserve if that is less.
     pub(super) fn bytes(&self) -> u64 {
         self.leaving(self.reserve)
     }
 
-    /// Like [`Self::bytes`], without the disk becoming low.
+    /// Like [`Self::bytes`], but also leaves enough free space that the disk does not count as low.
     pub(super) fn comfortable_bytes(&self) -> u64 {
         self.leaving(self.reserve.max(self.low_bytes()))
     }
@@ -90,7 +91,7 @@ impl Capacity {
     }
 }
 
-/// Size of a store, counted from one upkeep to the next, and its limit.
+/// Running size of a store between two upkeeps, and its limit.
 #[derive(Debug)]
 pub(super) struct Usage {
     used: AtomicU64,
@@ -125,7 +126,8 @@ impl Usage {
         self.used.fetch_add(bytes, Relaxed);
     }
 
-    /// Adapts a default limit that is reached to the `space` of the volume, which may have grown since the last count.
+    /// Recomputes a default limit from the volume's `space` once the limit is reached. The volume may have grown since
+    /// the last count.
     pub(super) fn follow_volume(&self, space: impl FnOnce() -> Option<Space>) {
         if let Some(space) = self.refuses_appends().then(space).flatten() {
             self.limit.store(default_limit(space), Relaxed);
@@ -136,7 +138,8 @@ impl Usage {
         self.used.load(Relaxed) >= self.limit.load(Relaxed)
     }
 
-    /// Followers go on a little longer, so that they stay in sync with leaders that reach the same limit.
+    /// Whether this node refuses replicated batches. Followers accept a margin above the limit, so that they stay in
+    /// sync with leaders that reach the same limit.
     pub(super) fn refuses_pieces(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         self.used.load(Relaxed) >= limit.saturating_add(margin(limit))

@@ -1,5 +1,5 @@
-//! Time of records and of their retention. It is the median of the members' clocks, so that one wrong clock neither
-//! deletes records early nor keeps them for ever.
+//! Cluster time for record timestamps and retention. It is the median of the members' clocks, so that one wrong clock
+//! neither deletes records early nor keeps them forever.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use super::state::{Node, Reading, lock};
 const TOLERANCE: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Time for new records. Waits only at first, and after a step of the local clock.
+    /// Timestamp for new records. Waits for the members' clocks only on the first call, and after the local clock has
+    /// jumped.
     pub(super) async fn time_ms(&self) -> u64 {
         let known = || lock(&self.clock).and_then(|reading| reading.advanced(Instant::now(), unix_ms()));
         if let Some(time_ms) = known() {
@@ -22,7 +23,8 @@ impl Node {
         known().unwrap_or_else(unix_ms)
     }
 
-    /// Determines the time of the cluster. Returns the time by which records expire, if a majority has told theirs.
+    /// Reads the members' clocks to determine the cluster time. Returns the time to use for retention, or `None` unless
+    /// a majority of the voters has answered.
     pub(super) async fn read_clocks(&self) -> Option<u64> {
         if rivven_types::internal::is_planted("own-clock") {
             return Some(unix_ms());
@@ -43,7 +45,8 @@ impl Node {
 }
 
 impl Reading {
-    /// Time of the cluster at this local time: the local one if they agree. `None` if the local clock has stepped.
+    /// Cluster time at the local time `own_ms`. Returns `own_ms` itself if the local clock agrees with the cluster, and
+    /// `None` if the local clock has jumped since this reading.
     fn advanced(self, now: Instant, own_ms: u64) -> Option<u64> {
         let drift =
             Duration::from_millis(own_ms).abs_diff(Duration::from_millis(self.own_ms) + (now - self.at));

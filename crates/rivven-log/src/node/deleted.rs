@@ -1,5 +1,7 @@
-//! Records that an operator has deleted. A key of the cluster has the position below which they are gone, so that every
-//! later leader knows it, and every replica frees their space.
+//! Tracks the records that an operator has deleted.
+//!
+//! For each partition, a cluster key stores the position below which records are deleted. Every later leader reads the
+//! key, and every replica frees the space of those records.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use super::state::{Key, Node, Replica, lock};
 /// Prefix of the keys. The name of the topic, its id and the partition follow.
 const PREFIX: &str = crate::wire::DELETED_RECORDS;
 
-/// Time limit of a read of these keys, which this node answers by itself.
+/// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of keys of deleted topics that one upkeep removes.
@@ -29,7 +31,7 @@ fn parse_key(key: &str) -> Option<(&str, Key)> {
     Some((topic, (TopicId(id.parse().ok()?), partition.parse().ok()?)))
 }
 
-/// A value is `OFFSET@EPOCH`.
+/// Parses the value of a deletion key, which has the form `OFFSET@EPOCH`.
 fn parse_value(entry: &KvEntry) -> Option<Position> {
     let (offset, epoch) = std::str::from_utf8(&entry.value).ok()?.split_once('@')?;
     Some(Position::new(
@@ -46,7 +48,8 @@ impl Replica {
 }
 
 impl Node {
-    /// Records that the records below `position` are gone, unless more are. Returns `false` if another call came between.
+    /// Marks the records below `position` as deleted. Never lowers a position that is already stored. Returns `false`
+    /// if a concurrent call has changed the key.
     pub(super) async fn delete_before(
         &self,
         topic: &str,
@@ -73,19 +76,19 @@ impl Node {
         Ok(is_stored)
     }
 
-    /// Learns what is deleted of one replica, before it leads.
+    /// Reads the deletion position of one replica, before the replica starts to lead.
     pub(super) async fn read_deleted(&self, topic: &str, replica: &Replica) {
         let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
         let entry = kv.get(&key_of(topic, replica.key), Consistency::Stale).await;
         replica.note_deleted(entry.ok().flatten().as_ref().and_then(parse_value));
     }
 
-    /// Learns what is deleted of all replicas, and removes the keys of deleted topics.
+    /// Reads the deletion positions of all replicas, and removes the keys of deleted topics.
     pub(super) async fn review_deleted(&self) {
         let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
         let most = self.partitions.assignments().partition_count() + MAX_REMOVED;
         let entries = kv.list(PREFIX, most, Consistency::Stale).await;
-        // Read after the keys, so it has each of their topics that still exists.
+        // Read the map after the keys, so that it has every topic of those keys that still exists.
         let map = self.partitions.assignments();
         let mut obsolete = KvTxn::new();
         for (key, entry) in entries.unwrap_or_default() {
@@ -93,7 +96,7 @@ impl Node {
                 continue;
             };
             match map.topic_of(replica.0) {
-                // The permission to write a key is that for the name in it.
+                // Write permission is checked for the topic name in the key, so the name must match the topic id.
                 Some(topic) if topic.name.as_str() == name => {
                     self.replicas
                         .get(replica)

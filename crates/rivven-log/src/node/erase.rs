@@ -1,6 +1,8 @@
-//! Erases deleted records that are too few to be worth a split of their segment, so that no file keeps them for ever.
+//! Erases deleted records that ordinary retention leaves in place, because they are too few to be worth a segment
+//! split. Otherwise a file could keep them forever.
 //!
-//! Each costs a copy of up to one segment. So replicas take turns, and one that is trimmed all the time waits in between.
+//! Each erasure copies up to one segment. So the node erases one replica at a time, and pauses between two erasures of
+//! the same replica.
 
 use std::sync::Arc;
 
@@ -39,9 +41,9 @@ fn is_due(node: &Node, replica: &Replica) -> bool {
     has_deleted && state.erased.is_none_or(|at| at.elapsed() >= pause)
 }
 
-/// Blocks.
+/// Erases the deleted records of one replica. Blocks.
 fn erase(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot) -> Option<()> {
-    // Open files whose names are gone may be the last copy.
+    // Skip a replica whose files were deleted, because its open files may be the last copy.
     let is_usable = replica.is_intact() && !node.replicas.has_lost_files(replica);
     let storage = slot.as_mut().filter(|_| is_usable)?;
     let map = node.partitions.assignments();

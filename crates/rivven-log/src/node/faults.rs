@@ -1,4 +1,5 @@
-//! Reports to the health of the cluster what this node cannot store or serve although no replica has failed.
+//! Reports storage faults to the cluster's health status: records that this node cannot store or serve, although no
+//! replica has failed.
 
 use rivven_cluster::{
     PartitionMap, ProblemKind,
@@ -12,7 +13,7 @@ use super::{
     state::{Faults, Hole, Key, Node, lock},
 };
 
-/// Maximum number of holes that one message offers to accept.
+/// Most holes that one message lists in its command to accept the loss.
 const MAX_OFFERED: usize = 8;
 
 impl Faults {
@@ -114,7 +115,7 @@ fn name_of(map: &PartitionMap, (topic, partition): Key) -> Option<String> {
     Some(format!("{}/{partition}", map.topic_of(topic)?.name))
 }
 
-/// Advice about the first of these holes, with the command that accepts the loss of those in its topic.
+/// Advice about the first of `holes`. Its command accepts the loss of the holes in the same topic.
 fn describe_holes(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<Advice> {
     let &(key, Hole { offsets, cause, .. }) = holes.first()?;
     let topic = &map.topic_of(key.0)?.name;
@@ -127,7 +128,7 @@ fn describe_holes(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<Advice> 
     let entries = of_topic.map(|((_, partition), Hole { offsets, epoch, .. })| {
         format!("{partition}:{}-{}@{}", offsets.start, offsets.end - 1, epoch.0)
     });
-    // The command is copied to a shell, so it repeats only what looks like an entry.
+    // Operators paste the command into a shell, so repeat only those parts of the setting that look like entries.
     let is_entry =
         |entry: &&str| !entry.is_empty() && entry.chars().all(|c| c.is_ascii_digit() || ":-@".contains(c));
     let earlier = accepted

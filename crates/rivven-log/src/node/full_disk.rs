@@ -1,5 +1,7 @@
-//! Replicas that stay out of sync because their store is full. They are failed, so that the cluster rebuilds them on
-//! another node. Their retention goes on meanwhile, and they return if that frees enough.
+//! Handles replicas that stay out of sync because their store is full.
+//!
+//! The node fails such a replica, so that the cluster rebuilds it on another node. Retention continues meanwhile, and
+//! the replica returns if retention frees enough space.
 
 use std::sync::Arc;
 
@@ -10,14 +12,15 @@ use super::{
     state::{Faults, Key, Node, Replica, lock},
 };
 
-/// Number of upkeep intervals for which a replica must have had no room.
+/// Number of upkeep intervals for which a replica must have lacked space before the node gives it up.
 const FULL_INTERVALS: u32 = 3;
 
-/// The store keeps at most this fraction of the node's memory budget in memory.
+/// The store may use the node's memory budget divided by this number.
 const BUDGET_SHARES: usize = 4;
 
 impl Node {
-    /// Measures the store, and applies its reserve and its limits. Keeps a thread while the disk hangs.
+    /// Measures the store, and applies its reserve and its limits. Occupies a blocking thread for as long as the disk
+    /// hangs.
     pub(super) async fn review_capacity(&self) -> Option<Capacity> {
         let replicas = Arc::clone(&self.replicas);
         let raft_reserve = self.raft_reserve.clone();
@@ -40,10 +43,13 @@ impl Node {
         }))
     }
 
-    /// Goes on reporting a refused append while the next would be refused too, and no other replica can take it. Ends
-    /// the reports of refusals once a store that was full has room, so that nobody deletes further records for them.
+    /// Renews or clears the reports of writes that a full store has refused.
     ///
-    /// A refusal whose cause `capacity` never shows, such as a quota of the file system, ends by its age.
+    /// A refused append stays reported while the next append would be refused too, and this node has the last copy of a
+    /// partition. All reports end once a full store has room again, so that no operator deletes further records because
+    /// of them.
+    ///
+    /// If `capacity` never shows the cause of a refusal, such as a file system quota, the report expires by age.
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {
@@ -79,7 +85,8 @@ impl Node {
         }
     }
 
-    /// Whether a failed replica may be repaired. One that was given up needs room, or no other place to go.
+    /// Whether a failed replica may be repaired. A replica that was given up for lack of space is repaired only if the
+    /// store has room again, or if no other node can take it.
     pub(super) async fn may_take_back(&self, replica: &Replica) -> bool {
         let is_given_up = lock(&replica.state).is_given_up;
         let is_full = |capacity: Capacity| capacity.is_full();
@@ -91,7 +98,8 @@ impl Node {
         true
     }
 
-    /// Whether the partition has a leader that does without this replica, and a further node could hold it.
+    /// Whether the cluster can rebuild this replica elsewhere: the partition has a leader, this replica is out of sync,
+    /// and another node could hold it.
     fn can_move(&self, (topic, partition): Key) -> bool {
         let map = self.partitions.assignments();
         let me = self.cluster.me().node;

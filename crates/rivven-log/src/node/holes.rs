@@ -1,5 +1,7 @@
-//! Damaged batches: fetched from any replica that has them, and reported if none does. The replica stays in sync
-//! meanwhile, so a hole costs only its own records.
+//! Repair of *holes*: runs of damaged batches in a replica.
+//!
+//! The node fetches the batches of a hole from any other replica that has them, and reports the hole if no replica
+//! does. The damaged replica stays in sync meanwhile, so only the records in the hole are unavailable.
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -21,7 +23,8 @@ use crate::{
 
 /// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST@EPOCH,…`.
 ///
-/// The leader epoch keeps an entry from covering later records, to which an unclean election gives the same offsets.
+/// An unclean election can give the same offsets to later records. The leader epoch keeps an entry from covering those
+/// records too.
 pub(super) const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 /// Time after a failed search in which reads of the hole do not ask the other replicas again.
@@ -30,14 +33,15 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout of a call for batches.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout of a call of [`Verify`], and the number of reads that answer it.
+/// Timeout of a call of [`Verify`].
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Most reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 
-/// Bytes that are gathered for one write, which has to cover a bad sector whole.
+/// Bytes of fetched batches that are collected for one write. The write must cover a bad sector entirely.
 const PATCH_BYTES: usize = 16 << 20;
 
-/// Number of holes that a node keeps track of. Further ones are found again by reads and scrubs.
+/// Most holes that a node keeps track of. Reads and scrubs find any further holes again.
 const MAX_HOLES: usize = 4_096;
 
 pub(super) fn serve(router: &Router, node: &Arc<Node>) {
@@ -49,7 +53,7 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
     });
 }
 
-/// Tries to mend the known holes again and again, until the node stops.
+/// Tries to mend the known holes once per upkeep interval, until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(node.options.upkeep_interval).await;
@@ -64,7 +68,8 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 impl Node {
-    /// Reads a replica at `offset`, and mends damage there first. `None` if it is closed or has failed.
+    /// Reads a replica at `offset`. If the read hits damage, mends the damage and reads again. Returns `None` if the
+    /// replica is closed or has failed.
     pub(super) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -91,7 +96,7 @@ impl Node {
         self.give_up(replica, &damage.await?).map(Err)
     }
 
-    /// Whether an operator has accepted the loss of these records.
+    /// Whether an operator has accepted the loss of the records in `hole`.
     pub(super) fn is_accepted(&self, key: Key, hole: &Hole) -> bool {
         is_accepted(accepted_losses(&self.partitions.assignments(), key), key.1, hole)
     }
@@ -116,8 +121,8 @@ impl Node {
         }
     }
 
-    /// Mends the batch at which `piece` would truncate a replica, because a store cannot end in a hole. `None` if the
-    /// piece has to wait.
+    /// Mends the last batch that would remain if `piece` truncates the replica, because a stored log cannot end in a
+    /// hole. Returns `None` if the piece has to wait.
     pub(super) async fn mend_before_truncation(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -182,8 +187,8 @@ impl Node {
         }
     }
 
-    /// Replaces the first or last batches of a hole. `false` if no other replica has them, and an error if they can only
-    /// be copied with the whole replica.
+    /// Replaces the first or last batches of a hole by copies from another replica. Returns `false` if no other replica
+    /// has them. Returns an error if the hole can be mended only by copying the whole replica.
     async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
         let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
@@ -233,7 +238,8 @@ impl Node {
         Some(result)
     }
 
-    /// Batches of `peer` at the beginning of a hole, or else at its end. `None` if it runs an earlier release.
+    /// Fetches the first batches of a hole from `peer`, or the last batches if `peer` lacks the first. Returns `None`
+    /// if `peer` runs an earlier release.
     async fn fetch_edge(
         &self,
         peer: NodeId,
@@ -244,7 +250,8 @@ impl Node {
         if !first.as_ref().is_some_and(Vec::is_empty) {
             return Ok(first);
         }
-        // The peer has a hole there too, whose end is unknown. Each try reaches twice as far back.
+        // The peer also has a hole at this offset, and its end is unknown. Fetch backwards from the end of our hole,
+        // twice as far with each attempt.
         let mut last = Vec::new();
         let mut from = hole.end - 1;
         while from > hole.start {
@@ -263,7 +270,7 @@ impl Node {
         Ok(Some(last))
     }
 
-    /// Batches of `peer` from the beginning of a hole on. `None` if it runs an earlier release.
+    /// Fetches the batches of `peer` from the beginning of a hole on. Returns `None` if `peer` runs an earlier release.
     async fn fetch(
         &self,
         peer: NodeId,
@@ -290,7 +297,8 @@ impl Node {
         Ok(Some(batches))
     }
 
-    /// Answers [`Fetch`]. Own damage is only noted, since the caller may hold the batches that would mend it.
+    /// Answers [`Fetch`]. If this node's copy is damaged too, only records the hole. It does not mend the hole here,
+    /// because the calling node may hold the needed batches.
     async fn supply(self: &Arc<Self>, key: Key, offset: u64) -> Option<Vec<Batch>> {
         let replica = self.replicas.get(key).filter(|of| lock(&of.state).is_assigned)?;
         let read = move |storage: &Storage| {
@@ -335,7 +343,8 @@ impl Node {
         Some(Verified::Until(offset))
     }
 
-    /// Fails a replica that cannot be mended in place. The last copy goes on serving the rest, and reports the hole.
+    /// Fails a replica that cannot be mended in place. If the replica is the partition's last copy, it keeps serving
+    /// its intact records, and the hole is reported and returned.
     fn give_up(&self, replica: &Replica, damage: &Damage) -> Option<Hole> {
         if self.is_last_copy(replica.key) {
             return Some(self.note_hole(replica.key, damage, Some(Instant::now())));
@@ -367,7 +376,7 @@ impl Node {
         hole
     }
 
-    /// Hole at `offset` that the other replicas were asked for just now.
+    /// Hole at `offset`, if a search for its batches has just failed and should not be repeated yet.
     fn hole_in_pause(&self, key: Key, offset: u64) -> Option<Hole> {
         let faults = lock(&self.faults);
         let (_, hole) = faults.holes.range((key, 0)..=(key, offset)).next_back()?;
@@ -392,10 +401,10 @@ impl Node {
     }
 }
 
-/// Records that a read has failed on.
+/// Range of records that could not be read.
 struct Damage {
     offsets: Range<u64>,
-    /// Leader epoch of the last one.
+    /// Leader epoch of the last unreadable record.
     epoch: LeaderEpoch,
     error: io::Error,
 }
@@ -423,7 +432,7 @@ fn find(storage: &Storage, offset: u64) -> Option<Damage> {
     Some(Damage::new(storage, offsets.unwrap_or(offset..offset + 1), error))
 }
 
-/// Value of [`ACCEPTED_LOSS`] for a topic. One of the cluster does not count.
+/// Value of [`ACCEPTED_LOSS`] in the settings of a topic. A cluster-wide value is ignored.
 pub(super) fn accepted_losses(map: &PartitionMap, (topic, _): Key) -> &str {
     let value = map
         .topic_of(topic)

@@ -1,17 +1,18 @@
-//! Replicas whose files are deleted or replaced under the running node. Writes to an open file still succeed then.
+//! Handles replicas whose files are deleted or replaced while the node runs. Writes to the open files still succeed,
+//! but would be lost at the next start.
 //!
-//! The open files may be the last copy, so followers are filled again first, and the leader after them.
+//! The open files may be the partition's last copy. So followers are refilled first, and the leader after them.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use super::state::{Condition, Key, Node, Replica, Replicas, lock};
 use crate::protocol::Storage;
 
-/// Number of checks for which a leader keeps its open files, so that its followers have made theirs.
+/// Number of file checks for which a leader keeps its open files, so that its followers check their own files first.
 const LEADER_CHECKS: u32 = 2;
 
 impl Node {
-    /// Fails the replicas that have lost their files, and reports those that have to wait.
+    /// Fails the replicas that have lost their files, and reports the replicas that must keep their open files for now.
     pub(super) async fn review_files(self: Arc<Self>) {
         let replicas = Arc::clone(&self.replicas);
         let suspects = self.tasks.blocking(move || {
@@ -46,13 +47,15 @@ impl Node {
         self.change_faults(|faults| faults.lost_files = waiting);
     }
 
-    /// Repairs a failed replica that the partition may depend on, if its files are lost: opening it anew would end its
-    /// records. Returns whether it serves its open files again, or `None` if it has to be opened anew. Blocks.
+    /// Keeps a failed replica open if its files are lost and the partition may depend on it. Reopening the replica
+    /// would lose its records.
+    ///
+    /// Returns whether the replica serves from its open files again, or `None` if it has to be reopened. Blocks.
     pub(super) fn keep_open(&self, replica: &Replica, storage: &mut Storage) -> Option<bool> {
         if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
             return None;
         }
-        // Otherwise the cluster has not recorded the failure yet, and a later attempt decides.
+        // If the map does not show the last copy, the cluster has not recorded the failure yet. A later repair decides.
         let is_last_copy = self.is_last_copy(replica.key);
         if is_last_copy {
             self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));
@@ -62,7 +65,7 @@ impl Node {
         Some(is_last_copy)
     }
 
-    /// Whether a new record would be only in files that are deleted.
+    /// Whether a new record would exist only in deleted files.
     pub(super) fn would_lose_appends(&self, key: Key) -> bool {
         let is_lost = lock(&self.faults).lost_files.contains_key(&key);
         is_lost && self.is_last_copy(key)

@@ -1,5 +1,7 @@
-//! Records that the leader lacks, in a replica that is about to be truncated or closed: set aside if they may have been
-//! acknowledged.
+//! Sets aside records that the leader lacks, before their replica is truncated or deleted.
+//!
+//! After an ordinary election, such records were never acknowledged and can be dropped. After an unclean election, a
+//! recovery or a restore, they may have been acknowledged, so the node first saves them to a file.
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -22,10 +24,11 @@ use crate::{
     wire::Locate,
 };
 
-/// Leap of the leader epoch that only a restore or a recovery makes.
+/// Smallest rise of the leader epoch that indicates a restore or a recovery.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
-/// Number of nodes by whose first data directories a file names its cluster. A backup may lack some of them.
+/// Number of nodes whose first instance ids a set-aside file stores to identify its cluster. Several are stored because
+/// a backup may lack some nodes.
 const HISTORY_NODES: usize = 8;
 
 /// Timeout of a call of [`Locate`].
@@ -46,7 +49,8 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Deletes a replica that this node no longer holds. One that may be the best copy is kept for another attempt.
+    /// Deletes a replica that is no longer assigned to this node. A replica that may be the partition's best copy is
+    /// kept, and a later upkeep tries again.
     pub(super) async fn close(self: &Arc<Self>, replica: &Arc<Replica>) {
         let key = replica.key;
         let is_damaged = lock(&replica.state).condition == Condition::Damaged;
@@ -104,7 +108,8 @@ impl Node {
         }
     }
 
-    /// Whether a damaged replica of `partition` may be deleted and copied whole. Sets aside what its leader lacks.
+    /// Whether a damaged replica of `partition` may be deleted and copied whole. First sets aside the records that its
+    /// leader lacks.
     pub(super) async fn may_discard(self: &Arc<Self>, replica: &Arc<Replica>, partition: &str) -> bool {
         let is_open = self.is_open(replica).await;
         if !is_open && self.keeps_damaged(replica.key) {
@@ -120,15 +125,16 @@ impl Node {
         !is_open || self.may_close(replica).await
     }
 
-    /// Whether a replica could be opened, so that it can be compared with its leader even if it has failed since.
+    /// Whether the storage of a replica is open. An open replica can be compared with its leader, even if it has failed
+    /// since it was opened.
     pub(super) async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         self.exclusively_untimed(replica, |_, _, slot| slot.is_some())
             .await
             == Some(true)
     }
 
-    /// Whether a replica that cannot be compared with its leader has to wait for an operator, which is then reported.
-    /// After an unclean election or a recovery it may be the best copy.
+    /// Whether a damaged replica that cannot be compared with its leader must be kept for an operator. If so, reports
+    /// the replica. After an unclean election or a recovery, such a replica may be the best copy.
     fn keeps_damaged(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let summary = self.replicas.get(key).and_then(|of| lock(&of.state).summary);
@@ -160,7 +166,8 @@ impl Node {
         }
     }
 
-    /// Sets aside the records of a replica that its leader lacks, where that is needed. Returns whether it may be deleted.
+    /// Sets aside the records that the leader lacks, if they may have been acknowledged. Returns whether the replica
+    /// may be deleted.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let key = replica.key;
         let map = self.partitions.assignments();
@@ -186,7 +193,8 @@ impl Node {
         kept.await == Some(true)
     }
 
-    /// First offset of a replica that the log of `leader` lacks, other than by its retention.
+    /// First offset of a replica that the log of `leader` lacks. Records that the leader's retention has removed do not
+    /// count.
     async fn first_unshared(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -209,7 +217,8 @@ impl Node {
         }
     }
 
-    /// Sets aside the records that `piece` overrules, where that is needed. Returns whether it may be stored. Blocks.
+    /// Sets aside the records that `piece` would replace, if they may have been acknowledged. Returns whether the piece
+    /// may be stored. Blocks.
     pub(super) fn make_way_for(&self, key: Key, storage: &Storage, piece: &Piece) -> bool {
         let Some(offsets) = storage.overruled_by(piece) else {
             return true;
@@ -220,7 +229,8 @@ impl Node {
             || self.set_aside(key, storage, offsets)
     }
 
-    /// Returns whether the records at `offsets`, the last of their replica, may be removed now. Blocks.
+    /// Saves the records at `offsets`, which are the last of their replica, to a set-aside file. Returns whether they
+    /// may now be removed from the replica. Blocks.
     fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
         let map = self.partitions.assignments();
         let summary = storage.summary();
@@ -280,13 +290,13 @@ impl Node {
         written.is_ok()
     }
 
-    /// Shows the records that are set aside in the status, or ends that once their files are gone.
+    /// Reports set-aside records in the status, or clears the report once their files are gone.
     pub(super) async fn review_set_aside(self: Arc<Self>) {
         let node = Arc::clone(&self);
         drop(self.tasks.blocking(move || node.report_set_aside()).await);
     }
 
-    /// Blocks.
+    /// Updates the status from the set-aside files and the replicas of unknown partitions. Blocks.
     fn report_set_aside(&self) {
         let Some(Ok(all)) = self.replicas.store.dir().map(SetAside::list) else {
             return;
@@ -314,7 +324,7 @@ impl Node {
         let map = self.partitions.assignments();
         let me = self.cluster.me();
         let dir = self.replicas.store.dir()?;
-        // Before the registration, the map may be outdated and the store another cluster's.
+        // Until this process is registered, the map may be outdated, and the store may belong to another cluster.
         map.node(me.node).filter(|node| node.registration.start() == me)?;
         let mut unknown = self.replicas.all().into_iter().filter_map(|replica| {
             let (topic, partition) = replica.key;
@@ -341,8 +351,8 @@ impl Node {
     }
 }
 
-/// Whether records that the leader of `epoch` lacks may have been acknowledged. An ordinary election proves that they
-/// were not.
+/// Whether records that the leader of `epoch` lacks may have been acknowledged. A leader from an ordinary election has
+/// all acknowledged records.
 fn may_be_acknowledged(
     map: &PartitionMap,
     key: Key,
@@ -359,7 +369,8 @@ pub(super) fn is_unclean_between(
     written: LeaderEpoch,
     now: LeaderEpoch,
 ) -> bool {
-    // A partition epoch is never below the leader epoch of its time.
+    // The partition epoch of an election is never below the leader epoch at that time. So this comparison misses no
+    // election after `written`.
     let mut elections = map.unclean_elections().iter();
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)

@@ -23,13 +23,13 @@ use super::{
 };
 use crate::{LogStore, protocol::Leader, segments};
 
-/// Range of the times in [`LogOptions`].
+/// Valid range of the durations in [`LogOptions`].
 const TIMES: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(365 * 86_400);
 
 /// Data plane that stores and replicates the records of all topics, for [`Cluster::start_with`].
 ///
-/// Every node of the cluster that holds replicas needs one. [`LogClient`](crate::LogClient) appends and reads.
+/// Every node of the cluster that holds replicas needs a `Log`. Use [`LogClient`](crate::LogClient) to append and read.
 ///
 /// [`Cluster::start_with`]: rivven_cluster::Cluster::start_with
 pub struct Log {
@@ -39,9 +39,11 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens all replicas of `store`, which blocks. One that cannot be opened is failed and repaired once the node runs.
+    /// Opens all replicas of `store`. Blocks. A replica that cannot be opened is marked as failed, and is repaired once
+    /// the node runs.
     ///
-    /// The store belongs to one node of one cluster. Any other node refuses it, if it has a [directory](LogStore::dir).
+    /// The store belongs to one node of one cluster. If the store has a [directory](LogStore::dir), any other node
+    /// refuses to use it.
     ///
     /// # Errors
     /// The store cannot list its replicas, or an option is out of range.
@@ -78,7 +80,7 @@ impl Log {
         LogObserver(Arc::downgrade(&self.replicas))
     }
 
-    /// Opens a replica for the duty of `epoch`, and leads it if there is a `lead`.
+    /// Opens a replica for its duty in `epoch`. Starts to lead the replica if `lead` is given.
     async fn enter(&self, key: Key, epoch: LeaderEpoch, lead: Option<Lead>) -> Option<()> {
         let node = self.node.get()?;
         let replica = self.replicas.get_or_add(key);
@@ -96,7 +98,7 @@ impl Log {
         }
         let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
             if slot.is_none() || !replica.is_intact() {
-                // Only the repair learns whether the open files are the last copy.
+                // Keep deleted files open. They may be the partition's last copy, which only the repair can determine.
                 if slot.is_some() && node.replicas.has_lost_files(replica) {
                     return None;
                 }
@@ -106,13 +108,14 @@ impl Log {
                     .as_ref()
                     .is_err_and(|error| Condition::after(error) == Condition::Damaged)
                 {
-                    // Once a bad sector reads as zeroes, the loss looks like an interrupted write.
+                    // Mark the replica now. Once a bad sector reads as zeroes, the loss looks like an interrupted
+                    // write.
                     node.set_incomplete(key, true);
                 }
                 opened.map_err(|error| node.fail(replica, &error)).ok()?;
             }
             let storage = slot.as_mut()?;
-            // A later leader may have called before this node has heard of it.
+            // A later leader may have sent a piece before this node has learned of its election.
             let lead = storage.enter(epoch).then_some(lead)??;
             let mut core = Leader::new(lead.me(), epoch, storage, node.options.lag_limit);
             core.handle_view(supervisor::view_of(&node.partitions.assignments(), &lead)?);
@@ -131,7 +134,7 @@ impl Log {
 }
 
 impl Node {
-    /// Blocks.
+    /// Sets or clears the mark which says that a replica may have lost its last records. Blocks.
     fn set_incomplete(&self, key: Key, is_so: bool) {
         if let Some(dir) = self.replicas.store.dir()
             && let Err(error) = segments::set_incomplete(dir, key, is_so)
@@ -147,7 +150,7 @@ impl DataPlane for Log {
     async fn stored(&self) -> Option<Vec<(Key, Position)>> {
         let position = |replica: Arc<Replica>| {
             let summary = lock(&replica.state).summary;
-            // The store does not list a replica without records at the next start, so it is not listed at a stop.
+            // The store will not list an empty replica at the next start, so leave it out of the list at a stop too.
             let is_listed = summary.is_none_or(|summary| summary.last != Position::EMPTY);
             is_listed.then(|| {
                 (
@@ -204,7 +207,7 @@ impl DataPlane for Log {
         adoption::serve(&cluster.router(), node);
         holes::serve(&cluster.router(), node);
         overruled::serve(&cluster.router(), node);
-        // Last, because other nodes conclude from these methods that the ones above are served.
+        // Register these methods last. Other nodes take them as proof that the methods above are served too.
         serve::register(&cluster.router(), node);
         node.tasks.spawn(holes::run(Arc::clone(node)));
         node.tasks.spawn(supervisor::watch_assignments(Arc::clone(node)));
@@ -227,7 +230,7 @@ impl DataPlane for Log {
         let Some(replica) = self.replicas.get(release.replica().key()) else {
             return;
         };
-        // Appends in progress get their answers, unless a follower hangs. Later ones go to the next leader.
+        // Appends in progress get their answers, unless a follower hangs. Later appends go to the next leader.
         let status = lock(&replica.state).leading.as_mut().map(|leading| {
             leading.is_releasing = true;
             leading.status.subscribe()

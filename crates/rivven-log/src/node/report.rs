@@ -22,7 +22,7 @@ pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
     forecast: Forecast,
-    /// Replicas that were in sync, and the size of the others.
+    /// Replicas that were in sync at the last report. `unsynced_bytes` is the size of all other replicas.
     synced: BTreeSet<Key>,
     unsynced_bytes: u64,
 }
@@ -60,7 +60,8 @@ impl Report {
         self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
-            // A store can refuse a write without ever being measured as full. It has room once the warning ends.
+            // A store can refuse a write without ever being measured as full. So the end of the warning also ends the
+            // reports of refusals.
             if faults.warning.is_some() && warning.is_none() {
                 faults.end_refusals();
             }
@@ -79,7 +80,8 @@ impl Report {
         service.set_rows(store, topics.into_values().collect());
     }
 
-    /// Tells the forecast how much the replicas have grown that were missing or not in sync at the last report.
+    /// Excludes copied bytes from the forecast: the growth of the replicas that were missing or out of sync at the last
+    /// report.
     fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
         let replicas = node.replicas.assigned();
         let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {
@@ -103,7 +105,7 @@ impl Node {
     }
 }
 
-/// Replicas that grow only by appends.
+/// In-sync replicas of this node. They grow only by appends, never by refills.
 fn in_sync(node: &Node) -> Vec<Stored> {
     let map = node.partitions.assignments();
     let me = node.cluster.me().node;
@@ -126,7 +128,7 @@ fn in_sync(node: &Node) -> Vec<Stored> {
 struct Sums {
     topics: BTreeMap<String, TopicStatus>,
     sizes: Vec<TopicSize>,
-    /// Message about the first limit of retention that is ignored.
+    /// Message about the first retention setting that is invalid and therefore ignored.
     ignored: Option<String>,
 }
 

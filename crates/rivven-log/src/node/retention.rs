@@ -2,7 +2,8 @@
 
 use rivven_cluster::partition::Settings;
 
-/// Checked setting, and the unchecked one of release 0.1.2, which is a whole number of the smallest unit.
+/// Names of a retention setting: the validated setting, and the unvalidated setting of release 0.1.2. The old setting
+/// is a whole number of milliseconds or bytes.
 const TIME: (&str, &str) = ("retention-time", "x-retention-ms");
 const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
 
@@ -11,12 +12,14 @@ const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
 pub(super) struct Limits {
     pub(super) bytes: Option<u64>,
     pub(super) ms: Option<u64>,
-    /// Setting that applies but cannot be understood, with the one that replaces it. It keeps everything, as it always has.
+    /// Name of an old setting with an invalid value, and of the setting that replaces it. An invalid value keeps all
+    /// records, as in earlier releases.
     pub(super) ignored: Option<(&'static str, &'static str)>,
 }
 
 impl Limits {
-    /// The settings of the topic come before those of the cluster, and within each the checked ones.
+    /// Reads the limits. Topic settings take precedence over cluster settings. At each level, the validated setting
+    /// takes precedence over the old setting.
     pub(super) fn of(topic: &Settings, cluster: &Settings) -> Self {
         let mut ignored = None;
         let [ms, bytes] = [TIME, SIZE].map(|(checked, unchecked)| {

@@ -1,7 +1,7 @@
-//! Slow reading of all replicas, which finds damage while intact copies still exist.
+//! Scrub: reads all replicas slowly, to find damage while intact copies still exist.
 //!
-//! A pass goes round the replicas in the order of their keys. After a start it begins where the last one has stopped, so a
-//! node that restarts more often than a pass takes still reads everything.
+//! A pass reads the replicas in the order of their keys. After a restart, the first pass resumes where the interrupted
+//! pass stopped. So a node that restarts before each pass ends still reads all records.
 
 mod cursor;
 
@@ -15,10 +15,10 @@ use super::{
     state::{Key, Node, Replica, lock},
 };
 
-/// Bytes of one read. An append to the same replica waits for it.
+/// Bytes of one read. An append to the same replica has to wait for the read.
 const READ_BYTES: usize = 256 << 10;
 
-/// Number of upkeep intervals for which the first pass waits for the duty of the replica at which it resumes.
+/// Most upkeep intervals that the first pass waits until the replica at its cursor is assigned to this node.
 const RESUME_INTERVALS: u32 = 6;
 
 /// Runs until the node stops.
@@ -38,7 +38,8 @@ pub(super) async fn run(node: Arc<Node>) {
         if due.is_empty() || resume_at.is_some_and(is_missing) && waits.next().is_some() {
             continue;
         }
-        // The oldest segment is the one that gets removed by hand, and a pass can take hours.
+        // Check the start of every replica first. Files that are removed by hand are usually the oldest segments, and a
+        // whole pass can take hours.
         for replica in due.iter().filter_map(|key| node.replicas.get(*key)) {
             let start = {
                 let mut state = lock(&replica.state);
@@ -58,7 +59,7 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Replicas for the next pass, in order. A failed one is read once it is repaired.
+/// Replicas for the next pass, in order. A failed replica is skipped until it is repaired.
 fn due_replicas(node: &Node, interval: Duration) -> Vec<Key> {
     let mut due = node.replicas.assigned();
     due.retain(|replica| replica.is_intact());
@@ -70,7 +71,8 @@ fn due_replicas(node: &Node, interval: Duration) -> Vec<Key> {
     due.iter().map(|replica| replica.key).collect()
 }
 
-/// Offsets to read of these sorted replicas: all from the cursor on, and then all before it.
+/// Offset ranges to read from the sorted replicas in `due`. The plan begins at the cursor, and wraps around to end
+/// there.
 fn plan(due: &[Key], cursor: Option<Cursor>) -> Vec<(Key, Range<u64>)> {
     let mut parts: Vec<_> = due.iter().map(|key| (*key, 0..u64::MAX)).collect();
     if let Some(Cursor { key, offset }) = cursor {
@@ -83,7 +85,7 @@ fn plan(due: &[Key], cursor: Option<Cursor>) -> Vec<(Key, Range<u64>)> {
     parts
 }
 
-/// Reads those of `offsets` that a replica has now. [`Node::read`] mends or reports damage.
+/// Reads the records at `offsets` that the replica currently has. [`Node::read`] mends or reports damage.
 async fn scrub(
     node: &Arc<Node>,
     replica: &Arc<Replica>,
@@ -105,7 +107,8 @@ async fn scrub(
         let read = node.read(replica, offset, move |storage| storage.read(offset, READ_BYTES));
         let batches = match read.await? {
             Ok(batches) => batches,
-            // Any other error than damage has a range of one record, and would be repeated for each.
+            // Skip a damaged range and continue. Any other error ends the scrub of this replica, because it would
+            // repeat for every record.
             Err(hole)
                 if node
                     .inspect(replica, move |storage| storage.damage_at(offset))

@@ -1,4 +1,4 @@
-//! Periodic work: checkpoints, retention, the report, and the end of reported faults.
+//! Periodic upkeep of a store: saves checkpoints, applies retention, reports usage, and clears faults that have ended.
 
 use std::{
     sync::{Arc, Mutex},
@@ -21,36 +21,42 @@ use super::{
 };
 use crate::protocol::Expiry;
 
-/// Number of upkeep intervals for which a full disk is reported after its last refusal. Not every store tells its space.
+/// Number of upkeep intervals for which a full disk is reported after the last refused write. The report ends by age
+/// because some stores do not report their free space.
 const FULL_INTERVALS: u32 = 3;
 
 /// Number of replicas that are tidied at a time, so that their syncs overlap.
 const MAX_AT_ONCE: usize = 8;
 
-/// Most replicas that get a checkpoint in one upkeep, besides those that must make room. Each costs several syncs,
-/// and saves only the time to open it. Those that have waited longest go first.
+/// Most replicas that get a checkpoint in one upkeep, not counting replicas that must free space.
+///
+/// A checkpoint costs several syncs, and only shortens the next opening of its replica. The replicas that have waited
+/// longest go first.
 const MAX_CHECKPOINTS: usize = 128;
 
-/// Longest wait for a checkpoint under an age limit, since no record expires without one: so many upkeep intervals, or
-/// this share of the limit if that is more.
+/// Longest wait for a checkpoint under an age limit, in upkeep intervals. The wait is bounded because a record cannot
+/// expire until a checkpoint covers it.
 const MAX_WAIT_INTERVALS: u32 = 3;
+/// A replica may wait for its checkpoint for the age limit divided by this number, if that is longer than
+/// [`MAX_WAIT_INTERVALS`].
 const MAX_WAIT_SHARE: u64 = 10;
 
 /// Number of times within `producer_expiry` that a replica looks for expired producers: hourly by default.
 const REVIEWS_PER_EXPIRY: u64 = 48;
 
-/// Most replicas that do so in one upkeep, because each may need a checkpoint.
+/// Most replicas that look for expired producers in one upkeep. Each of them may need a checkpoint.
 const MAX_PRODUCER_REVIEWS: usize = 1_024;
 
 /// Interval at which the feature level is checked until it is finalised.
 const LEVEL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Check of the whole store. It runs to its end, and only once at a time, because on a hung disk it keeps a thread.
+/// Background check of the whole store. A check is never cancelled, and at most one runs at a time, because each check
+/// occupies a thread while the disk hangs.
 #[derive(Default)]
 struct Review(Option<JoinHandle<Option<()>>>);
 
 impl Review {
-    /// Starts `check` unless the last one still runs, and waits for it up to the stall limit.
+    /// Starts `check` and waits for it, up to the stall limit. Does nothing if the previous check still runs.
     async fn run(&mut self, node: &Node, check: impl Future<Output = ()> + Send + 'static) {
         if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
             let running = self.0.insert(node.tasks.spawn(check));
@@ -106,7 +112,8 @@ fn review_faults(node: &Node) {
 
 async fn tidy_all(node: &Arc<Node>) {
     let mut replicas = node.replicas.assigned();
-    // A checkpoint needs the directory, and retention could remove a part of the last copy.
+    // Skip replicas whose files are lost. A checkpoint needs their directory, and retention could remove a part of the
+    // last copy.
     replicas.retain(|replica| !lock(&node.faults).lost_files.contains_key(&replica.key));
     if replicas.is_empty() {
         return;
@@ -130,7 +137,7 @@ async fn tidy_all(node: &Arc<Node>) {
         if !is_due(node, &replica, limits, &mut checkpoints) && producers_from_ms.is_none() {
             continue;
         }
-        // A replica whose disk hangs must not end the retention of the others.
+        // The timeout keeps a replica whose disk hangs from blocking the retention of other replicas.
         running.push(timeout(
             node.options.stall_limit,
             tidy(node, replica, limits, now_ms, producers_from_ms),
@@ -142,7 +149,8 @@ async fn tidy_all(node: &Arc<Node>) {
     while running.next().await.is_some() {}
 }
 
-/// Returns the time before which the producers of a replica expire, if it needs and gets one of the `reviews`.
+/// Starts a review of a replica's producers, if one is due and the budget `reviews` allows it. Returns the time before
+/// which producers expire.
 fn begin_producer_review(
     node: &Node,
     replica: &Replica,
@@ -163,8 +171,8 @@ fn begin_producer_review(
     Some(keep_from_ms)
 }
 
-/// Tells the followers of a replica what is committed. Returns whether it gets one of the `checkpoints`, or may have
-/// records to remove.
+/// Returns whether a replica should be tidied now: it may have records to remove, or it gets a checkpoint from the
+/// budget `checkpoints`. Also announces the watermark to the replica's followers.
 fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints: &mut impl Iterator) -> bool {
     let is_nearly_full = lock(&node.faults).warning.is_some();
     let mut state = lock(&replica.state);
@@ -220,7 +228,8 @@ async fn tidy(
         .map_or(0, |(now_ms, ms)| now_ms.saturating_sub(ms));
     let work = move |node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot| {
         let storage = slot.as_mut().filter(|_| replica.is_intact())?;
-        // Read again while the storage is locked: after an unclean election, the earlier one could be too high.
+        // Read the watermark again while the storage is locked. After an unclean election, a value that was read
+        // earlier could be too high.
         if let Some(leading) = &lock(&replica.state).leading {
             storage.committed(leading.core.watermark().offset);
         }

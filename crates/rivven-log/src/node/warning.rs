@@ -7,11 +7,12 @@ use tokio::time::Instant;
 
 use super::{capacity::Capacity, service::Advice};
 
-/// Time until the store is full, from which on it warns.
+/// The forecast warns if the store will be full within this time.
 const HORIZON: Duration = Duration::from_secs(3_600);
 
-/// Number of upkeeps over which growth is measured, and the fewest of them that tell a rate.
+/// Most upkeeps over which growth is measured.
 const MAX_SAMPLES: usize = 60;
+/// Fewest upkeeps from which a growth rate is computed.
 const MIN_SAMPLES: usize = 4;
 
 /// Number of topics that a message names.
@@ -26,11 +27,11 @@ pub(super) struct TopicSize {
     pub(super) name: String,
     pub(super) bytes: u64,
     pub(super) replicas: u64,
-    /// Its `retention-size`.
+    /// The topic's `retention-size`.
     pub(super) limit: Option<u64>,
 }
 
-/// Room of a store at its last upkeeps, oldest first.
+/// Free capacity of a store at its last upkeeps, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Forecast(VecDeque<Sample>);
 
@@ -41,17 +42,18 @@ struct Sample {
 }
 
 impl Forecast {
-    /// Takes `bytes` that moves and refills have brought since the last upkeep out of the growth. They do not go on.
+    /// Excludes `bytes` from the measured growth. Moves and refills have copied these bytes since the last upkeep, and
+    /// such growth does not continue.
     pub(super) fn discount_copies(&mut self, bytes: u64) {
         for sample in &mut self.0 {
             sample.room = sample.room.saturating_sub(bytes);
         }
     }
 
-    /// Takes the figures of an upkeep. Returns advice if the store is nearly full, or will be full soon.
+    /// Records the figures of an upkeep. Returns advice if the store is nearly full, or will be full soon.
     ///
-    /// Growth counts only from a quarter of the capacity on, since every new store grows fast. It does not count if the
-    /// largest topic already has the limit that the message would advise.
+    /// Growth is ignored while the store uses less than a quarter of its capacity, because every new store grows fast.
+    /// Growth is also ignored if the largest topic already has the limit that the message would advise.
     pub(super) fn warn(
         &mut self,
         now: Instant,
@@ -83,7 +85,8 @@ impl Forecast {
         Some(advice)
     }
 
-    /// Time until the store is full, by the slower of its growth over all samples and over the last ones.
+    /// Time until the store is full. Uses the slower of two growth rates: over all samples, and over the most recent
+    /// samples.
     fn time_left(&self) -> Option<Duration> {
         let last = self.0.back()?;
         let recent = self.0.get(self.0.len().checked_sub(MIN_SAMPLES)? + 1)?;
@@ -96,10 +99,11 @@ impl Forecast {
     }
 }
 
-/// `retention-size` for the largest topic with which the store takes two thirds of its capacity. A replica may exceed it
-/// by a quarter, and that is still not nearly full.
+/// `retention-size` for the largest topic that would shrink the store to two thirds of its capacity. A replica may
+/// exceed its limit by a quarter, and even then the store is not nearly full.
 ///
-/// Halves the topic if the others alone take more. `None` if other files leave no capacity.
+/// If the other topics alone exceed the two thirds, the limit halves the largest topic. Returns `None` if other files
+/// on the volume leave no capacity.
 fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
     let target = capacity.comfortable_bytes() / 3 * 2;
     let others = capacity.used.saturating_sub(largest.bytes);
@@ -139,7 +143,7 @@ fn name_largest(topics: &[TopicSize]) -> String {
     }
 }
 
-/// `retention` is the largest topic, with the `retention-size` that makes room.
+/// Advice on how to free space. `retention` is the largest topic, with the `retention-size` to advise for it.
 fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
     let mut advice = match capacity.bytes() < capacity.limit {
         true => Advice::new(
@@ -163,7 +167,7 @@ fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
     advice
 }
 
-/// Rounds down to a unit that leaves at least two digits.
+/// Formats a size, rounded down, in the largest unit that leaves at least two digits.
 fn size(bytes: u64) -> String {
     let units = [("GiB", 30), ("MiB", 20)];
     let mut fitting = units.into_iter().filter(|(_, bits)| bytes >> bits >= 10);

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 /// Offsets of a log, and the first offset of each leader epoch in it.
 ///
-/// Only one leader writes in an epoch, and never changes what it has written. So two logs that have the same position
-/// are equal up to it.
+/// Only one leader writes in an epoch, and it never changes what it has written. So two logs that contain the same
+/// position (epoch and offset) are equal up to that position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Epochs {
     start: u64,
     end: u64,
-    /// Epochs with their first offsets; both rise. Includes the epoch of the record before `start`.
+    /// Each epoch with its first offset, in ascending order of both. Includes the epoch of the record before `start`.
     firsts: Vec<(LeaderEpoch, u64)>,
 }
 
@@ -34,8 +34,10 @@ impl Epochs {
         self.end = end;
     }
 
-    /// Adds unreadable records up to the offset of `next`, where a record of its epoch follows. They get the epochs that
-    /// `former` has for them, and otherwise that of the record before.
+    /// Extends the log over unreadable records, up to the readable record at `next`.
+    ///
+    /// Each unreadable record gets the epoch that `former` has for its offset. If `former` has no fitting epoch, the
+    /// record gets the epoch of the record before it.
     pub(crate) fn bridge(&mut self, next: Position, former: &Self) {
         while self.end < next.offset {
             let before = self.firsts.last().map(|(epoch, _)| *epoch);
@@ -84,10 +86,10 @@ impl Epochs {
             .then_some(Position::new(epoch, offset))
     }
 
-    /// Last position of this log that can also be in a log with the position `other` (KIP-101). `None` if it is before
-    /// the start.
+    /// Last position that this log can share with a log that contains the position `other` (KIP-101). Returns `None` if
+    /// the result lies before the start of this log.
     ///
-    /// Two replicas that answer each other with this position descend to the point where their logs diverge.
+    /// Two replicas find the point where their logs diverge by answering each other with this position.
     pub(crate) fn last_shared(&self, other: Position) -> Option<Position> {
         let later = self.firsts.iter().find(|(epoch, _)| *epoch > other.epoch);
         let end = later.map_or(self.end, |(_, first)| *first);
@@ -96,15 +98,15 @@ impl Epochs {
             .filter(|shared| shared.offset == 0 || shared.epoch.0 != 0 || *shared == other)
     }
 
-    /// Start of the log if the records below `deleted` are gone. Later leaders may have given their offsets to other
-    /// records, which stay.
+    /// Start of the log once the records below `deleted` are removed. A later leader may have reused their offsets, so
+    /// records of later epochs are kept.
     pub(crate) fn start_after(&self, deleted: Position) -> u64 {
         let later = self.firsts.iter().find(|(epoch, _)| *epoch > deleted.epoch);
         let end = later.map_or(self.end, |(_, first)| *first);
         self.start.max(end.min(deleted.offset))
     }
 
-    /// Whether the value could be the result of the methods above. A decoded one may not.
+    /// Whether the invariants of the type hold. A value that was decoded from damaged bytes may violate them.
     pub(crate) fn is_valid(&self) -> bool {
         let rises = self
             .firsts

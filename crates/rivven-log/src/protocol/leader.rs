@@ -19,7 +19,7 @@ use super::{
 pub(crate) struct Leader {
     me: Start,
     epoch: LeaderEpoch,
-    /// End of the log at the election. An earlier leader may have committed all records below it.
+    /// End of the log when this leader was elected. An earlier leader may have committed any record below this offset.
     epoch_start: u64,
     epochs: Epochs,
     synced: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Leader {
     lag_limit: Duration,
 }
 
-/// Partition as the cluster records it.
+/// State of the partition in the cluster's partition map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct View {
@@ -45,11 +45,12 @@ pub(crate) struct View {
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Watermark {
     pub(crate) offset: u64,
-    /// Whether it is at least that of every earlier leader. Until then it does not tell where the log ends.
+    /// Whether `offset` has reached the watermark of every earlier leader. Until then, committed records may lie above
+    /// it.
     pub(crate) is_current: bool,
 }
 
-/// Piece whose batches the driver has to fetch.
+/// Order to send a piece to a follower. The driver still has to read the batches of the piece.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Order {
     epoch: LeaderEpoch,
@@ -57,8 +58,8 @@ pub(crate) struct Order {
     watermark: u64,
     /// Position that the piece continues; `None` for [`Storage::beginning`].
     pub(crate) after: Option<Position>,
-    /// Version of the partition that the follower must know before it answers, unless it is in sync. With an older
-    /// one, it could still delete its replica because of an earlier move.
+    /// Version of the partition that the follower must know before it answers; `None` for an in-sync follower. A
+    /// follower with an older version could still delete its replica because of an earlier move.
     pub(crate) version: Option<PartitionEpoch>,
 }
 
@@ -74,7 +75,7 @@ impl Order {
 }
 
 impl Leader {
-    /// Begins to lead `storage`, all of which is synced.
+    /// Begins to lead the replica in `storage`, which must be fully synced.
     pub(crate) fn new(me: Start, epoch: LeaderEpoch, storage: &Storage, lag_limit: Duration) -> Self {
         let end = storage.epochs().end();
         Self {
@@ -117,7 +118,7 @@ impl Leader {
         self.epochs.extend(self.epoch, end);
     }
 
-    /// Takes note of [`Storage::adopt`] or [`Storage::restore`].
+    /// Updates the leader after [`Storage::adopt`] or [`Storage::restore`] has extended the log.
     pub(crate) fn handle_adopted(&mut self, storage: &Storage) {
         if storage.epochs().end() > self.epochs.end() {
             self.epochs = storage.epochs().clone();
@@ -177,7 +178,8 @@ impl Leader {
         }
     }
 
-    /// Tells followers the watermark even if no batch follows. They need it for retention, and as the next leader.
+    /// Schedules a probe for each idle follower that does not know the latest watermark. Followers need the watermark
+    /// for retention, and in case they become the leader.
     pub(crate) fn announce_watermark(&mut self) {
         let end = self.epochs.end();
         let watermark = self.watermark.offset;
@@ -191,13 +193,15 @@ impl Leader {
         }
     }
 
-    /// Changes the time that followers get, from their next period on.
+    /// Changes the lag limit. It applies to each follower from the start of its next lag period.
     pub(crate) const fn set_lag_limit(&mut self, lag_limit: Duration) {
         self.lag_limit = lag_limit;
     }
 
-    /// Applies the time and the replicas that are or may be in sync. Commits what all of these have if `may_commit`,
-    /// which says that they are enough and that this process leads.
+    /// Updates the timers and the standing of each follower, and raises the watermark.
+    ///
+    /// `in_sync` lists the replicas that are or may be in sync. Records that all of them have synced are committed if
+    /// `may_commit` is set. The caller sets it if there are enough such replicas and this process still leads.
     pub(crate) fn advance(&mut self, now: Instant, in_sync: &[Start], may_commit: bool) {
         for (start, follower) in &mut self.followers {
             if in_sync.contains(start) {
@@ -224,7 +228,8 @@ impl Leader {
         Some(*start)
     }
 
-    /// Begins the piece for a queued follower, and tells whether it has batches. `serial` must rise with each call.
+    /// Orders the next piece for a queued follower. Also returns whether the piece has batches. `serial` must rise with
+    /// each call.
     pub(crate) fn order(&mut self, to: Start, serial: u64) -> Option<(Order, bool)> {
         let follower = self.followers.get_mut(&to).filter(|of| of.link == Link::Queued)?;
         let end = self.epochs.end();
@@ -254,8 +259,8 @@ impl Leader {
         Some((order, has_batches))
     }
 
-    /// Lets the next piece for a follower in sync begin at `end`, where the one that was just ordered ends, without
-    /// waiting for the answer. Followers of release 0.1.2 would refuse it.
+    /// Pipelines replication to an in-sync follower: the next piece may begin at `end`, before the piece that was just
+    /// ordered is answered. `end` is the end of the ordered piece. Followers of release 0.1.2 would refuse such pieces.
     pub(crate) fn stream(&mut self, to: Start, end: u64) {
         if let Some(follower) = self.followers.get_mut(&to)
             && let (Link::Sent(sent), Standing::InSync) = (follower.link, follower.standing)
@@ -275,10 +280,13 @@ impl Leader {
         self.epochs.position_at(offset)
     }
 
-    /// Followers to report as in sync, if they differ from the recorded ones. `are_too_few` admits evicted ones early.
+    /// Followers to report as in sync, or `None` if the recorded set is correct. If `are_too_few` is set, an evicted
+    /// follower that has caught up is admitted before its hold time ends.
     ///
-    /// The report must count for [`Self::advance`] before any other input, or the watermark could pass a new member.
+    /// The caller must pass the reported set to [`Self::advance`] before any other input. Otherwise the watermark could
+    /// rise above the end of a newly admitted follower.
     pub(crate) fn wanted_in_sync(&self, are_too_few: bool) -> Option<Vec<Start>> {
+        // A new member must have every record that this leader or an earlier leader may have committed.
         let needed = self.watermark.offset.max(self.epoch_start);
         let is_wanted = |follower: &Progress| match follower.standing {
             Standing::InSync => !follower.is_lagging(),
@@ -331,7 +339,8 @@ impl Leader {
         followers.find_map(|(start, follower)| follower.is_full.then_some(start.node))
     }
 
-    /// Number of records that the slowest follower lacks; all of them if it has not answered yet.
+    /// Number of records that the slowest follower lacks. A follower that has not answered yet counts as lacking all
+    /// records.
     pub(crate) fn lag(&self) -> u64 {
         let reached = |follower: &Progress| follower.matched.unwrap_or(self.epochs.start());
         let slowest = self.followers.values().map(reached).min();
@@ -353,7 +362,7 @@ impl Leader {
 
 #[cfg(test)]
 impl Leader {
-    /// Replaces the clock for the model checker: `late` has exceeded the lag limit, and no other timer has begun.
+    /// Sets the timers for the model checker: the follower `late` has exceeded the lag limit, and no other timer runs.
     pub(super) fn set_timers(&mut self, now: Instant, late: Option<Start>) {
         for (start, follower) in &mut self.followers {
             follower.set_timers(now, (late == Some(*start)).then(|| self.epochs.end()));

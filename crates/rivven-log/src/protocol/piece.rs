@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{epochs::Epochs, producers::Producers};
 use crate::Batch;
 
-/// Part of a leader's log.
+/// Replication message from a leader to a follower, with a part of the leader's log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) struct Piece {
@@ -21,9 +21,11 @@ pub(crate) struct Piece {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq, Hash))]
 pub(crate) enum Content {
-    /// Batches that follow a position. Without batches it is a probe: it asks whether the follower has the position.
+    /// Batches that follow the position `after`. A piece without batches is a probe, which asks whether the follower
+    /// has that position.
     Batches { after: Position, batches: Vec<Batch> },
-    /// Start of the leader's log, for a follower that has nothing in common with the rest.
+    /// Start of the leader's log. A follower that shares no position with the leader clears its log and continues
+    /// there.
     Restart(Index),
 }
 
@@ -43,9 +45,10 @@ impl Content {
 pub(crate) enum Answer {
     /// The follower has synced the leader's log up to this offset.
     Matched(u64),
-    /// The follower lacks the position. Contains the last one that it may share with the leader, if there is one.
+    /// The follower lacks the position of the piece. Contains the last position that it may share with the leader, if
+    /// any.
     Mismatch(Option<Position>),
-    /// The follower has not taken the piece: it is closed or busy, or knows a later piece or leader.
+    /// The follower has not stored the piece. Its replica is closed or busy, or it has seen a later piece or leader.
     Refused,
     /// The follower has no space for the piece.
     Full,

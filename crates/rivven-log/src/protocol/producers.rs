@@ -1,10 +1,13 @@
-//! [`Producers`]: the last batches of each producer, by which a leader recognises repeated ones.
+//! [`Producers`]: the last batches of each producer, which let a leader recognise repeated batches.
 //!
-//! A forgotten producer is told so at any batch but its first, which looks like that of a new producer. Two rules keep
-//! that batch from being in a log twice:
+//! A partition forgets producers that expire or exceed its limit. The next batch of a forgotten producer is refused as
+//! out of sequence. The exception is a producer's first batch, which looks like the batch of a new producer. Two rules
+//! keep a first batch from being stored twice:
 //!
-//! - A client says when it repeats a first batch, and is refused if a producer may have been forgotten meanwhile.
-//! - A producer other than a handle may not say so. It does not expire while the log has one of its records.
+//! - A client marks a first batch that it repeats. The leader refuses it if a producer may have been forgotten since
+//!   the first attempt.
+//! - Producers other than client handles might not mark their repeats. Such a producer does not expire while the log
+//!   has one of its records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +18,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Sequence, batch::is_handle_id};
 
-/// Number of producers that a partition remembers. Beyond it, the one that has been silent longest is forgotten.
+/// Most producers that a partition remembers. At this limit, a new producer evicts the producer that has been silent
+/// longest.
 pub(crate) const MAX_PRODUCERS: usize = 4_096;
 
 /// Number of batches that a producer may have unanswered.
@@ -24,19 +28,20 @@ const MAX_UNANSWERED: usize = 5;
 /// Default time after which a silent producer is forgotten: twice the longest timeout of a client.
 pub(crate) const PRODUCER_EXPIRY: Duration = Duration::from_secs(2 * 86_400);
 
-/// Difference between the clocks of two leaders that is allowed for.
+/// Largest tolerated difference between the clocks of two leaders.
 const CLOCK_MARGIN_MS: u64 = 2_000;
 
-/// Time of a producer that came without one. The next [`Producers::expire`] dates it.
+/// Placeholder time of a producer that was decoded without a time. The next [`Producers::expire`] sets the current
+/// time.
 const UNDATED: u64 = u64::MAX;
 
-/// Producers of a log. Every replica derives them from its batches. Their encoding lacks the [`ProducerTimes`].
+/// Producers of a log, which every replica derives from its batches. The [`ProducerTimes`] are encoded separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<u64, Producer>")]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Producers {
     by_id: BTreeMap<u64, Producer>,
-    /// [`Producer::end`] and id of each, so the first has been silent longest.
+    /// [`Producer::end`] and id of each producer. The first entry is the producer that has been silent longest.
     by_end: BTreeSet<(u64, u64)>,
     /// Latest time at which a forgotten producer may have appended.
     forgotten_ms: Option<u64>,
@@ -55,7 +60,7 @@ struct Producer {
     time_ms: u64,
 }
 
-/// End of a checkpoint, which releases up to 0.1.3 neither write nor read.
+/// Times of the producers, stored at the end of a checkpoint. Releases up to 0.1.3 neither write nor read them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ProducerTimes {
     forgotten_ms: Option<u64>,
@@ -63,7 +68,7 @@ pub(super) struct ProducerTimes {
     times_ms: Vec<u64>,
 }
 
-/// Bounds of the times of all producers, which tell without a search that none has expired.
+/// Oldest and newest time among all producers. They show without a search that no producer has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct TimeBounds {
@@ -71,12 +76,12 @@ pub(crate) struct TimeBounds {
     pub(crate) newest: u64,
 }
 
-/// Times of the cluster by which producers expire.
+/// Cluster times that decide which producers expire.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expiry {
     /// Time that a new batch would get.
     pub(crate) now_ms: u64,
-    /// A producer may go if its last batch has a lower time.
+    /// A producer may expire if its last batch is older than this time.
     pub(crate) keep_from_ms: u64,
 }
 
@@ -88,7 +93,7 @@ struct Stored {
     offset: u64,
 }
 
-/// Relation of a batch to the earlier ones of its producer.
+/// Relation of a batch to the earlier batches of its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchOrder {
     Next,
@@ -132,10 +137,11 @@ impl Producers {
         let count = self.by_id.len();
         let mut has_dated = false;
         self.by_id.retain(|id, producer| {
-            // A time in the future is unknown, or that of a wrong clock.
+            // A time in the future is either the placeholder `UNDATED`, or comes from a wrong clock.
             has_dated |= producer.time_ms > now_ms;
             producer.time_ms = producer.time_ms.min(now_ms);
-            // After a truncation of all recent batches, the place of the earlier ones is unknown.
+            // If a truncation has removed all recent batches, the offsets of the producer's earlier batches are
+            // unknown.
             let may_have_records = producer.recent.is_empty() || producer.end() > start;
             let stays = producer.time_ms >= keep_from_ms || may_have_records && !is_handle_id(*id);
             if !stays {
@@ -164,7 +170,7 @@ impl Producers {
 
     /// Forgets the batches from `offset` on, so that their producers can send them again.
     ///
-    /// Batches before the recent ones need [`Self::rewind`].
+    /// Covers only the recent batches of each producer. Call [`Self::rewind`] for older truncated batches.
     pub(crate) fn truncate(&mut self, offset: u64) {
         for (_, id) in self.by_end.split_off(&(offset.saturating_add(1), 0)) {
             let Some(mut producer) = self.by_id.remove(&id) else {
@@ -180,7 +186,7 @@ impl Producers {
         }
     }
 
-    /// Lets a producer send a truncated batch again, and those after it.
+    /// Lowers a producer's next expected number, so that it can resend a truncated batch and all later batches.
     pub(crate) fn rewind(&mut self, sequence: Sequence) {
         if let Some(producer) = self.by_id.get_mut(&sequence.producer) {
             producer.next = producer.next.min(sequence.number);
@@ -198,10 +204,10 @@ impl Producers {
         }
     }
 
-    /// Whether a producer is unknown although it may have appended within `age_ms` before `now_ms`.
+    /// Whether the producer `id` is unknown, but may have appended within the last `age_ms` and been forgotten since.
     pub(crate) fn may_have_forgotten(&self, id: u64, age_ms: u64, now_ms: u64) -> bool {
         let sent_ms = now_ms.saturating_sub(age_ms.saturating_add(CLOCK_MARGIN_MS));
-        // A replica that was filled from another does not know what that had forgotten.
+        // A refilled replica does not know which producers its source had forgotten, so the age alone must suffice.
         let is_expired = Duration::from_millis(age_ms) >= PRODUCER_EXPIRY;
         !self.by_id.contains_key(&id) && (is_expired || self.forgotten_ms >= Some(sent_ms))
     }
@@ -217,7 +223,7 @@ impl Producers {
         }
     }
 
-    /// Whether the limits are kept. A decoded value may exceed them.
+    /// Whether the numbers of producers and recent batches are within their limits. A decoded value may exceed them.
     pub(crate) fn is_valid(&self) -> bool {
         let is_short = |producer: &Producer| producer.recent.len() <= MAX_UNANSWERED;
         self.by_id.len() <= MAX_PRODUCERS && self.by_id.values().all(is_short)
@@ -239,7 +245,7 @@ impl TimeBounds {
 }
 
 impl Producer {
-    /// Offset after the last batch; 0 if that is unknown.
+    /// Offset after the producer's last batch, or 0 if no batch is remembered.
     fn end(&self) -> u64 {
         let last = self.recent.last();
         last.map_or(0, |batch| batch.offset.saturating_add(batch.count.into()))

@@ -1,17 +1,26 @@
-//! [`Progress`]: the state of one follower at its leader.
+//! [`Progress`]: the leader's view of one follower.
+//!
+//! The leader evicts a follower from the in-sync set if the follower *lags*. A follower that is behind gets a *target*:
+//! the current end of the leader's log. It lags if it does not reach the target within the lag limit.
+//!
+//! An evicted follower is *held* out of the set for one lag limit. The hold doubles with each repeated eviction,
+//! because a slow follower delays every append while the leader waits for it.
 
 use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-/// Number of periods into which the lag limit is divided. Each begins when the end of the last one is noticed, so the
-/// time for which a leader is suspended counts as one period, and does not evict its followers (KIP-501).
+/// Number of periods into which the lag limit is divided.
+///
+/// A period begins only when the leader notices the end of the previous period. So a suspension of the leader counts as
+/// one period, however long it is, and does not evict the followers (KIP-501).
 const LAG_PERIODS: u32 = 4;
 
-/// Pause after a first piece that has failed. It doubles with each further one.
+/// Pause after the first failed piece. The pause doubles with each further failure.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Most lag limits for which a follower is kept out. The time doubles with each eviction that follows another soon.
+/// Longest time for which an evicted follower is held out, in lag limits. The hold time doubles with each eviction that
+/// soon follows another.
 const MAX_HOLD: u32 = 32;
 
 /// Most pieces that are streamed to a follower before the first is answered.
@@ -24,18 +33,19 @@ pub(super) struct Progress {
     pub(super) matched: Option<u64>,
     pub(super) next: Next,
     pub(super) link: Link,
-    /// Unanswered pieces that the next one does not wait for.
+    /// Pieces that were sent and are not answered yet. The leader sends the next piece without waiting for them.
     pub(super) streamed: VecDeque<Sent>,
     pub(super) standing: Standing,
     /// Watermark that the follower knows.
     pub(super) told: u64,
-    /// Whether `matched` dates from before the last eviction or failed piece, and so admits nobody.
+    /// Whether `matched` dates from before the last eviction or failed piece. A stale value cannot admit the follower
+    /// to the in-sync set.
     pub(super) is_stale: bool,
-    /// Whether it had no space for the last batches that it got.
+    /// Whether the follower had no disk space for the last batches that it received.
     pub(super) is_full: bool,
     lag: Option<Lag>,
     pause: Duration,
-    /// Time of the last eviction, and the number of lag limits for which it has kept the follower out.
+    /// Time of the last eviction, and the hold time of that eviction in lag limits.
     evicted: Option<(Instant, u32)>,
 }
 
@@ -45,7 +55,7 @@ pub(super) struct Progress {
 pub(super) enum Next {
     /// Probe at this offset, or at the end of the log if that is lower.
     Probe(u64),
-    /// Batches from this offset on, once there are any.
+    /// Batches from this offset on, as soon as the log has any.
     Batches(u64),
     Restart,
 }
@@ -60,14 +70,14 @@ impl Next {
 pub(super) enum Link {
     Idle,
     Queued,
-    /// The next piece depends on the answer to this one.
+    /// A piece is in flight, and the leader needs its answer to choose the next piece.
     Sent(Sent),
     Paused {
         until: Instant,
     },
 }
 
-/// Piece that was sent when the log had this end and this watermark.
+/// Unanswered piece, with the end of the log and the watermark at the time when it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 pub(super) struct Sent {
@@ -85,7 +95,7 @@ pub(super) enum Standing {
         until: Instant,
     },
     Late,
-    /// Nearly caught up. The watermark waits for it, or it would never reach one that moves.
+    /// Nearly caught up. The watermark waits for this follower, which could otherwise never reach a rising watermark.
     Joining,
     InSync,
 }
@@ -144,7 +154,7 @@ impl Progress {
         }
     }
 
-    /// Keeps the follower out for a while, so that a slow one rarely holds up appends.
+    /// Holds the follower out of the in-sync set for a while, so that a slow follower rarely delays appends.
     pub(super) fn evict(&mut self, now: Instant, lag_limit: Duration) {
         let recent = self
             .evicted
@@ -157,7 +167,8 @@ impl Progress {
         (self.lag, self.is_stale, self.next) = (None, true, Next::PROBE_END);
     }
 
-    /// Whether a piece can be sent now, for a log that ends at `end`. Only batches follow unanswered ones.
+    /// Whether a piece can be sent now, for a log that ends at `end`. Batches may follow unanswered pieces, but a probe
+    /// or a restart waits for all answers.
     pub(super) fn is_due(&self, end: u64) -> bool {
         let has_room = match self.next {
             Next::Batches(offset) => offset != end && self.streamed.len() < MAX_STREAMED,
@@ -166,7 +177,7 @@ impl Progress {
         self.link == Link::Idle && has_room
     }
 
-    /// Takes the piece `serial` out of the unanswered ones, and tells whether it was streamed.
+    /// Removes the piece `serial` from the unanswered pieces. Returns it, and whether it was streamed.
     pub(super) fn take(&mut self, serial: u64) -> Option<(Sent, bool)> {
         match self.link {
             Link::Sent(sent) if sent.serial == serial => Some((sent, false)),
@@ -181,7 +192,8 @@ impl Progress {
         (self.next, self.link, self.pause) = (next, Link::Idle, MIN_PAUSE);
     }
 
-    /// Handles a piece that was refused or lost. A probe follows, because the follower may have stored it.
+    /// Handles a piece that was refused or lost. The next piece is a probe, because the follower may have stored the
+    /// lost piece.
     pub(super) fn failed(&mut self, now: Instant, lag_limit: Duration) {
         let longest = if self.is_awaited() {
             lag_limit / LAG_PERIODS
@@ -222,7 +234,7 @@ impl Progress {
 
 #[cfg(test)]
 impl Progress {
-    /// Forgets all timers. With `missed`, the time to reach that offset is over.
+    /// Resets all timers. If `missed` is given, the follower has failed to reach that offset within the lag limit.
     pub(super) fn set_timers(&mut self, now: Instant, missed: Option<u64>) {
         self.pause = MIN_PAUSE;
         self.evicted = None;

@@ -24,7 +24,7 @@ const CHECKPOINT_VERSION: u8 = 1;
 /// Bytes that are read at a time when a replica is opened.
 const REPLAY_BYTES: usize = 1 << 20;
 
-/// Open replica. Its methods block, and after an error other than a full disk it must be opened again.
+/// Open replica. Its methods block. After any error other than a full disk, the replica must be opened again.
 pub(crate) struct Storage {
     log: Box<dyn StoredLog>,
     index: Index,
@@ -32,12 +32,12 @@ pub(crate) struct Storage {
     watermark: u64,
     /// End of the log and watermark in the checkpoint. The log is never shorter than its checkpoint says.
     saved: (u64, u64),
-    /// Whether producers have expired or got their times since the checkpoint.
+    /// Whether producers have expired, or have been given a time, since the last checkpoint.
     has_unsaved_expiry: bool,
     /// Highest known leader epoch, and the serial of its last piece.
     ///
-    /// Need not be stored: pieces name the start of their follower, and a leader that knows a start also knows all
-    /// elections before it.
+    /// The fence need not be durable. Each piece names the process start of its follower, and a leader that knows this
+    /// start also knows all elections before it.
     fence: (LeaderEpoch, u64),
     /// Whether other replicas are synced together with the next appends.
     pub(crate) is_shared: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Storage {
     pub(crate) is_nearly_full: bool,
 }
 
-/// Index of the beginning of a log, so that only the rest is read when it is opened.
+/// Saved index of a log up to some offset. Opening the log reads only the batches after that offset.
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
     index: Index,
@@ -62,7 +62,7 @@ pub(crate) struct Proposal {
     pub(crate) sequence: Sequence,
     pub(crate) count: u32,
     pub(crate) body: Bytes,
-    /// Longest time since an earlier attempt that may have stored the records.
+    /// Upper bound on the time since an earlier attempt that may have stored the records.
     pub(crate) repeat_age_ms: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ pub(crate) enum Accepted {
     Forgotten,
 }
 
-/// State of a replica, for those that cannot wait for its disk.
+/// Copy of a replica's key figures, for callers that must not wait for its disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Summary {
     pub(crate) start: u64,
@@ -89,18 +89,18 @@ pub(crate) struct Summary {
     pub(crate) committed: Position,
     pub(crate) bytes: u64,
     pub(crate) saved: (u64, u64),
-    /// `None` without producers.
+    /// Oldest and newest time among the producers, or `None` if there are no producers.
     pub(crate) producer_times_ms: Option<TimeBounds>,
 }
 
 impl Storage {
-    /// Reads the checkpoint of `log`, and the batches after it: all of them if the checkpoint is damaged.
+    /// Reads the checkpoint of `log`, and the batches after it. Reads all batches if the checkpoint is damaged.
     pub(crate) fn open(log: Box<dyn StoredLog>) -> io::Result<Self> {
         Self::open_with(log, None)
     }
 
-    /// Gives a salvaged log a checkpoint, so that it can be opened although holes lie between its epochs. `former` is
-    /// the checkpoint that it had, or empty.
+    /// Writes a checkpoint for a salvaged log. Without it, a log cannot be opened if a hole hides the start of an
+    /// epoch. `former` is the checkpoint from before the salvage, or empty.
     pub(crate) fn salvage(log: Box<dyn StoredLog>, former: &[u8]) -> io::Result<()> {
         let former = Checkpoint::decode(former).unwrap_or_default().index.epochs;
         let mut storage = Self::open_with(log, Some(&former))?;
@@ -127,6 +127,7 @@ impl Storage {
         while index.epochs.end() < offsets.end {
             let batches = match log.read(index.epochs.end(), REPLAY_BYTES) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    // The epochs in a hole are known only if both of its sides have the same epoch, or from a salvage.
                     let last = index.epochs.last();
                     let is_known = |next: &Position| next.epoch == last.epoch || former.is_some();
                     let next = end_of_hole(&*log, last.offset).filter(is_known).ok_or(error)?;
@@ -163,7 +164,8 @@ impl Storage {
         Ok(storage)
     }
 
-    /// Forgets the batches of a failed write, instead of opening the replica again. Returns whether it can be read then.
+    /// Removes the batches of a failed write from the index, without reopening the replica. Returns whether the index
+    /// then matches the log, so that the replica can be read.
     pub(crate) fn forget_failed_write(&mut self) -> bool {
         let offsets = self.log.offsets();
         self.index.epochs.trim(offsets.start);
@@ -171,7 +173,7 @@ impl Storage {
         (self.index.epochs.start()..self.index.epochs.end()) == offsets
     }
 
-    /// Refuses leaders of earlier epochs from now on. Returns `false` if a later one is known.
+    /// Refuses leaders of epochs below `epoch` from now on. Returns `false` if a later epoch is already known.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch) -> bool {
         self.fence = self.fence.max((epoch, 0));
         self.is_in(epoch)
@@ -222,7 +224,7 @@ impl Storage {
         proposal.repeat_age_ms.is_some_and(is_forgotten)
     }
 
-    /// Whether `piece` has overtaken an earlier one of its leader, which it has to wait for.
+    /// Whether `piece` has overtaken an earlier piece of the same leader, and so has to wait for that piece.
     pub(crate) fn is_early(&self, piece: &Piece) -> bool {
         let is_beyond = matches!(&piece.content, Content::Batches { after, batches }
             if !batches.is_empty() && after.offset > self.index.epochs.end());
@@ -240,7 +242,8 @@ impl Storage {
             Content::Batches { after, batches } => {
                 let answer = self.extend(piece.epoch, after, &batches)?;
                 if answer == Answer::Full {
-                    // No piece may match until retention has made room, which removes only committed records.
+                    // On a full disk, no piece can match until retention frees space. Retention removes only committed
+                    // records, so it needs the new watermark.
                     self.committed(piece.watermark.min(after.offset));
                 }
                 answer
@@ -254,15 +257,15 @@ impl Storage {
         Ok(answer)
     }
 
-    /// Appends and syncs batches of earlier leaders, as the leader of `epoch`, unless that would replace any record.
-    /// Returns the end of the log if it has them now.
+    /// Appends and syncs batches that earlier leaders wrote, as the leader of `epoch`. Never replaces a record. Returns
+    /// the end of the log if the log now contains the batches.
     pub(crate) fn adopt(
         &mut self,
         epoch: LeaderEpoch,
         after: Position,
         batches: &[Batch],
     ) -> io::Result<Option<Position>> {
-        // Another follower may have offered the same ones.
+        // Another follower may have offered the same batches already.
         let first = self.unstored(batches).first();
         if !self.is_in(epoch) || first.is_some_and(|first| first.offset() != self.index.epochs.end()) {
             return Ok(None);
@@ -272,7 +275,8 @@ impl Storage {
         Ok(matches!(answer, Answer::Matched(_)).then(|| self.index.epochs.last()))
     }
 
-    /// Offsets of the records that [`Self::copy`] would remove, other than by the retention of the leader.
+    /// Offsets of the records that [`Self::copy`] would overwrite or truncate for `piece`. Records that the leader's
+    /// retention has removed do not count.
     pub(crate) fn overruled_by(&self, piece: &Piece) -> Option<Range<u64>> {
         let epochs = &self.index.epochs;
         let from = match &piece.content {
@@ -286,8 +290,10 @@ impl Storage {
         (from < epochs.end()).then(|| from..epochs.end())
     }
 
-    /// Replaces the damaged batches from `offset` on by those of another replica, as far as they are the same ones.
-    /// Returns whether there were any at the beginning or the end of the hole.
+    /// Replaces damaged batches from `offset` on by copies from another replica.
+    ///
+    /// Uses only copies whose epochs and offsets match this log, and only if they touch the start or the end of the
+    /// hole. Returns whether any batch was replaced.
     pub(crate) fn patch(&mut self, offset: u64, batches: &[Batch]) -> io::Result<bool> {
         let hole = self.log.damage_at(offset)?;
         let mut next = offset;
@@ -319,14 +325,15 @@ impl Storage {
         self.try_save()?;
         self.trim(retention(self.watermark.min(self.saved.0)))?;
         if !self.try_save()? {
-            // Only batches that no checkpoint covers can make room for one.
+            // The disk has no room for a checkpoint. To free space, also trim batches that no checkpoint covers.
             self.trim(retention(self.watermark))?;
             self.try_save()?;
         }
         Ok(())
     }
 
-    /// Removes the deleted batches that [`Self::tidy`] has left because they are few. `keep_bytes` is its limit.
+    /// Erases the deleted batches that [`Self::tidy`] has kept because they were too few to be worth a copy.
+    /// `keep_bytes` is the size limit of the replica.
     pub(crate) fn erase(&mut self, keep_bytes: u64) -> io::Result<()> {
         self.trim(Retention {
             up_to: self.watermark.min(self.saved.0),
@@ -374,12 +381,13 @@ impl Storage {
         self.log.read(offset, max_bytes)
     }
 
-    /// Last position of this log that can also be in a log with the position `other`.
+    /// Last position that this log can share with a log that contains the position `other`.
     pub(crate) fn last_shared(&self, other: Position) -> Option<Position> {
         self.index.epochs.last_shared(other)
     }
 
-    /// Leader epoch of the record before `offset`, intact or not; that of the last record if the log lacks it.
+    /// Leader epoch of the record before `offset`, even if that record is damaged. If `offset` is outside the log,
+    /// returns the epoch of the last record.
     pub(crate) fn epoch_before(&self, offset: u64) -> LeaderEpoch {
         let epochs = &self.index.epochs;
         epochs.position_at(offset).unwrap_or_else(|| epochs.last()).epoch
@@ -389,7 +397,8 @@ impl Storage {
         self.log.damage_at(offset)
     }
 
-    /// Batch that a follower gets for the first of these lost records.
+    /// Placeholder batch that a follower gets in place of the `lost` records. It covers only the records of the first
+    /// epoch in the range.
     pub(crate) fn placeholder(&self, lost: Range<u64>) -> Option<Batch> {
         let epochs = &self.index.epochs;
         let epoch = epochs.position_at(lost.start + 1)?.epoch;
@@ -477,12 +486,13 @@ impl Storage {
         if offset == self.index.epochs.end() {
             return Ok(());
         }
-        // A checkpoint must not get ahead of earlier pieces of the same round.
+        // Sync earlier pieces of the same round first, because a checkpoint must cover only durable batches.
         self.sync()?;
         let mut index = self.index.clone();
         let mut next = offset;
         index.truncate(offset);
-        // The index has only the last batches of each producer. Damage here need not prevent the truncation.
+        // The index has only the last batches of each producer, so read the truncated batches to rewind their
+        // producers. A read error ends this loop, but does not prevent the truncation.
         while let Ok(batches @ [.., last]) = self.log.read(next, REPLAY_BYTES).as_deref() {
             let sequences = batches.iter().filter_map(|batch| batch.header().sequence);
             sequences.for_each(|sequence| index.producers.rewind(sequence));
@@ -491,7 +501,7 @@ impl Storage {
         if offset < self.saved.0 {
             self.save(index.clone())?;
         }
-        // Not even a full disk leaves the replica usable here.
+        // A failed truncation leaves the replica unusable, even if the cause is a full disk.
         self.log.truncate(offset).map_err(not_for_lack_of_room)?;
         self.index = index;
         // Only an unclean election removes committed records.
@@ -554,7 +564,7 @@ impl Checkpoint {
     }
 }
 
-/// End of the damaged batches from `start` on, with the epoch of the batch behind them.
+/// End offset of the damaged batches that begin at `start`, with the epoch of the next intact batch.
 fn end_of_hole(log: &dyn StoredLog, start: u64) -> Option<Position> {
     let mut end = start;
     loop {

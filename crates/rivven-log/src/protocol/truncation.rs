@@ -1,6 +1,6 @@
-//! Search for the offset at which a log has stopped being the one that a reader has read (KIP-320).
+//! Finds the offset at which a truncated log diverges from the records that a reader has read (KIP-320).
 //!
-//! It needs only ordinary reads, so leaders of every release serve it.
+//! The search needs only ordinary reads, so it works with leaders of every release.
 
 use std::ops::Range;
 
@@ -10,8 +10,9 @@ use super::is_planted;
 
 /// Position at which `reader` has to continue, or `None` if the log still has the reader's last record.
 ///
-/// `offsets` are those of the log below the reader. `epoch_at` gives the epoch of a record, or `None` if it cannot be
-/// read. Such a record proves no truncation, and never moves the result forward.
+/// `offsets` are the offsets of the log below the reader's position. `epoch_at` returns the epoch of a record, or
+/// `None` if the record cannot be read. An unreadable record is no proof of a truncation, and never moves the result
+/// forward.
 pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
     reader: Position,
     offsets: Range<u64>,

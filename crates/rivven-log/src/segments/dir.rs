@@ -21,13 +21,16 @@ use super::{
 /// Mode of all files.
 pub(super) const MODE: u32 = 0o600;
 
-/// End of the name of the empty file by which a directory tells whose it is, after the name that it had at first.
+/// Suffix of the empty file that marks which replica owns a directory. The file's name begins with the original name of
+/// the directory.
 const MARK: &str = ".replica";
 
-/// Content of the lock file of a store that was moved away while it was in use, and has been continued without it.
+/// Written to the lock file of a store whose directory was moved away while in use. The node has continued in a new
+/// directory, so the moved store lacks later records.
 const LEFT_BEHIND: &[u8] = b"incomplete\n";
 
-/// Size of the ballast of a store, with which it can free space after other programs have taken its reserve.
+/// Size of a store's ballast file. Releasing the ballast gives the store room to free space, even after other programs
+/// have used up its reserve.
 const BALLAST_BYTES: u64 = 4 << 20;
 
 /// Directory of a store, with the resources that its replicas share.
@@ -37,7 +40,8 @@ pub(super) struct Root {
     lock: File,
     files: OpenFiles<((TopicId, u32), Name)>,
     pub(super) reserve: Reserve,
-    /// Held while a segment is split on a nearly full disk, so that the copies do not take each other's room.
+    /// Held while a segment is split on a nearly full disk, so that concurrent splits do not compete for the free
+    /// space.
     pub(super) splitting: Mutex<()>,
 }
 
@@ -70,12 +74,12 @@ impl Root {
         }
     }
 
-    /// Releases the ballast if the disk has less than that left. Returns whether it has freed space.
+    /// Releases the ballast if the disk has less free space than the ballast's size. Returns whether space was freed.
     pub(super) fn release_ballast(&self) -> bool {
         self.space().is_some_and(|space| space.free < BALLAST_BYTES) && Ballast::of(&self.path).release(0)
     }
 
-    /// Whether the state or an open segment of a replica is no longer at its path.
+    /// Whether the state file or an open segment of a replica is no longer at its path.
     pub(super) fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
         let path = |name: Name| self.path_of(replica).join(name.to_string());
         let open = self
@@ -88,7 +92,8 @@ impl Root {
                 .any(|((_, name), file)| matches!(file.is_at(&path(*name)), Ok(false)))
     }
 
-    /// Checks that no other store has taken the place of this one. Only a start can tell whose that is.
+    /// Checks that no other store has replaced this store's directory. Only a restart of the node can verify who owns
+    /// such a store.
     pub(super) fn check_place(&self) -> io::Result<()> {
         if self.lock.is_replaced_at(&self.path.join("lock")) {
             let path = self.path.display();
@@ -99,8 +104,10 @@ impl Root {
         Ok(())
     }
 
-    /// Prepares the directory for new files. If it was moved or unmounted, a new one takes them, and the lock file, which
-    /// is still open, tells the old one that it lacks them.
+    /// Prepares the store's directory for new files.
+    ///
+    /// If the directory was moved or unmounted, creates a new directory. It also marks the old directory as incomplete,
+    /// through the lock file that is still open there.
     pub(super) fn prepare(&self) -> io::Result<()> {
         self.check_place()?;
         if matches!(self.lock.is_at(&self.path.join("lock")), Ok(false)) {
@@ -113,7 +120,8 @@ impl Root {
         Ok(())
     }
 
-    /// Marks all replicas as incomplete if the store was continued in another directory when it was last in use.
+    /// Marks all replicas as incomplete if this directory was moved away during its last use, while the node continued
+    /// in another directory.
     pub(super) fn mark_if_left_behind(&self) -> io::Result<()> {
         if self.lock.size()? != LEFT_BEHIND.len() as u64 {
             return Ok(());
@@ -144,7 +152,8 @@ impl Drop for Root {
     }
 }
 
-/// File of a replica. A segment is named by its start, so the names alone tell the size of each but the last.
+/// Name of a file of a replica. A segment is named by its start, so the names alone give the size of every segment but
+/// the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
     State,
@@ -223,15 +232,16 @@ impl Dir {
         disk::create_dir(&self.path)
     }
 
-    /// Marks the directory as this replica's. The next sync of the directory makes that durable.
+    /// Marks the directory as owned by this replica. The next sync of the directory makes the mark durable.
     pub(super) fn mark(&self) -> io::Result<()> {
         let name = format!("{}-{}{MARK}", self.replica.0.0, self.replica.1);
         File::update(&self.path.join(name), MODE).map(drop)
     }
 
-    /// Checks that the directory was not renamed or copied from that of another replica. Returns whether it is marked.
+    /// Checks that the directory is not a renamed or copied directory of another replica. Returns whether it has a
+    /// mark.
     pub(super) fn check_mark(&self) -> io::Result<bool> {
-        // The caller meets the error again.
+        // An error can be ignored here, because the caller lists the directory again.
         let names = disk::names(&self.path).unwrap_or_default();
         let mut marks = names.iter().filter_map(|name| name.strip_suffix(MARK));
         match marks.clone().find(|mark| !self.path.ends_with(mark)) {
@@ -243,7 +253,7 @@ impl Dir {
         }
     }
 
-    /// Lists the files in order, without temporary and foreign ones.
+    /// Lists the replica's files in sorted order. Skips temporary files and unknown names.
     pub(super) fn names(&self) -> io::Result<Vec<Name>> {
         self.check_place()?;
         let texts = match disk::names(&self.path) {
@@ -282,7 +292,7 @@ impl Dir {
         Ok(file)
     }
 
-    /// Durably removes those of the files that exist.
+    /// Durably removes the files in `names`. Missing files are ignored.
     pub(super) fn remove_all(&self, names: &[Name]) -> io::Result<()> {
         if names.is_empty() {
             return Ok(());
@@ -291,7 +301,7 @@ impl Dir {
         disk::sync_dir(&self.path)
     }
 
-    /// Durably removes all files, the state last.
+    /// Durably removes all files of the replica. The state file is removed last.
     pub(super) fn delete(&self) -> io::Result<()> {
         self.check_place()?;
         self.close_files();
@@ -304,12 +314,12 @@ impl Dir {
         }
         renew_names(&self.path)?;
         self.remove_all(&[Name::State])?;
-        // An empty directory means the same as none.
+        // An empty directory is equivalent to a missing directory, so an error does no harm.
         drop(disk::remove_dir(&self.path));
         Ok(())
     }
 
-    /// Keeps a written file open until its sync. `None` if too many are.
+    /// Keeps a written file open until it is synced. Returns `None` if too many files are pinned already.
     pub(super) fn pin(&self, file: &Arc<File>) -> Option<Pinned> {
         self.root.files.pin(file)
     }
@@ -325,7 +335,7 @@ impl Dir {
         io::Error::new(ErrorKind::InvalidData, message)
     }
 
-    /// Removes a file if it exists. It may return after a power cut.
+    /// Removes a file if it exists. The removal is not synced, so the file may reappear after a power cut.
     pub(super) fn remove(&self, name: Name) -> io::Result<()> {
         self.check_place()?;
         let key = (self.replica, name);
@@ -366,18 +376,19 @@ pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_
     }
 }
 
-/// Writes that mark for all replicas, also those that have left no file.
+/// Marks all replicas of a store as possibly incomplete, including replicas that have no files left.
 pub(super) fn set_all_incomplete(dir: &Path) -> io::Result<()> {
     disk::replace(&dir.join("all.incomplete"), b"", MODE)
 }
 
-/// Whether a replica has one of these marks.
+/// Whether a replica is marked as possibly incomplete, by its own mark or by the mark for the whole store.
 pub(crate) fn is_incomplete(dir: &Path, (topic, partition): (TopicId, u32)) -> io::Result<bool> {
     let has_mark = |name: &str| disk::exists(&dir.join(format!("{name}.incomplete")));
     Ok(has_mark("all")? || has_mark(&format!("{}-{partition}", topic.0))?)
 }
 
-/// As [`disk::renew_names`], which needs space. On a full disk a plain sync must do, or nothing could be freed.
+/// Calls [`disk::renew_names`], which needs free space. On a full disk, falls back to a plain sync of the directory,
+/// because otherwise no file could be removed.
 pub(super) fn renew_names(dir: &Path) -> io::Result<()> {
     match disk::renew_names(dir) {
         Err(error) if disk::is_full(&error) => disk::sync_dir(dir),
@@ -385,7 +396,7 @@ pub(super) fn renew_names(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Ignores that a full disk has refused a write that is not essential.
+/// Ignores the error of a full disk, for a write that is not essential.
 pub(super) fn unless_full(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if disk::is_full(&error) => Ok(()),

@@ -1,4 +1,4 @@
-//! [`Format`]: the version of a store, which keeps earlier releases from what they would misread.
+//! [`Format`]: the format version of a store, which keeps earlier releases from opening files that they would misread.
 
 use std::{
     io::{self, ErrorKind},
@@ -17,7 +17,8 @@ use super::{
 /// Content of the file `format`, before the version.
 const NAME: &str = "rivven-log ";
 
-/// Version with a journal, and with attributes of records. A store keeps version 1 until it gets either.
+/// Format version that allows a journal and record attributes. A store stays at version 1 until it first uses one of
+/// these features.
 const NEWEST: u32 = 2;
 
 #[derive(Debug)]
@@ -32,7 +33,7 @@ impl Format {
     pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
         let path = root.path().join("format");
         let version = match disk::read(&path, 64) {
-            // The state of each replica has a version too.
+            // Assuming version 1 is safe, because the state file of each replica has its own version.
             Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
                 write(&path, 1)?
             }
@@ -51,7 +52,7 @@ impl Format {
         Ok(Self { root, path, version })
     }
 
-    /// Durably changes to the newest version, if that `is_needed`.
+    /// Durably upgrades the store to the newest format version, if `is_needed` returns `true`.
     pub(super) fn upgrade_if(&self, is_needed: impl FnOnce() -> bool) -> io::Result<()> {
         let mut version = lock(&self.version);
         if *version < NEWEST && is_needed() {

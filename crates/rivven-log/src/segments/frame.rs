@@ -1,4 +1,4 @@
-//! [`Frame`]: a batch in a segment, behind a prefix that ties it to its place.
+//! [`Frame`]: a batch in a segment, with a prefix that ties the batch to its position.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -9,7 +9,7 @@ use crate::Batch;
 pub(super) struct Point {
     /// Offset of the next record.
     pub(super) offset: u64,
-    /// Bytes of all frames before it, including those in earlier and in trimmed segments.
+    /// Total bytes of all frames before this point, including frames in earlier and in trimmed segments.
     pub(super) position: u64,
 }
 
@@ -19,7 +19,7 @@ impl Point {
         position: u64::MAX,
     };
 
-    /// End of the frame of `batch`, if it begins here.
+    /// End of the frame of `batch`, if that frame begins at this point.
     pub(super) fn after(self, batch: &Batch) -> Self {
         Self {
             offset: batch.end(),
@@ -37,8 +37,8 @@ pub(super) struct Frame {
 
 /// Facts about the replica at the time when a batch was appended.
 ///
-/// The checksum of a prefix includes its position and the replica's secret salt. Bytes in a record therefore cannot
-/// pass for a frame, and a valid prefix can be trusted however it was found.
+/// The checksum of a prefix covers its position and the replica's secret salt. So bytes inside a record cannot be
+/// mistaken for a frame, and a valid prefix can be trusted even if a scan found it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Prefix {
     /// See [`State::generation`](super::state::State::generation).
@@ -64,7 +64,7 @@ impl Prefix {
         batches.into_iter().map(size).sum()
     }
 
-    /// Offset that the frame at the start of `bytes` claims. `None` if none begins there.
+    /// Record offset stored in the frame at the start of `bytes`. Returns `None` if no frame begins there.
     pub(super) fn offset_at(salt: u64, position: u64, bytes: &[u8]) -> Option<u64> {
         Self::decode(salt, position, bytes)?;
         bytes.get(Self::CHECKED_BYTES..)?.try_get_u64_le().ok()

@@ -1,7 +1,7 @@
 //! Sparse index of a segment: one slot for every 64 KiB, with the first frame boundary at or after that byte.
 //!
-//! Slots are only hints, because a frame proves its own place. So an index has no checksum, is never synced, and its
-//! errors are ignored. A search that finds slots missing or wrong writes them again.
+//! Slots are only hints, because the checksum of a frame proves its position. So an index has no checksum and is never
+//! synced, and its I/O errors are ignored. A search rewrites the slots that it finds missing or wrong.
 
 use std::{
     io::{self, ErrorKind},
@@ -35,7 +35,7 @@ pub(super) fn record(dir: &Dir, start: Point, frame: Range<Point>) {
 
 /// Result of a search for an offset.
 pub(super) enum Found<'a> {
-    /// Frame that contains it, and a reader of those that follow.
+    /// Frame that contains the offset, and a reader of the following frames.
     Frame(Frame, Reader<'a>),
     Hole(Hole),
 }
@@ -43,14 +43,15 @@ pub(super) enum Found<'a> {
 /// Consecutive damaged frames of one segment.
 pub(super) struct Hole {
     pub(super) frames: Range<Point>,
-    /// Highest time in the segment before them.
+    /// Highest batch time in the segment before the hole.
     pub(super) newest_ms: u64,
-    /// Damage of the first one.
+    /// Error from reading the first damaged frame.
     pub(super) error: io::Error,
 }
 
 impl Hole {
-    /// Part that `batches` fill, if they are its first or last ones. The position of any others is unknown.
+    /// Part of the hole that `batches` fill. The batches must touch the start or the end of the hole, because byte
+    /// positions in its middle are unknown.
     pub(super) fn part_for(self, batches: &[Batch]) -> Option<Self> {
         let start = self.frames.start;
         let end = self.frames.end;
@@ -87,7 +88,8 @@ pub(super) fn find<'a>(
         })),
         _ => Err(error),
     };
-    // `None` if no intact frame begins at a hint: the slot is wrong, or the beginning of the damage is unknown.
+    // Walks the frames from `from` to `offset`. Returns `None` if `from` is a hint at which no intact frame begins.
+    // Then either the slot is wrong, or the damage begins at an unknown earlier point.
     let walk = |from: Point| -> io::Result<Option<Found<'a>>> {
         let mut reader = match Reader::new(dir, salt, segment, from, read_bytes.max(32 << 10)) {
             Ok(reader) => reader,
@@ -113,13 +115,14 @@ pub(super) fn find<'a>(
             at = next;
         }
     };
-    // The nearest slot may name the beginning of a hole.
+    // The nearest slot may point at the beginning of a hole, so the slot before it is tried too.
     let hints = hints(dir, segment, offset).unwrap_or_default();
     for hint in &hints {
         if let Some(found) = walk(*hint)? {
             return Ok(found);
         }
     }
+    // Both hints have failed. Discard the index; the walk from the start of the segment refills it.
     if hints.len() > 1 {
         let file = dir.file(Name::Index(segment.start));
         drop(file.and_then(|file| file.set_len(0)));
@@ -128,7 +131,7 @@ pub(super) fn find<'a>(
         .ok_or_else(|| io::Error::other("a walk from the start of a segment has found nothing"))
 }
 
-/// Last two points at or before `offset` that the index claims to know, the nearest first.
+/// Up to two points from the index that lie at or before `offset`, the nearest first. They may be wrong.
 fn hints(dir: &Dir, segment: &Segment, offset: u64) -> Option<Vec<Point>> {
     let count = slots_up_to(segment.start, segment.end);
     if count == 0 || offset == segment.start.offset {

@@ -14,11 +14,11 @@ pub(super) type Segment = Range<Point>;
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) state: State,
-    /// Starts of the segments before the active one. Each ends where the next begins, and none is empty.
+    /// Starts of the segments before the active segment. Each segment ends where the next begins, and none is empty.
     pub(super) sealed: Vec<Point>,
-    /// Size of the active segment's file, which has zeroes behind its frames.
+    /// Size of the active segment's file, including the zero padding after its frames.
     pub(super) file_bytes: u64,
-    /// False until the state has a file.
+    /// Whether the replica's state file exists.
     pub(super) is_stored: bool,
 }
 
@@ -41,7 +41,7 @@ impl Layout {
         self.count();
     }
 
-    /// Lets a new segment begin at `at`, which is inside the first one. That is sealed.
+    /// Splits the first segment, which must be sealed, so that a new segment begins at `at`.
     pub(super) fn split_first(&mut self, at: Point) {
         self.sealed.insert(1, at);
         self.count();
@@ -54,7 +54,7 @@ impl Layout {
         files
     }
 
-    /// Removes all that follows the frame `last`. Returns the files of whole segments.
+    /// Removes all frames after the frame `last`. Returns the files of the segments that are removed entirely.
     pub(super) fn truncate(&mut self, last: &Frame) -> Vec<Name> {
         let number = self.number_of(last.batch.offset());
         let mut starts = self

@@ -25,7 +25,7 @@ use crate::{Batch, Retention, StoredLog};
 
 pub(super) const MAX_CHECKPOINT_BYTES: usize = 4 << 20;
 
-/// Size below which a size limit does not shrink segments.
+/// Lower bound on the segment size that is derived from a replica's size limit.
 const MIN_SEGMENT_BYTES: u64 = 64 << 10;
 
 /// Number of points that are remembered for readers.
@@ -38,11 +38,12 @@ pub(super) struct Log {
     max_segment_bytes: u64,
     /// Size limit of the last trim.
     keep_bytes: u64,
-    /// Held during a sync, so that a concurrent one learns of its failure.
+    /// Locked during a sync, so that a concurrent sync learns whether the first has failed.
     durability: Mutex<Durability>,
-    /// Ends of the latest reads and starts of the latest appends. A read from one of them needs no index.
+    /// Ends of the latest reads and starts of the latest appends. A read from such a point skips the index.
     cursors: Mutex<VecDeque<Point>>,
-    /// Arguments and results of the last two [`Self::newest_ms`], so that trims of an idle replica read nothing.
+    /// Cache of the last two calls of [`Self::newest_ms`], as offset and time. It saves the trims of an idle replica
+    /// from reading the disk.
     newest: [Option<(u64, u64)>; 2],
 }
 
@@ -76,8 +77,10 @@ impl Log {
         self.layout.is_stored
     }
 
-    /// Appends batches that continue the replica. They may take the reserve of the disk if they are `moved` there from
-    /// the journal, which frees as much.
+    /// Appends batches that continue the replica.
+    ///
+    /// `are_moved` says that the batches come from the journal. Such batches may use the disk's reserve, because the
+    /// journal then frees as much space.
     pub(super) fn add(&mut self, batches: &[Batch], are_moved: bool) -> io::Result<()> {
         let segment_bytes = (self.keep_bytes / 4).max(MIN_SEGMENT_BYTES);
         self.refusable(|log| {
@@ -92,8 +95,8 @@ impl Log {
         })
     }
 
-    /// Lets a replica without batches continue at `offset`, and keeps its checkpoint. Returns `false`, and changes
-    /// nothing, if it has no files yet and the disk has no room for them.
+    /// Moves an empty replica to `offset`, and keeps its checkpoint. Returns `false` and changes nothing if the replica
+    /// has no files yet and the disk has no room for them.
     pub(super) fn skip_to(&mut self, offset: u64) -> io::Result<bool> {
         match self.refusable(Self::store) {
             Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(false),
@@ -103,7 +106,7 @@ impl Log {
         self.commit(|layout| layout.clear(offset)).map(|()| true)
     }
 
-    /// Finds the frame that contains `offset`. Returns it with a reader of those that follow in its segment.
+    /// Finds the frame that contains `offset`. Also returns a reader of the following frames in the same segment.
     fn find(&self, offset: u64, read_bytes: usize) -> io::Result<(Frame, Reader<'_>)> {
         let segment = self.layout.segment_of(offset);
         let salt = self.layout.state.salt;
@@ -143,13 +146,14 @@ impl Log {
         }
     }
 
-    /// Drops what is known about frames, some of which are about to be removed.
+    /// Clears the cached cursors and times, before frames are removed or overwritten.
     fn forget(&mut self) {
         lock(&self.cursors).clear();
         self.newest = [None; 2];
     }
 
-    /// Highest time in the segment of `offset`, up to that record. A damaged one is as old as the next intact one.
+    /// Highest batch time in the segment of `offset`, up to that record. A damaged record gets the time of the next
+    /// intact record.
     fn newest_ms(&mut self, offset: u64) -> io::Result<u64> {
         let state = self.layout.state;
         let mut at = offset;
@@ -175,7 +179,7 @@ impl Log {
         Ok(u64::MAX)
     }
 
-    /// Whether the segment of `offset` has expired up to that record.
+    /// Whether all records of the segment of `offset` have expired, up to and including `offset`.
     fn has_expired(&mut self, offset: u64, retention: Retention) -> io::Result<bool> {
         Ok(retention.keep_from_ms > 0 && self.newest_ms(offset)? < retention.keep_from_ms)
     }
@@ -219,7 +223,7 @@ impl StoredLog for Log {
         loop {
             left = left.saturating_sub(frame.batch.bytes().len());
             batches.push(frame.batch);
-            // Damage ends this read, and is reported by the next.
+            // A damaged frame ends this read without an error. The next read reports the damage.
             let Some(next) = reader.next_within(left) else {
                 self.remember(frame.end);
                 return Ok(batches);
@@ -289,7 +293,8 @@ impl StoredLog for Log {
             }
             (count, start) = (count + 1, next);
         }
-        // The active segment is sealed when it goes, or when its first batch has expired, so that the rest will.
+        // Seal the active segment if all of it is to be removed. Also seal it once its first batch has expired, so that
+        // it stops growing and can expire whole.
         let rolls = active != end
             && (start == end || start == active && self.has_expired(start.offset, retention)?);
         if rolls {
@@ -314,7 +319,7 @@ impl StoredLog for Log {
         if bytes.len() > MAX_CHECKPOINT_BYTES {
             return Err(invalid_input("a checkpoint has at most 4 MiB"));
         }
-        // Found later, this would stop all writes to the open files.
+        // Check for a missing directory first. The same error further down would stop all writes to the open files.
         if self.layout.is_stored && !disk::exists(self.dir.path())? {
             let message = format!("{} is missing", self.dir.path().display());
             return Err(io::Error::new(ErrorKind::NotFound, message));

@@ -13,11 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Maximum number of files that stay open for their next use.
 const MAX_CACHED: usize = 256;
 
-/// Share of the files of the process that may stay open for their next use. Half as many may stay open for their sync.
-/// The rest is for the Raft log, its snapshots and connections.
+/// The cache may use one in this many of the process's file descriptors. Half as many files again may be pinned until
+/// their sync. The remaining descriptors are for the Raft log, its snapshots, and connections.
 const CACHED_SHARE: usize = 4;
 
-/// Cache of the most recently used files. Files are opened and closed outside its lock, because both may block.
+/// Cache of the most recently used files. Files are opened and closed outside the cache's lock, because opening and
+/// closing may block.
 #[derive(Debug)]
 pub(super) struct OpenFiles<K> {
     cache: Mutex<Cache<K>>,
@@ -32,7 +33,8 @@ struct Cache<K> {
     capacity: usize,
 }
 
-/// File with unsynced writes. It stays open, because a sync through a later descriptor may miss that they have failed.
+/// File with unsynced writes. It stays open, because a sync through a new descriptor might not report that the writes
+/// have failed.
 #[derive(Debug)]
 pub(super) struct Pinned {
     pub(super) file: Arc<File>,
@@ -98,7 +100,7 @@ impl<K: Copy + Ord> Cache<K> {
         Some(Arc::clone(file))
     }
 
-    /// Returns the file that had to go.
+    /// Adds a file. Returns the file that was replaced or evicted, if any.
     fn insert(&mut self, key: K, file: Arc<File>) -> Option<Arc<File>> {
         let replaced = self.files.insert(key, (self.uses, file));
         if self.files.len() <= self.capacity {

@@ -21,7 +21,7 @@ pub(super) const MAX_READ_BYTES: usize = 1 << 20;
 /// Bytes that are searched for a frame at a time.
 const SEARCH_BYTES: usize = 64 << 10;
 
-/// Smallest unit that a disk cannot read.
+/// Size of a sector: the smallest unit of a disk that can become unreadable.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(super) struct Reader<'a> {
     segment: Segment,
     /// Start of the next frame.
     at: Point,
-    /// Bytes from `at` on. Batches share them.
+    /// Bytes of the segment from `at` on. Returned batches share this buffer without a copy.
     buffer: Bytes,
     read_bytes: usize,
 }
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
         let Segment { start, end } = self.segment.clone();
         let file_end = end.position.min(start.position.saturating_add(self.file.size()?));
         for from in (damaged.position + 1..file_end).step_by(SEARCH_BYTES) {
-            // Chunks overlap, so that the beginning of each frame is whole in one of them.
+            // Chunks overlap, so that the beginning of each frame lies entirely within one chunk.
             let left = usize::try_from(file_end - from).unwrap_or(usize::MAX);
             let mut chunk = vec![0; left.min(SEARCH_BYTES + Prefix::LOCATED_BYTES)];
             read_sectors(&self.file, &mut chunk, from - start.position)?;
@@ -125,10 +125,10 @@ impl<'a> Reader<'a> {
         if left < bytes {
             return Err(self.damage("a frame exceeds the segment"));
         }
-        // With the next prefix, which tells whether another frame is wanted.
+        // Also read the next frame's prefix, whose size tells whether that frame is wanted.
         let ahead = (bytes.max(self.read_bytes) + Prefix::CHECKED_BYTES).min(left);
         let read = match self.read(ahead) {
-            // Only later frames may be affected.
+            // The error may concern only the read-ahead, so retry with just the needed bytes.
             Err(_) if ahead > bytes => self.read(bytes),
             read => read,
         };

@@ -1,7 +1,7 @@
 //! [`recover`]: finds the end of a replica, and completes what a crash has interrupted.
 //!
-//! Reads the names, the state and the bytes behind the state's end. Writes nothing unless there is something to repair,
-//! and nothing to a damaged replica.
+//! Recovery reads the file names, the state file, and the bytes after the end that the state records. It writes only if
+//! there is something to repair, and never writes to a damaged replica.
 
 use std::io::{self, ErrorKind};
 
@@ -55,13 +55,16 @@ fn owns(state: &State, name: Name) -> bool {
     }
 }
 
-/// Starts of the sealed segments. A missing first one is listed, and a later one counts as the end of the one before
-/// it; reads report either as damage.
+/// Starts of the sealed segments.
+///
+/// A missing first segment is still listed. A missing later segment counts as part of the segment before it. In both
+/// cases, reads of the missing records report damage.
 fn sealed_segments(dir: &Dir, state: &State, names: &[Name]) -> io::Result<Vec<Point>> {
     let mut sealed = Vec::new();
     for &name in names {
         let Name::Segment(start) = name else { continue };
-        // Only a truncation leaves later segments, and it is unfinished until they are gone.
+        // Only a truncation leaves segments after the active segment, and the state stays unfinished until they are
+        // removed.
         if start.position > state.active.position && !state.unfinished {
             return Err(dir.damage(Name::State, 0, format!("it is older than {name}")));
         }
@@ -111,15 +114,16 @@ fn read_tail(dir: &Dir, layout: &mut Layout) -> io::Result<()> {
 
 /// Returns whether anything but zeroes follows the last intact frame.
 ///
-/// A power cut keeps any part of the unsynced frames, so a later frame alone proves nothing. But if it says that the
-/// replica was synced beyond the end, the bytes there are damaged.
+/// A power cut may keep any subset of the unsynced frames, so an intact frame after a gap does not prove damage. But
+/// each frame records how far the replica was synced. If that position lies beyond the last intact frame, synced bytes
+/// are damaged, and this function returns an error.
 fn check_rest(dir: &Dir, layout: &Layout) -> io::Result<bool> {
     let state = &layout.state;
     let name = Name::Segment(state.active);
     let file = dir.file(name)?;
     let mut is_torn = false;
     for at in (state.active_bytes()..layout.file_bytes).step_by(MAX_READ_BYTES) {
-        // Chunks overlap, so that each prefix is whole in one of them.
+        // Chunks overlap, so that each prefix lies entirely within one chunk.
         let chunk = read(
             &file,
             at,
@@ -147,8 +151,10 @@ fn check_rest(dir: &Dir, layout: &Layout) -> io::Result<bool> {
     Ok(is_torn)
 }
 
-/// Makes all that was found durable, and removes the rest. Frames from `synced` on, the state and the names are written
-/// again, because after a failed sync they may exist only in the page cache.
+/// Makes the recovered frames durable, and removes torn bytes and obsolete files.
+///
+/// Rewrites the frames from `synced` on, the state and the file names, because after a failed sync they may exist only
+/// in the page cache.
 fn repair(dir: &Dir, layout: &mut Layout, synced: Point, obsolete: &[Name]) -> io::Result<()> {
     layout.state = layout.state.next_generation();
     layout.state.unfinished = false;
@@ -162,7 +168,7 @@ fn repair(dir: &Dir, layout: &mut Layout, synced: Point, obsolete: &[Name]) -> i
         }
         file.sync_data()?;
     }
-    // The state must not get ahead of the names of its files.
+    // The file names must be durable before the state that refers to them.
     dir::renew_names(dir.path())?;
     state.commit(dir)?;
     if layout.file_bytes > size {

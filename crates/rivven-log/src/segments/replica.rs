@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{Batch, Retention, StoredLog};
 
-/// Size from which an append is worth the sync that a flush of the earlier batches takes.
+/// Size from which an append bypasses the journal. Such an append is worth the extra sync that flushes the replica's
+/// earlier batches from the journal.
 const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
@@ -24,7 +25,8 @@ pub(super) struct Replica {
     key: Key,
     journal: Arc<Journal>,
     files: Arc<Files>,
-    /// Copies for both parts together, so that an append to the journal never waits for a flush.
+    /// Cached offsets of the segments and the journal together. With this copy and `size`, an append to the journal
+    /// never waits for a flush.
     offsets: Range<u64>,
     size: u64,
     /// Whether the segments have batches that are not synced.
@@ -98,7 +100,8 @@ impl StoredLog for Replica {
         self.size
     }
 
-    /// A replica that is written alone needs no journal, and so writes its records once.
+    /// Appends directly to the segments, so that the records are written only once. A small append goes to the journal
+    /// if the journal already has batches of this replica.
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
         match self.journal.has_batches(self.key) && Prefix::size_of(batches) < LARGE_APPEND_BYTES {
             true => self.append_shared(batches),
@@ -174,7 +177,7 @@ impl StoredLog for Replica {
         self.inspect(Log::checkpoint)
     }
 
-    /// Flushes too, so that the journal of an idle store ends up empty.
+    /// Also flushes the replica's batches from the journal, so that the journal of an idle store becomes empty.
     fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.change(|log, journal, key| match journal.flush(key, log) {
             Err(error) if error.kind() != ErrorKind::StorageFull => Err(error),

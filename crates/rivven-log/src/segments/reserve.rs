@@ -1,4 +1,4 @@
-//! [`Reserve`]: free space that appends leave to others.
+//! [`Reserve`]: the disk space that appends must leave free.
 
 use std::{
     io::{self, ErrorKind},
@@ -7,10 +7,11 @@ use std::{
 
 use rivven_cluster::disk::Space;
 
-/// Free bytes for checkpoints and for copies that make room, and for file systems that need space to free space.
+/// Bytes kept free for checkpoints, for the copies of a segment split, and for file systems that need space to delete
+/// files.
 const RESERVE_BYTES: u64 = 64 << 20;
 
-/// Bytes that are appended between two looks at the free space.
+/// Most bytes that are appended between two checks of the free space.
 const CREDIT_BYTES: u64 = 256 << 10;
 
 /// Bytes that appends always leave free on a disk of `size`.
@@ -21,9 +22,10 @@ pub(crate) fn reserved(size: u64) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     credit: AtomicU64,
-    /// Bytes of the last [`LogStore::keep_free`](crate::LogStore::keep_free).
+    /// Free bytes that the last call of [`LogStore::keep_free`](crate::LogStore::keep_free) has asked for.
     pub(super) wanted: AtomicU64,
-    /// Bytes that the batches of the journal will take in their segments, before their files go.
+    /// Bytes that the journal's batches will need in their segments. The journal's files are removed only after that
+    /// copy.
     pub(super) unflushed: AtomicU64,
 }
 
@@ -34,7 +36,7 @@ impl Reserve {
         kept.saturating_add(self.unflushed.load(Relaxed))
     }
 
-    /// Checks that `bytes` fit above the reserve. They do if `space` is unknown.
+    /// Checks that `bytes` can be written without using the reserve. Succeeds if the free space is unknown.
     pub(super) fn claim(&self, bytes: u64, space: impl FnOnce() -> Option<Space>) -> io::Result<()> {
         let spend = |credit: u64| credit.checked_sub(bytes);
         if self.credit.fetch_update(Relaxed, Relaxed, spend).is_ok() {

@@ -1,6 +1,6 @@
-//! Salvage: copies the intact batches of a replica that cannot be opened to the same places of a new one.
+//! Salvage: copies the intact batches of a replica that cannot be opened into a new replica, at the same positions.
 //!
-//! Damaged batches leave holes of their size, so a running node can still fetch them from another replica.
+//! Each damaged batch leaves a hole of the same size, so a running node can still fetch the batch from another replica.
 
 use std::io;
 
@@ -17,7 +17,8 @@ use super::{
 use crate::{Batch, LogStore as _};
 
 impl SegmentStore {
-    /// Replaces `replica` by its intact batches in the store `of`. Returns the checkpoint there, if that is intact.
+    /// Replaces `replica` in this store by the intact batches that the store `of` has for it. Returns the replica's
+    /// checkpoint in `of`, or no bytes if that checkpoint is damaged.
     pub(crate) fn salvage(&self, replica: (TopicId, u32), of: &Self) -> io::Result<Vec<u8>> {
         let from = &of.root.path_of(replica);
         self.delete(replica)?;
@@ -55,7 +56,7 @@ impl SegmentStore {
                 (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
             }
         }
-        // It stays marked as unfinished, so opening the replica removes the segments behind the last batch.
+        // The state stays marked as unfinished, so opening the replica removes the segments after the last batch.
         state.commit(&dir)?;
         let checkpoint = disk::read(
             &from.join(Name::Checkpoint.to_string()),
@@ -66,9 +67,10 @@ impl SegmentStore {
     }
 }
 
-/// Removes the first consecutive batches behind `end`, and returns them as the start and the frames of a segment.
+/// Takes the first run of consecutive batches at or after `end` out of `batches`. Returns the run as the start and the
+/// frames of a segment.
 ///
-/// The size of a hole before them is not known, so no other replica can fill it exactly.
+/// If a hole precedes the run, the hole's size in bytes is unknown, so no other replica can fill it exactly.
 fn next_run(
     batches: &mut Vec<Batch>,
     end: Point,
@@ -102,7 +104,8 @@ struct Salvaged {
 }
 
 impl Salvaged {
-    /// Encodes those of the `frames` that are in order, with zeroes between them. `epoch` is that of the last batch.
+    /// Encodes the `frames` that are in order, and fills the gaps between them with zeroes. `epoch` tracks the epoch of
+    /// the last encoded batch.
     fn of(frames: Vec<(Point, Batch)>, start: Point, salt: u64, epoch: &mut LeaderEpoch) -> Self {
         let mut bytes = Vec::new();
         let mut end = start;
@@ -129,7 +132,7 @@ impl Salvaged {
     }
 }
 
-/// Whether a frame at `next` can follow one that ends at `end`, at once or behind a hole.
+/// Whether a frame at `next` can follow a frame that ends at `end`, either directly or after a hole.
 fn may_follow(end: Point, next: Point) -> bool {
     end == next || is_before(end, next)
 }

@@ -19,7 +19,8 @@ pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec
     Ok(starts(dir)?.into_iter().map(batches))
 }
 
-/// First offset that the replica in `dir` should have, and the one after its last, unless its state is unreadable.
+/// Start offset and end offset that the replica in `dir` should have. The end is `None` if the state file is
+/// unreadable.
 pub(crate) fn extent(dir: &Path) -> io::Result<(u64, Option<u64>)> {
     Ok(match State::peek(dir) {
         Some(state) => (state.start.offset, Some(state.end.offset)),
@@ -42,7 +43,8 @@ pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
 
 /// Intact batches of one segment, each with the start of its frame.
 ///
-/// The salt of the frames is unknown, so only the checksums of the batches count. Their offsets must fit the segment.
+/// The salt of the frames is unknown, so only the checksums of the batches are verified. A batch is accepted only if
+/// its offset is possible at its position in the segment.
 pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>> {
     let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
     let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
@@ -54,7 +56,7 @@ pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>
         let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
         let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
         let before = (at - Prefix::BYTES) as u64;
-        // Each record before it takes at least a byte.
+        // Each earlier record of the segment takes at least one byte, which bounds the offset.
         let fits =
             |batch: &Batch| (start.offset..=start.offset.saturating_add(before)).contains(&batch.offset());
         match batch.filter(fits) {

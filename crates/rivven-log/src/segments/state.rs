@@ -24,27 +24,27 @@ const UNFINISHED: u8 = 2;
 
 /// Content of the file `state`. It is overwritten in place, which is atomic and needs no space.
 ///
-/// Every change but an append takes effect with one [commit](Self::commit), and its obsolete files are removed after
-/// that. `start <= active <= end`.
+/// Every change other than an append takes effect with one [commit](Self::commit). Files that the change makes obsolete
+/// are removed after the commit. Invariant: `start <= active <= end`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct State {
     pub(super) salt: u64,
-    /// Raised whenever frames are discarded. Behind `end`, only frames of this generation count, so a discarded one
-    /// never reappears.
+    /// Raised whenever frames are discarded. Recovery accepts frames after `end` only if they have this generation, so
+    /// a discarded frame never reappears.
     pub(super) generation: u32,
     /// Start of the first segment.
     pub(super) start: Point,
     /// Number of segments before the active one.
     pub(super) sealed: u64,
-    /// Start of the segment that takes appends. Its file is created by the first.
+    /// Start of the segment that takes appends. The first append creates its file.
     pub(super) active: Point,
-    /// End of the last frame. The file never has an end that is not synced.
+    /// End of the last frame. The state file records an end only after the frames before it are synced.
     pub(super) end: Point,
     /// Highest time in the active segment.
     pub(super) newest_ms: u64,
     pub(super) has_checkpoint: bool,
-    /// Set in the file during a change. After a failed sync the page cache may show a change that is not on the disk,
-    /// so recovery writes it again.
+    /// Set in the state file while a change is in progress. After a failed sync, the page cache may show a change that
+    /// is not on the disk, so recovery rewrites an unfinished state.
     pub(super) unfinished: bool,
 }
 
@@ -78,13 +78,14 @@ impl State {
         file.sync_data()
     }
 
-    /// Writes the state without a sync. It may get lost, so it differs from the last commit only by a later end.
+    /// Writes the state without a sync. This write may be lost, so the state may differ from the last commit only by a
+    /// later `end`.
     pub(super) fn note(self, dir: &Dir) -> io::Result<()> {
         let file = dir.file(Name::State)?;
         dir::unless_full(file.write_all_at(&self.encode(self.unfinished), 0))
     }
 
-    /// State without the frames behind `end`.
+    /// State with the next generation, which invalidates all frames after `end`.
     pub(super) fn next_generation(self) -> Self {
         let generation = self.generation.wrapping_add(1);
         Self { generation, ..self }
@@ -163,7 +164,8 @@ pub(super) fn check_version(path: &Path, version: u32, newest: u32) -> io::Resul
     Err(io::Error::new(ErrorKind::Unsupported, message))
 }
 
-/// Adds a checksum to the content of a small file. It is inverted, so that a file of zeroes is never valid.
+/// Appends a checksum to the content of a small file. The checksum is inverted, so that a file of zeroes is never
+/// valid.
 pub(super) fn seal(mut content: Vec<u8>) -> Vec<u8> {
     content.put_u32_le(!crc32c::crc32c(&content));
     content

@@ -1,6 +1,6 @@
 //! [`CursorFile`]: the place that an unfinished scrub has reached.
 //!
-//! It decides only the order of the next pass, so a wrong, missing or unwritable file does no harm.
+//! The file decides only the order of the next pass, so a wrong, missing or unwritable file does no harm.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -60,7 +60,7 @@ impl CursorFile {
         }
         let (TopicId(topic), partition) = key;
         let replicas = Arc::clone(&node.replicas);
-        // Another store may have taken the place of this one.
+        // Do not write if the files are lost, because another store may have replaced this store's directory.
         let write = move |path: &Path| match replicas.store.has_lost_files(key) {
             true => Ok(()),
             false => disk::replace(path, format!("{topic}-{partition} {offset}\n").as_bytes(), 0o600),

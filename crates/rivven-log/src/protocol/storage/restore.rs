@@ -1,7 +1,7 @@
 //! Rules by which a leader stores the batches of a backup.
 //!
-//! A saved batch names its own offset, so a repeat needs no producer id: the log either ends there, or has that batch
-//! already. A restore never removes or replaces a record.
+//! A saved batch carries its own offset, so repeats are recognised without a producer id. Either the log ends at that
+//! offset, or it already has the batch. A restore never removes or replaces a record.
 
 use std::io;
 
@@ -17,9 +17,9 @@ use crate::{
 /// Consecutive batches of a saved partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedBatches {
-    /// First offset of the saved partition, to which an empty log moves.
+    /// First offset of the saved partition. An empty log moves its start to this offset.
     pub(crate) start: u64,
-    /// Whether the batches keep their epochs, which must be below that of the leader.
+    /// Whether the batches keep their saved epochs, which must then be below the leader's epoch.
     pub(crate) keeps_epochs: bool,
     pub(crate) batches: Vec<Batch>,
 }
@@ -27,9 +27,9 @@ pub(crate) struct SavedBatches {
 /// Result of [`Storage::restore`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Restored {
-    /// The log has all batches. These are the new ones.
+    /// The log now has all batches. Contains the batches that this call appended.
     Stored(Vec<Batch>),
-    /// The batches do not continue the log, or it has other records at their offsets.
+    /// The batches do not continue the log, or the log has different records at their offsets.
     Conflict,
     DiskFull,
 }
@@ -41,7 +41,8 @@ impl Storage {
             if self.index.epochs.start() < self.last().offset {
                 return Ok(Restored::Conflict);
             }
-            // Followers then have nothing in common with this log, and move to its start like after a retention.
+            // Followers then share no position with this log. They restart at its new start, as they do after
+            // retention.
             match self.restart(Index::empty_at(saved.start))? {
                 Answer::Matched(_) => {}
                 Answer::Full => return Ok(Restored::DiskFull),
@@ -58,7 +59,7 @@ impl Storage {
         }
         let own_epoch = self.fence.0;
         let stamp = |batch: &Batch| match saved.keeps_epochs {
-            // Only one leader writes in an epoch, so a kept one must be over.
+            // Only one leader may write in an epoch, so a batch can keep only an epoch that has ended.
             true => (LeaderEpoch::FIRST..own_epoch)
                 .contains(&batch.epoch())
                 .then(|| batch.clone()),

@@ -1,6 +1,7 @@
 //! [`List`]: the files that a journal must have, each with the position up to which it is synced.
 //!
-//! Without it, a start would take a file that is cut short for an interrupted write, and would miss a removed one.
+//! Without the list, recovery would mistake a truncated file for an interrupted write, and would not notice a removed
+//! file.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,7 @@ use crate::segments::dir::{MODE, renew_names};
 /// Files of a journal, oldest first, with their synced ends.
 pub(super) type Ends = BTreeMap<Name, u64>;
 
-/// Size of a line. It divides that of a sector, so a power cut tears none.
+/// Size of a line. It divides the sector size, so a power cut never tears a line.
 const LINE_BYTES: usize = 64;
 
 #[derive(Debug)]
@@ -27,7 +28,7 @@ pub(super) struct List {
 }
 
 impl List {
-    /// List of the journal in `dir`. It is outside of that, and so outlives its removal.
+    /// List of the journal in `dir`. The list's file lies outside `dir`, so it survives a removal of that directory.
     pub(super) fn of(dir: &Path) -> Self {
         Self {
             path: dir.with_extension("list"),
@@ -35,7 +36,7 @@ impl List {
         }
     }
 
-    /// Durably replaces the list. A full disk does without one, or no file could be removed.
+    /// Durably replaces the list. On a full disk, removes the list, because otherwise no journal file could be removed.
     pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
         let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
         self.last_line = None;
@@ -52,7 +53,8 @@ impl List {
         Ok(())
     }
 
-    /// Overwrites the end of the newest file, without a sync. The former end stays true, so an error does no harm.
+    /// Updates the synced end of the newest file in the list, without a sync. The previous end is still a valid lower
+    /// bound, so an error does no harm.
     pub(super) fn note(&self, newest: Name, end: u64) {
         if let Some((file, position)) = &self.last_line
             && let Err(error) = file.write_all_at(line(newest, end).as_bytes(), *position)

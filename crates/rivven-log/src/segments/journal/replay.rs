@@ -1,4 +1,4 @@
-//! [`Replayed`]: the tails that the files of a journal add up to.
+//! [`Replayed`]: the tails of all replicas, rebuilt from the files of a journal.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -15,14 +15,14 @@ use crate::{Batch, segments::dir::renew_names};
 pub(super) struct Replayed {
     pub(super) ends: Ends,
     pub(super) tails: Tails,
-    /// Replicas with damaged batches, and the end of the last.
+    /// Replicas with damaged batches in the journal, each with the end offset of its last damaged batch.
     pub(super) lost_batches: BTreeMap<Key, u64>,
     /// Whether any replica may have lost entries.
     pub(super) has_lost_bytes: bool,
 }
 
 impl Replayed {
-    /// Reads the journal of a locked store, and makes all that it finds durable.
+    /// Reads the journal of a locked store, and makes every entry that it finds durable.
     pub(super) fn recover(store: &Path) -> io::Result<Self> {
         let dir = file::dir_in(store);
         let mut replayed = Self::default();
@@ -64,7 +64,8 @@ impl Replayed {
     }
 }
 
-/// Batches of a replica in the journal of `store`, which may be in use. Its segments may have them too.
+/// Batches of a replica in the journal of `store`. The store may be in use. The replica's segments may contain the same
+/// batches.
 pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
     let dir = file::dir_in(store);
     'again: loop {
@@ -73,7 +74,8 @@ pub(crate) fn journaled(store: &Path, replica: Key) -> io::Result<Vec<Batch>> {
         for name in Name::list(&dir)? {
             let known_end = listed.remove(&name).unwrap_or(0);
             match File::open(&name.path(&dir)) {
-                // Its batches may have moved to a file that is not listed.
+                // The running node has removed this file. Its batches may have moved to a newer file, so list the files
+                // again.
                 Err(error)
                     if error.kind() == io::ErrorKind::NotFound && !Name::list(&dir)?.contains(&name) =>
                 {

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::segments::dir::MODE;
 
-/// Zeroes behind a small commit that extends its file. The next syncs then write no metadata.
+/// Number of zeroes written after a small commit that extends its file. The following syncs then need not write file
+/// metadata.
 const PADDING_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -28,7 +29,8 @@ pub(super) struct Writer {
     /// Position of the next commit, and size of the file.
     pub(super) position: u64,
     size: u64,
-    /// Files below this number are renamed instead of removed, since they may have what no replica has got.
+    /// Files below this number are renamed and never removed, because they may contain batches that no replica has
+    /// recovered.
     pub(super) keeps_below: u64,
     /// Files below this number are being removed, and so are not in the list.
     listed_from: u64,
@@ -50,8 +52,10 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs `entries`. After an error the next commit must begin with the same ones: it writes them to the
-    /// same place, because the page cache may show bytes that the disk lacks.
+    /// Writes and syncs `entries`.
+    ///
+    /// After an error, the next commit must begin with the same entries. It rewrites them at the same position, because
+    /// the page cache may show bytes that never reached the disk.
     pub(super) fn commit(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut bytes = self.current.encode(self.position, entries);
         let end = self.position + bytes.len() as u64;
@@ -73,7 +77,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Lets a new file take the next commit.
+    /// Switches to a new file for the next commit.
     pub(super) fn roll(&mut self) {
         (self.file, self.position, self.size) = (None, 0, 0);
         self.current.number += 1;
@@ -90,7 +94,7 @@ impl Writer {
         Ok(Some((name.path(&self.dir), name.number < self.keeps_below)))
     }
 
-    /// Durably lists the files that a start must find.
+    /// Durably writes the list of the files that recovery must find.
     pub(super) fn write_list(&mut self) -> io::Result<()> {
         let listed = self
             .ends
@@ -109,7 +113,7 @@ impl Writer {
         self.ends.iter().any(is_gone) || self.file.as_ref().is_some_and(is_elsewhere)
     }
 
-    /// Creates the current file with a durable name, unless an earlier attempt has, and lists it.
+    /// Creates the current file with a durable name, and adds it to the list. Reuses the file of an earlier attempt.
     fn create(&mut self) -> io::Result<File> {
         let path = self.current.path(&self.dir);
         if !self.ends.contains_key(&self.current) {
@@ -124,7 +128,7 @@ impl Writer {
     }
 }
 
-/// Durably removes a file that takes no more commits, or renames it if it `is_kept`.
+/// Durably removes a file that takes no more commits. If `is_kept` is set, renames it to `*.damaged`.
 pub(super) fn remove(path: &Path, is_kept: bool) -> io::Result<()> {
     match is_kept && disk::exists(path)? {
         true => disk::rename(path, &path.with_extension("damaged"))?,

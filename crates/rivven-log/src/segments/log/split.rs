@@ -1,12 +1,14 @@
 //! Removal of the beginning of a segment.
 //!
-//! The frames that stay are copied to new segments, one *piece* at a time and the last piece first. After each piece the
-//! old file is cut short, so the disk needs room for only one. The old file then has only removed frames, and goes like
-//! any other segment.
+//! The frames that stay are copied to new segments, one *piece* at a time, beginning with the last piece. After each
+//! copy the old file is truncated, so the disk needs room for only one piece. In the end the old file has only removed
+//! frames, and is deleted like any other segment.
 //!
-//! A frame is tied to its position in the replica and not to a file, so it is copied as it is. Every step leaves ordinary
-//! segments, which all releases can open. A crash can leave the file `split`, which recovery removes, or one piece a
-//! second time behind the end of the old segment, where no read looks.
+//! A frame is tied to its position in the replica and not to a file, so it is copied unchanged. Every step leaves
+//! ordinary segments, which all releases can open.
+//!
+//! A crash can leave the file `split`, which recovery removes. It can also leave a duplicate of one piece after the end
+//! of the old segment, which is never read.
 
 use std::{
     io::{self, ErrorKind},
@@ -28,17 +30,19 @@ use crate::{
     },
 };
 
-/// Number of pieces in a segment of full size, and the same on a disk that has no room for these.
+/// Number of pieces into which a full-size segment is divided.
 const PIECES: u64 = 8;
+/// Number of pieces of a full-size segment when the disk is too full for larger pieces.
 const SMALL_PIECES: u64 = 128;
 
 /// Fewest bytes that are worth a split on a nearly full disk: two blocks of the file system.
 const MIN_URGENT_BYTES: u64 = 8 << 10;
 
 impl Log {
-    /// Removes the first frames of the first segment as far as `retention` allows, if that is worth copying the others.
+    /// Removes the leading frames of the first segment that `retention` allows, if the freed space is worth copying the
+    /// remaining frames.
     ///
-    /// Leaves them if the disk has no room for a piece, or if frames that stay are damaged.
+    /// Keeps the leading frames if the disk has no room for a piece, or if any remaining frame is damaged.
     pub(super) fn trim_first_segment(&mut self, retention: Retention) -> io::Result<()> {
         let segment = self.layout.segment_of(self.layout.state.start.offset);
         let Some(first_kept) = self.first_kept(&segment, retention)? else {
@@ -93,7 +97,8 @@ impl Log {
 
     /// Start of the first frame of `segment` that must stay, if enough bytes come before it.
     ///
-    /// Bisects, and ends as soon as too few bytes are left. A frame has the highest time of those before it in its segment.
+    /// The search bisects, and gives up as soon as too few bytes could be removed. Bisection works for the age limit
+    /// because each frame stores the highest time of its segment so far.
     fn first_kept(&mut self, segment: &Segment, retention: Retention) -> io::Result<Option<Point>> {
         let needed = segment.start.position + self.worthwhile_bytes(segment, retention);
         if segment.end.position <= needed || retention.up_to <= segment.start.offset {
@@ -150,7 +155,7 @@ impl Log {
         Ok(starts)
     }
 
-    /// Copies `piece` of the segment that begins at `start` to the file `split`, and syncs that.
+    /// Copies `piece` of the segment that begins at `start` to the file `split`, and syncs the copy.
     fn copy_piece(&self, start: Point, piece: Range<Point>) -> io::Result<()> {
         let source = self.dir.file(Name::Segment(start))?;
         self.dir.remove(Name::Split)?;
@@ -165,7 +170,8 @@ impl Log {
         copy.sync()
     }
 
-    /// Makes the file `split` the segment that begins at `at`, and cuts that piece off the first one, from `start`.
+    /// Renames the file `split` to the segment that begins at `at`. Then truncates the first segment, which begins at
+    /// `start`, so that it ends at `at`.
     fn adopt_piece(&mut self, start: Point, at: Point) -> io::Result<()> {
         let copy = self.dir.path_of(Name::Split);
         self.as_unfinished(|| disk::rename(&copy, &self.dir.path_of(Name::Segment(at))))?;
@@ -175,7 +181,7 @@ impl Log {
         })?;
         let source = self.dir.file(Name::Segment(start))?;
         source.set_len(at.position - start.position)?;
-        // Some file systems give the blocks to other files only after that.
+        // Some file systems release the freed blocks only after a sync.
         source.sync_data()
     }
 }

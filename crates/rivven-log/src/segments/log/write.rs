@@ -24,7 +24,8 @@ use crate::{
 const BLOCK_BYTES: u64 = 4 << 10;
 
 impl Log {
-    /// Runs an operation that a full disk may refuse, and that then has no effect.
+    /// Runs an operation that has no effect if the disk is full, so that the replica stays usable. Any other error
+    /// stops all writes.
     pub(super) fn refusable(
         &mut self,
         operation: impl FnOnce(&mut Self) -> io::Result<()>,
@@ -137,11 +138,13 @@ impl Log {
         if self.layout.state.sealed == self.layout.sealed.len() as u64 {
             return Ok(());
         }
-        // The segment has taken the place of a missing one that followed it.
+        // The number of segments has changed, because the patched segment now covers a missing segment that followed
+        // it. An empty trim recounts the segments.
         self.commit(|layout| layout.trim(0))
     }
 
-    /// Writes behind the last frame. If the disk takes only a part, that part is removed: it may hold whole frames.
+    /// Writes `bytes` after the last frame. If a full disk takes only a part, truncates that part, because it may
+    /// contain whole frames that recovery would accept.
     fn write_whole(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
         let size = self.layout.state.active_bytes();
         let written = file.write_all_at(bytes, size);
@@ -153,7 +156,8 @@ impl Log {
         written
     }
 
-    /// Runs a step that recovery must repeat if its sync fails.
+    /// Runs `step` while the state file is marked as unfinished. If the step's sync fails, the mark makes recovery
+    /// write the change again.
     pub(super) fn as_unfinished(&self, step: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.sync().map_err(|error| self.fail(error))?;
         let state = self.layout.state;
@@ -167,14 +171,16 @@ impl Log {
     pub(super) fn sync_file(&self, file: &File, since: u64) -> io::Result<()> {
         file.sync_data()?;
         self.layout.state.note(&self.dir)?;
-        // Until the state on the disk covers a frame of this segment, the loss of its whole file would go unnoticed.
+        // Sync the state file with the first frames of a segment. Otherwise recovery would not notice the loss of the
+        // segment's whole file.
         if since == self.layout.state.active.position {
             self.dir.file(Name::State)?.sync_data()?;
         }
         Ok(())
     }
 
-    /// Stops all writes. The error loses the kind of a full disk, which would tell the caller to continue.
+    /// Stops all writes to the replica. A `StorageFull` error changes its kind, because that kind would tell the caller
+    /// that the replica is still usable.
     pub(super) fn fail(&self, error: io::Error) -> io::Error {
         *lock(&self.durability) = Durability::Failed;
         if disk::is_full(&error) {
@@ -184,7 +190,8 @@ impl Log {
     }
 }
 
-/// Overwrites whole blocks in one write, because the file system would have to read a bad one to change a part of it.
+/// Overwrites whole blocks in one write. To change only a part of a block, the file system would have to read the
+/// block, which fails on a bad sector.
 fn write_blocks(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
     let size = file.size()?;
     let end = at + bytes.len() as u64;
@@ -201,7 +208,7 @@ fn write_blocks(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
     file.write_all_at(&[&before, bytes, &after].concat(), start)
 }
 
-/// Frames of `batches`, and the state with them.
+/// Encodes `batches` as frames. Returns the frames, and the state after their append.
 fn encode(mut state: State, synced: u64, batches: &[Batch]) -> (Vec<u8>, State) {
     let size = batches.iter().map(|batch| Prefix::BYTES + batch.bytes().len());
     let mut bytes = Vec::with_capacity(size.sum());
@@ -220,8 +227,8 @@ fn encode(mut state: State, synced: u64, batches: &[Batch]) -> (Vec<u8>, State) 
 
 /// Number of zeroes to write behind frames that extend the file.
 ///
-/// The sync of a file that has grown also writes metadata. Zeroes save the next small appends that cost. They get to
-/// the disk as well, so there are none if much is synced at once, and few in a small file.
+/// Syncing a file that has grown also writes its metadata. Padding saves the next small appends that cost. The zeroes
+/// must be written too, so large syncs get no padding, and small files get little.
 fn padding(state: &State, synced: u64) -> usize {
     if state.end.position - synced > 16 << 10 {
         return 0;
