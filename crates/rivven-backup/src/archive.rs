@@ -13,13 +13,13 @@ use crate::{
     stream::StreamReader,
 };
 
-/// Part of a directory or a stream to read. The default is all of the newest backup.
+/// Part of a backup directory or stream to read. The default selects all topics of the newest backup.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Selection {
-    /// Names of topics. One that was deleted comes from the last backup that has it. Default: all.
+    /// Names of the topics to read. A deleted topic is read from the last backup that contains it. Default: all topics.
     pub topics: Vec<String>,
-    /// Number of a backup in a directory. Default: the newest, or the first one from `until_ms` on.
+    /// Number of a backup in a directory. Default: the newest backup, or the first backup taken at or after `until_ms`.
     pub backup: Option<u64>,
     /// Time in milliseconds since 1970. Each partition ends before its first record of that time or later.
     pub until_ms: Option<u64>,
@@ -38,7 +38,7 @@ enum Source {
 }
 
 impl Archive {
-    /// Opens what [`Backups::save`](crate::Backups::save) has written.
+    /// Opens a directory that [`Backups::save`](crate::Backups::save) has written.
     ///
     /// # Errors
     /// The selected backup or topic is missing, or a manifest on the way to it is damaged.
@@ -61,7 +61,8 @@ impl Archive {
         })
     }
 
-    /// Begins to read what [`Backups::save_to`](crate::Backups::save_to) has written. Errors call it `name`.
+    /// Begins to read a stream that [`Backups::save_to`](crate::Backups::save_to) has written. Error messages refer to
+    /// the stream as `name`.
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -96,8 +97,10 @@ impl Archive {
         &self.manifest.topics
     }
 
-    /// Number of an earlier backup with records that the selected one lacks, by topic name. It is one whose records the
-    /// cluster has lost, or the last one before [`Selection::until_ms`].
+    /// For each topic name, the number of an earlier backup with records that the selected backup lacks.
+    ///
+    /// The earlier backup either has records that the cluster has since lost, or is the last backup before
+    /// [`Selection::until_ms`].
     #[must_use]
     pub fn earlier_records(&self) -> BTreeMap<String, u64> {
         let mut found = BTreeMap::new();
@@ -111,7 +114,7 @@ impl Archive {
             .collect();
         let mut after_time = selected.clone();
         after_time.retain(|_, topic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms));
-        // A manifest that cannot be read is no alternative.
+        // Skip unreadable manifests, because their backups could not be restored either.
         for name in directory.layout.manifests().unwrap_or_default().into_iter().rev() {
             let is_other_history = name.kind == Kind::OtherHistory;
             if !is_other_history && after_time.is_empty() {
@@ -144,8 +147,10 @@ impl Archive {
         Ok(())
     }
 
-    /// Reads the files of a directory, and returns an error for each damaged one. A restore then marks the records from
-    /// the damage to the end of that file as lost, instead of failing. Does nothing for a stream.
+    /// Checks the selected files of a directory, and returns an error for each damaged file.
+    ///
+    /// A later restore does not fail on this damage. It marks the records from the damage to the end of the file as
+    /// lost. Does nothing for a stream.
     pub fn skip_damage(&mut self, progress: &Progress) -> Vec<ArchiveError> {
         let Source::Directory(directory) = &mut self.source else {
             return Vec::new();
@@ -167,7 +172,7 @@ impl Archive {
         errors
     }
 
-    /// A stream also has the chunks of topics that are not selected.
+    /// Reads the next chunk. For a stream, this includes the chunks of topics that are not selected.
     pub(crate) fn next(&mut self) -> Result<Option<Chunk>, ArchiveError> {
         match &mut self.source {
             Source::Directory(reader) => reader.next(),
@@ -185,9 +190,10 @@ impl fmt::Debug for Archive {
 }
 
 impl Selection {
-    /// Takes each topic from the newest of `manifests` that has it. They come newest first.
+    /// Takes each topic from the newest manifest that contains it. `manifests` must be ordered newest first.
     ///
-    /// With a time, an older backup is better if it was taken after that time: fewer records had been deleted by then.
+    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time, because it lacks the
+    /// fewest deleted records.
     fn choose(
         &self,
         path: &Path,

@@ -1,7 +1,7 @@
-//! Backups in a directory: one manifest for each, and files of batches that they share.
+//! Backups in a directory. Each backup has its own manifest, and all backups share the files of batches.
 //!
-//! A byte that a manifest covers is never written again, and a manifest is written after its batches are synced. So an
-//! interrupted backup cannot harm an earlier one.
+//! Bytes that a manifest covers are never overwritten, and a manifest is written only after its batches are synced. So
+//! an interrupted backup cannot harm an earlier backup.
 
 pub(crate) mod layout;
 pub(crate) mod reader;
@@ -20,11 +20,11 @@ use crate::{
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Listed {
-    /// Number of the backup. Later ones have higher numbers.
+    /// Number of the backup. Later backups have higher numbers.
     pub number: u64,
-    /// Whether it has records that the cluster has lost since. Such a backup is never deleted automatically.
+    /// Whether the backup has records that the cluster has since lost. Such a backup is never deleted automatically.
     pub is_other_history: bool,
-    /// Its topics, unless its manifest is damaged.
+    /// Topics of the backup, or an error if its manifest is damaged.
     pub topics: Result<Vec<SavedTopic>, ArchiveError>,
 }
 
@@ -49,7 +49,7 @@ pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, Arch
     let layout = Layout::of(dir);
     let mut damage = Vec::new();
     let mut files = BTreeMap::new();
-    // The newest backup covers the most of a file.
+    // Begin with the newest backup, because it covers the longest prefix of each shared file.
     for listed in list(dir)?.rev() {
         for topic in listed
             .topics

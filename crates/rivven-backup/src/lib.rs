@@ -32,10 +32,10 @@ pub use restore::{RestoreTarget, RestoredTopic};
 pub use save::{SaveOptions, Saved};
 pub use scheduled::schedule;
 
-/// Number of partitions that are copied at a time. Each holds a few chunks in memory.
+/// Number of partitions that are copied at a time. Each partition holds a few chunks in memory.
 const AT_ONCE: usize = 8;
 
-/// Size of the batches that are copied at a time, unless a single one is larger. It fits into one call.
+/// Most bytes of batches in one chunk, unless a single batch is larger. A chunk fits into one call.
 const CHUNK_BYTES: usize = 900 << 10;
 
 /// Locks a mutex whose holders do not panic halfway through a change.

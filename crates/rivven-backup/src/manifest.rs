@@ -44,7 +44,7 @@ pub struct SavedTopic {
     pub taken_ms: u64,
     /// Partitions in their order.
     pub partitions: Vec<SavedPartition>,
-    /// Committed offsets, by group and partition. They were read before the ends of the partitions.
+    /// Committed offsets, by group and partition. The backup read them before it read the ends of the partitions.
     pub groups: GroupOffsets,
 }
 
@@ -56,7 +56,8 @@ impl SavedTopic {
         counts.fold(0, u64::saturating_add)
     }
 
-    /// Whether it has records that `later`, a topic of the same name and directory, lacks.
+    /// Whether this topic has records that `later` lacks. `later` is the topic of the same name in a later backup of
+    /// the same directory.
     pub(crate) fn has_more_than(&self, later: &Self) -> bool {
         let mut pairs = self.partitions.iter().zip(&later.partitions);
         self.id != later.id && self.records() > 0 || pairs.any(|(own, later)| own.has_more_than(later))
@@ -78,7 +79,8 @@ pub struct SavedPartition {
     /// Time of the last record; 0 if there is none.
     #[serde(default)]
     pub(crate) time_ms: u64,
-    /// Consecutive files with these records. The first may begin with earlier ones. A stream has none.
+    /// Consecutive files with the partition's records. The first file may begin with earlier records. Empty in a
+    /// stream.
     pub(crate) files: Vec<SavedFile>,
 }
 
@@ -100,7 +102,8 @@ impl SavedPartition {
         }
     }
 
-    /// Whether it has records that `later` lacks. A partition that has lost records is saved into new files.
+    /// Whether this partition has records that `later` lacks. A different first file implies this, because a partition
+    /// that has lost records is saved into new files.
     fn has_more_than(&self, later: &Self) -> bool {
         let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
         !self.offsets.is_empty()
@@ -108,8 +111,8 @@ impl SavedPartition {
     }
 }
 
-/// Offset after a record, with the marks of that record. The epoch alone is not enough: a cluster whose disks were all set
-/// back uses its epochs again.
+/// Offset after a record, with the epoch and time that identify the record. The epoch alone is not enough, because a
+/// cluster whose disks were all rolled back reuses its epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) offset: u64,
@@ -118,7 +121,7 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// `batch` has the record before `offset`.
+    /// End of the record before `offset`, which `batch` must contain.
     pub(crate) const fn within(batch: &Batch, offset: u64) -> Self {
         Self {
             offset,
@@ -128,20 +131,20 @@ impl End {
     }
 }
 
-/// Beginning of a file of batches. Later backups may have appended to it.
+/// Prefix of a batch file that belongs to one backup. Later backups may have appended to the file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedFile {
     pub(crate) topic: TopicId,
     pub(crate) partition: u32,
     pub(crate) offsets: Range<u64>,
-    /// Time of the backup that created it, which tells it from other files with these offsets.
+    /// Time of the backup that created the file. It distinguishes files with the same offsets.
     pub(crate) created_ms: u64,
     pub(crate) bytes: u64,
     pub(crate) crc32c: u32,
 }
 
 impl SavedFile {
-    /// It is made of numbers, so that no manifest can name a file outside its directory.
+    /// Name of the file. It is built from numbers only, so that no manifest can refer to a file outside its directory.
     pub(crate) fn name(&self) -> String {
         format!(
             "{}-{}-{}-{}.batches",
@@ -149,7 +152,7 @@ impl SavedFile {
         )
     }
 
-    /// First line of the file, so that no other file can take its place.
+    /// First line of the file. It repeats the file's name, so that a swapped file is detected.
     pub(crate) fn header(&self) -> Vec<u8> {
         format!("{}\n", self.name()).into_bytes()
     }

@@ -7,7 +7,7 @@ use std::sync::{
 
 use rivven_log::Batch;
 
-/// Amount of a backup, a verification or a restore that is done. Clones share it.
+/// Progress of a backup, a verification or a restore. Clones share their counters.
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<Counters>);
 
@@ -26,19 +26,19 @@ impl Progress {
         self.0.records.load(Ordering::Relaxed)
     }
 
-    /// Number of those that the cluster had lost, so that only their offsets are kept.
+    /// Number of records so far that the cluster had lost. The backup keeps only their offsets.
     #[must_use]
     pub fn lost_records(&self) -> u64 {
         self.0.lost_records.load(Ordering::Relaxed)
     }
 
-    /// Size of all their batches.
+    /// Total size of the batches so far, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.bytes.load(Ordering::Relaxed)
     }
 
-    /// Estimated number of records at the end.
+    /// Estimated total number of records.
     #[must_use]
     pub fn expected_records(&self) -> u64 {
         self.0

@@ -20,7 +20,7 @@ use crate::{
     progress::Progress,
 };
 
-/// Topic that a saved one is restored into.
+/// Topic into which a saved topic is restored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RestoreTarget {
@@ -51,7 +51,7 @@ pub struct RestoredTopic {
     pub records: u64,
     /// Number of groups with an offset.
     pub groups: usize,
-    /// Time of the oldest record, in milliseconds since 1970. Retention counts from it.
+    /// Time of the oldest record, in milliseconds since 1970. Retention measures the record's age from this time.
     pub oldest_ms: Option<u64>,
 }
 
@@ -59,8 +59,10 @@ pub struct RestoredTopic {
 type Key = (TopicId, u32);
 
 impl Backups {
-    /// Restores each topic of `archive` into the target at its index. Call it again with the same arguments to continue
-    /// after an error. The targets serve clients once you remove their [`rivven_log::RESTORING_SETTING`].
+    /// Restores each topic of `archive` into the target with the same index.
+    ///
+    /// To continue after an error, call this method again with the same arguments. The targets serve clients once you
+    /// remove their [`rivven_log::RESTORING_SETTING`].
     ///
     /// # Errors
     /// [`ArchiveError`]. No record is replaced.
@@ -143,7 +145,7 @@ impl Backups {
         })
     }
 
-    /// Sends all chunks, those of one partition in their order.
+    /// Sends all chunks to the leaders. The chunks of each partition are sent in order.
     async fn copy(
         &self,
         mut archive: Archive,
@@ -167,7 +169,7 @@ impl Backups {
                 }
             }
         }
-        // A partition without records keeps its offset too.
+        // Restore the offset of each empty partition too.
         for (key, partition) in partitions {
             if partition.offsets.is_empty() {
                 calls.send(self, *key, partition, Vec::new()).await?;
@@ -200,12 +202,12 @@ struct Partition {
     topic: String,
     log: PartitionLog,
     epochs: RestoredEpochs,
-    /// End of the records of earlier attempts.
+    /// End offset of the records that earlier attempts have restored.
     stored_end: u64,
     /// Offsets of the records so far.
     offsets: Range<u64>,
     stage: Stage,
-    /// Number of those records, without the lost ones.
+    /// Number of records so far, not counting lost records.
     records: u64,
     oldest_ms: Option<u64>,
 }
@@ -214,12 +216,12 @@ struct Partition {
 enum Stage {
     Unread,
     Reading,
-    /// A record has reached the time up to which is restored.
+    /// A record has reached `until_ms`, so all later records are skipped.
     Ended,
 }
 
 impl Partition {
-    /// Returns those of the next batches that have to be sent.
+    /// Counts the partition's next `batches`, and returns the batches that have to be sent.
     fn take(&mut self, mut batches: Vec<Batch>, until_ms: u64) -> Vec<Batch> {
         batches.retain(|batch| {
             if self.stage == Stage::Unread {
@@ -235,14 +237,14 @@ impl Partition {
                 self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
-            // The last stored batch is sent again, so that the leader compares it.
+            // Resend the last stored batch, so that the leader can check that the topic has the same records.
             batch.end() >= self.stored_end
         });
         batches
     }
 }
 
-/// Calls in flight, the oldest first. A partition has at most one.
+/// Calls in flight, the oldest first. Each partition has at most one call in flight.
 #[derive(Default)]
 struct Calls(VecDeque<Call>);
 
@@ -297,8 +299,9 @@ impl Drop for Call {
 
 /// Offsets to write for each group of the topic `id`, whose partitions have the `restored` offsets.
 ///
-/// An offset that is `present` in the cluster stays if it can be read. It came with the backup of the keys and states, so
-/// it matches what a consumer has written to those. No offset stays beyond the end, where it would skip new records.
+/// An offset that is already `present` in the cluster is kept, unless it lies before the restored records. Such an
+/// offset came with the backup of the keys and states, so it matches what a consumer has written there. An offset
+/// beyond the end is lowered to the end, because it would skip new records.
 pub(crate) fn changed_offsets(
     topic: &SavedTopic,
     target: &RestoreTarget,
@@ -322,7 +325,7 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
-                // It counts the records of another topic of this name.
+                // The present offset refers to another topic of the same name, so it is replaced.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =

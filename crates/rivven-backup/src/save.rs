@@ -31,8 +31,10 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SaveOptions {
-    /// Whether the topics are all that the cluster has. Those that are being restored are then skipped, and deleted ones
-    /// are left out. Default `false`: the new backup also has the other topics of the last one, as they were.
+    /// Whether the given topics are all topics of the cluster. Default `false`.
+    ///
+    /// If `true`, the backup skips topics that are being restored, and drops deleted topics. If `false`, the new backup
+    /// also carries over the other topics of the last backup, unchanged.
     pub is_whole_cluster: bool,
     /// Number of backups that a directory keeps. Default: all.
     pub keep: Option<NonZeroUsize>,
@@ -69,9 +71,10 @@ pub struct Saved {
     pub number: Option<u64>,
     /// Topics that are saved.
     pub topics: Vec<SavedTopic>,
-    /// Error of each topic that is **not** saved. The backup has such a topic as the last one had it.
+    /// Error of each topic that is **not** saved. The backup carries such a topic over from the previous backup.
     pub failures: Vec<ArchiveError>,
-    /// Number of the backup before, if the cluster has lost some of its records. It is never deleted automatically.
+    /// Number of the previous backup, if the cluster has lost some of that backup's records. That backup is never
+    /// deleted automatically.
     pub other_history: Option<u64>,
     /// Reason why the status of the cluster does not show this backup.
     pub not_noted: Option<WriteError>,
@@ -143,7 +146,7 @@ impl Backups {
             Kind::Incomplete
         };
         let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // An incomplete backup is replaced by the next, so a deleted topic leaves only with a complete one.
+        // Only a complete backup drops deleted topics, because the next backup replaces an incomplete backup.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
         let other_history = directory.kept_previous();
@@ -161,7 +164,7 @@ impl Backups {
         })
     }
 
-    /// Writes a whole backup to `output`, which errors call `name`.
+    /// Writes a whole backup to `output`. Error messages refer to the output as `name`.
     ///
     /// # Errors
     /// Any topic has failed. The stream then lacks its end, so that it passes no verification.
@@ -225,7 +228,7 @@ impl Backups {
                     position = end;
                     has_written = true;
                 }
-                // A stream cannot take records back, and a partition cannot have a gap.
+                // Records that are written to a stream cannot be withdrawn, and a saved partition must not have a gap.
                 Next::Expired { .. } if has_written => return Err(source.changed()),
                 Next::Expired { start } => position.offset = start,
                 Next::End => return Ok(()),
@@ -245,7 +248,7 @@ struct Copier<'a> {
     backups: &'a Backups,
     directory: &'a Arc<DirectoryWriter>,
     progress: &'a Progress,
-    /// Limits the partitions of all topics together.
+    /// Limits how many partitions are copied at a time, across all topics.
     permits: Semaphore,
 }
 

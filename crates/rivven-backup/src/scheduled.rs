@@ -1,7 +1,7 @@
 //! Backups of all topics on the schedule of a node.
 //!
-//! The records are saved after each backup of the keys and states, so that no offset in those is beyond the saved
-//! records. If that backup keeps failing, the records are saved without it.
+//! The records are saved after each backup of the keys and states, so that no offset stored in the keys or states lies
+//! beyond the saved records. If the backup of the keys keeps failing, the records are saved anyway.
 
 use std::{
     num::NonZeroUsize,
@@ -32,8 +32,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time until a failed backup is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` asks for that. They go
-/// to the directory `CLUSTER-node-N-records` in `config.backup.dir`. A failure shows as `backup-failed` in the status.
+/// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` is set.
+///
+/// The records are saved to the directory `CLUSTER-node-N-records` in `config.backup.dir`. A failure shows as
+/// `backup-failed` in the status.
 ///
 /// # Errors
 /// It was called before, or the node has stopped.
@@ -97,7 +99,8 @@ impl Schedule {
         }
     }
 
-    /// Time of the last backup in seconds since 1970, if it is complete. One from the future tells nothing about its age.
+    /// Time of the last backup in seconds since 1970, if that backup is complete. Returns `None` for a time in the
+    /// future, which says nothing about the backup's age.
     async fn last_complete_s(&self) -> Option<u64> {
         let layout = Layout::of(&self.dir);
         let read = move || {
@@ -127,7 +130,8 @@ impl Schedule {
     }
 
     async fn options(&self) -> Result<SaveOptions, ArchiveError> {
-        // A linearizable read brings this node up to date. With an old map it would take topics for deleted.
+        // A linearizable read brings this node's partition map up to date. With an old map, new topics would look
+        // deleted.
         self.backups.groups.scan("").next().await?;
         let cluster = self.cluster.upgrade().ok_or(ArchiveError::Stopped)?;
         let map = cluster.partitions().assignments();
@@ -149,13 +153,13 @@ impl Schedule {
 }
 
 struct Attempt {
-    /// Time of the backup of the keys that it has followed.
+    /// Time of the latest backup of the keys when this attempt began, in seconds since 1970.
     keys_s: Option<u64>,
     ended: Instant,
     has_failed: bool,
 }
 
-/// Message of the last attempt, if that has failed.
+/// Error message of the last attempt, or `None` if it has succeeded.
 #[derive(Default)]
 struct LastFailure(Mutex<Option<String>>);
 

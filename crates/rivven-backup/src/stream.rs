@@ -1,6 +1,6 @@
 //! A backup as one stream: the manifest, the chunks, and an empty frame.
 //!
-//! The checksum of a frame covers all earlier ones too, so that a missing or repeated frame is noticed.
+//! The checksum of a frame also covers all earlier frames, so that a missing or repeated frame is detected.
 
 use std::{
     io::{self, Read, Write},
@@ -12,7 +12,8 @@ use crate::{
     manifest::{Chunk, FORMAT, Manifest},
 };
 
-/// Largest frames. Memory is taken only as their bytes arrive.
+/// Largest frames for the manifest and for a chunk. Beyond the size of a chunk, the reader allocates memory only as
+/// bytes arrive.
 const MAX_MANIFEST_BYTES: u32 = 1 << 30;
 const MAX_CHUNK_BYTES: u32 = 2 << 20;
 
@@ -47,7 +48,7 @@ impl StreamWriter {
             .filter(|length| *length <= max_bytes);
         let length = length.ok_or(io::ErrorKind::FileTooLarge)?;
         self.checksum = crc32c::crc32c_append(self.checksum, content);
-        // The inverted length shows damage before that many bytes are read.
+        // The inverted copy of the length lets the reader detect a damaged length before it reads the content.
         for field in [length, !length, self.checksum] {
             self.output.write_all(&field.to_le_bytes())?;
         }
@@ -82,7 +83,7 @@ impl StreamReader {
         Ok((reader, manifest))
     }
 
-    /// `None` at the intact end.
+    /// Reads the next chunk. Returns `None` at the end of an intact stream.
     pub(crate) fn next(&mut self) -> Result<Option<Chunk>, ArchiveError> {
         let content = self.frame(MAX_CHUNK_BYTES)?;
         if !content.is_empty() {

@@ -27,28 +27,30 @@ use crate::{
 /// Shortest interval of commits.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Number of notices that wait for the consumer. The tasks of further ones wait.
+/// Capacity of the queue of notices for the consumer. A claim's task waits while the queue is full.
 const MAX_NOTICES: usize = 64;
 
 /// Result of [`BatchConsumer::next`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// The consumer has a further partition. No record of it was delivered yet, so the program can
+    /// A partition was assigned to the consumer. None of its records is delivered yet, so the program can
     /// [seek](BatchConsumer::seek) to an offset that it has stored itself.
     Assigned(Partition),
-    /// At least one record. Those of one partition are in its order.
+    /// At least one record. The records of each partition are in offset order.
     Records(Vec<Delivery>),
-    /// The partition is to move, and delivers nothing more. A later call of `next` commits it and hands it over, once all
-    /// its records are acknowledged or dropped. After 30 s it moves anyway.
+    /// The partition is about to move to another member, and delivers no more records.
+    ///
+    /// Once all its records are acknowledged or dropped, a later call of `next` commits the partition and hands it
+    /// over. After 30 s the partition moves anyway.
     Revoked(Partition),
     /// Another member may have the partition already, because the session has ended. Acknowledgements have no effect.
     Lost(Partition),
 }
 
-/// Member of a group that returns records in batches, and commits only those that the program has acknowledged.
+/// Member of a group that returns records in batches, and commits only the records that the program has acknowledged.
 ///
-/// Dropping it commits nothing more, so the next owner repeats the records since the last commit.
+/// Dropping the consumer commits nothing more, so the next owner repeats the records since the last commit.
 #[derive(Debug)]
 pub struct BatchConsumer {
     worker: Worker,
@@ -60,7 +62,7 @@ pub struct BatchConsumer {
     /// Records of the partition `fetched_from` that are not delivered yet.
     fetched: VecDeque<Record>,
     fetched_from: Key,
-    /// Error that was found while a batch was gathered, and follows it.
+    /// Error that occurred while a batch was gathered. It is returned after that batch.
     deferred: Option<ConsumeError>,
     ticks: Interval,
     commits: mpsc::UnboundedSender<Commit>,
@@ -80,23 +82,23 @@ struct Owned {
     partition: Option<Partition>,
     phase: Phase,
     is_paused: bool,
-    /// Position that was last handed to the commits, or is stored.
+    /// Last position that was queued for a commit, or that was already stored when the partition was opened.
     committed: Option<Position>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// It is not open yet, is paused, or has too many records that are not acknowledged.
+    /// The partition is not read: it is not open yet, is paused, or has too many unacknowledged records.
     Stopped,
-    /// The reader follows it.
+    /// The reader fetches the partition's records.
     Reading,
-    /// It waits for [`News::ReadAgain`].
+    /// Reading pauses until [`News::ReadAgain`] arrives.
     BackingOff,
-    /// The program was told that it moves.
+    /// The program was told that the partition is revoked.
     Revoking,
 }
 
-/// Ends its tasks, which hold claims, when it is dropped.
+/// Task group that aborts its tasks when it is dropped, which releases the claims that they hold.
 #[derive(Debug)]
 struct Tasks(TaskGroup);
 
@@ -107,7 +109,8 @@ impl Drop for Tasks {
 }
 
 impl BatchConsumer {
-    /// Joins `group` for all partitions of `topics`, also later ones. `cluster` is a `&Client` or a `&Cluster`.
+    /// Joins `group` for all partitions of `topics`, including partitions that are added later. `cluster` is a
+    /// `&Client` or a `&Cluster`.
     ///
     /// A restricted client needs to write the keys `rivven/groups/GROUP/`, and to read `rivven/topics/TOPIC/`.
     ///
@@ -131,7 +134,7 @@ impl BatchConsumer {
         topics: Vec<String>,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        // Before the join, because a missing topic is awaited for longer than claims may have to rest.
+        // Look up the topics before joining. The wait for a missing topic can be longer than claims may stay untaken.
         let mut starts = Starts::now(&logs, &topics, options.start).await?;
         let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
         let worker = match &options.name {
@@ -173,10 +176,10 @@ impl BatchConsumer {
         })
     }
 
-    /// Waits for records or for a change of the partitions. A batch has the records that have arrived, up to
-    /// `max_records`; it does not wait for more.
+    /// Waits for records, or for a change of the assigned partitions. A batch has up to `max_records` records that have
+    /// already arrived; the call does not wait to fill it.
     ///
-    /// Commits and hand-overs begin only during this call, so go on calling it while all partitions are paused.
+    /// Commits and hand-overs begin only during this call, so keep calling it even while all partitions are paused.
     ///
     /// Cancel safety: no event is lost.
     ///
@@ -205,8 +208,10 @@ impl BatchConsumer {
         }
     }
 
-    /// Continues `partition` at `offset`, a `u64` or a [`Position`], which the next commit stores. Its records that are
-    /// delivered no longer count. Returns `false`, and does nothing, if the partition has moved.
+    /// Continues `partition` at `offset`, which is a `u64` or a [`Position`]. The next commit stores this offset.
+    ///
+    /// Acknowledgements of the partition's earlier deliveries are ignored from now on. Returns `false` and does nothing
+    /// if the partition has moved.
     pub fn seek(&mut self, partition: &Partition, offset: impl Into<Offset>) -> bool {
         if self.owner_of(partition).is_none() {
             return false;
@@ -261,8 +266,9 @@ impl BatchConsumer {
         committed.and(self.leave().await)
     }
 
-    /// Leaves the group without a further commit, as after a record that could not be processed. The partitions
-    /// move at once or, if no coordinator answers within two seconds, when the session ends.
+    /// Leaves the group without a further commit, for example after a record that could not be processed.
+    ///
+    /// The partitions move at once. If no coordinator answers within two seconds, they move when the session ends.
     ///
     /// # Errors
     /// [`GroupError::NotAllowed`] if the certificate was revoked.
@@ -285,7 +291,7 @@ impl BatchConsumer {
         owned.filter(|owned| owned.partition.as_ref() == Some(partition))
     }
 
-    /// Makes a batch of the fetched records, and of the reads that have ended.
+    /// Builds a batch from the fetched records, and from the results of reads that have already completed.
     fn gather(&mut self, max_records: usize) -> Option<Event> {
         let mut batch = Vec::new();
         loop {
@@ -301,7 +307,7 @@ impl BatchConsumer {
         (!batch.is_empty()).then_some(Event::Records(batch))
     }
 
-    /// Moves fetched records into `batch`. Leaves none behind, unless the batch is full.
+    /// Moves fetched records into `batch`. If the batch is not full afterwards, no fetched records remain.
     fn deliver(&mut self, batch: &mut Vec<Delivery>, max_records: usize) {
         let key = self.fetched_from;
         let owned = self.owned.get(&key).filter(|owned| !owned.claim.is_revoked());
@@ -317,7 +323,7 @@ impl BatchConsumer {
                 batch.push(Delivery::new(partition, &mut progress.window, record));
             }
         }
-        // The program may make room before it asks again.
+        // If the batch is full, keep the fetched records: the program may free the window before its next call.
         if batch.len() < max_records {
             self.stop_reading(key);
             self.review(key);
@@ -338,7 +344,8 @@ impl BatchConsumer {
         }
     }
 
-    /// Takes the step that the window of a partition allows, or has its deliveries wake the consumer once it does.
+    /// Advances a partition to its next phase, if its window of unacknowledged records allows that. Otherwise sets the
+    /// window size at which a delivery wakes the consumer.
     fn review(&mut self, key: Key) {
         let Some(owned) = self.owned.get_mut(&key) else {
             return;
@@ -348,7 +355,8 @@ impl BatchConsumer {
         };
         let mut progress = partition.progress();
         let is_rewound = std::mem::take(&mut progress.is_rewound);
-        // A read for each acknowledgement would fetch the same batch again and again.
+        // Resume only when the window is half empty. Resuming after each acknowledgement would fetch the same batch
+        // repeatedly.
         let resuming_size = self.options.max_unacknowledged / 2;
         match owned.phase {
             Phase::Revoking if progress.window.size() > 0 && owned.claim.check().is_ok() => {
@@ -391,7 +399,7 @@ impl BatchConsumer {
     }
 
     fn send_commit(&mut self, done: Option<oneshot::Sender<Result<(), GroupError>>>) {
-        // No notice tells that the time for a revocation is over.
+        // Drop revoked partitions whose time has run out. No notice announces that.
         self.owned
             .retain(|_, owned| owned.phase != Phase::Revoking || owned.claim.check().is_ok());
         let mut offsets = Vec::new();
@@ -407,12 +415,13 @@ impl BatchConsumer {
             offsets.extend(offset);
         }
         if done.is_some() || !offsets.is_empty() {
-            // The task lives as long as the consumer.
+            // The send cannot fail, because the commit task lives as long as the consumer.
             let _ = self.commits.send(Commit { offsets, done });
         }
     }
 
-    /// Begins to open a partition. Returns the loss of an earlier assignment of it, unless the program was told.
+    /// Begins to open the partition of a new claim. If the consumer still has an earlier assignment of the partition,
+    /// returns [`Event::Lost`] for it, unless the program was already told of its revocation.
     fn take(&mut self, claim: Claim) -> Option<Event> {
         let key = (claim.partition().topic?, claim.partition().number);
         let start = self.starts.of(claim.topic()?, claim.partition());
@@ -438,7 +447,7 @@ impl BatchConsumer {
         earlier?.partition.map(Event::Lost)
     }
 
-    /// Stops reading a partition, and commits what is processed of it.
+    /// Stops reading a partition, and commits its processed records.
     fn give_up(&mut self, key: Key) -> Option<Owned> {
         self.stop_reading(key);
         let mut owned = self.owned.remove(&key)?;
@@ -484,12 +493,12 @@ impl BatchConsumer {
                 event
             }
         };
-        // The program gets the event before the partition is read or handed over.
+        // Defer the review, so that the program gets the event before the partition is read or handed over.
         let _ = self.wake.send(key);
         Ok(event)
     }
 
-    /// Takes the result of a read. After an error the reader has dropped the partition.
+    /// Handles the result of a read. After an error, the reader has already dropped the partition.
     fn handle_read(&mut self, key: Key, read: Result<Fetched, LogError>) -> Result<(), ConsumeError> {
         let cause = match read {
             Ok(fetched) => {
@@ -514,7 +523,8 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         let mut progress = handle.progress();
-        // After a rewind, the error is about a later position than the cursor.
+        // After a rewind, the error concerns a position beyond the cursor. Skipping ahead would lose the rewound
+        // records.
         if !progress.is_rewound {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");

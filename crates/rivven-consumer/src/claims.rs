@@ -1,4 +1,4 @@
-//! Task of each claim, which finds its start and waits for its revocation.
+//! Task that runs for each claim: it finds the start position, and then waits for the revocation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ pub(crate) const LOG_TARGET: &str = "rivven_consumer::consumer";
 /// Pause before a partition is tried again after an error.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// News about the claim with this token.
+/// Message from a claim's task to the consumer. `token` identifies the claim.
 #[derive(Debug)]
 pub(crate) struct Notice {
     pub(crate) key: Key,
@@ -37,7 +37,8 @@ pub(crate) enum News {
     Revoked,
 }
 
-/// Returns `error`, unless it ends without the program: an outage, or a deleted topic, whose claims are revoked.
+/// Returns `error` if the program has to see it. Returns `None` for errors that the consumer handles itself: an outage,
+/// which it retries, and a deleted topic, whose claims will be revoked.
 pub(crate) fn reported(error: ConsumeError) -> Option<ConsumeError> {
     let passes = match &error {
         ConsumeError::Group(error) => matches!(error, GroupError::Read(rivven_cluster::ReadError::Raft(_))),
@@ -54,7 +55,7 @@ pub(crate) fn reported(error: ConsumeError) -> Option<ConsumeError> {
     (!passes).then_some(error)
 }
 
-/// Finds the position at which a claim begins, and waits for its end.
+/// Finds the position at which a claim begins, and then waits until the claim is revoked.
 pub(crate) async fn watch(
     claim: Arc<Claim>,
     key: Key,

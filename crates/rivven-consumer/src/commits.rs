@@ -1,4 +1,4 @@
-//! Task that stores the offsets of a consumer, one commit after the other, and repeats those that fail.
+//! Task that stores the offsets of a consumer. It sends one commit at a time, and repeats failed commits.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,17 +15,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Time of failures after which the consumer is told. The commit is still repeated.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(30);
 
-/// Offsets to store. A claim is dropped, which lets the next owner begin, only when its last offset is stored.
+/// Offsets to store. Each claim is held until its last offset is stored, because dropping a claim lets the next owner
+/// begin.
 #[derive(Debug)]
 pub(crate) struct Commit {
     pub(crate) offsets: Vec<(Arc<Claim>, Position)>,
-    /// Gets the result of these and all earlier offsets.
+    /// Receives the result of storing these offsets and all earlier offsets.
     pub(crate) done: Option<oneshot::Sender<Result<(), GroupError>>>,
 }
 
 type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Position)>;
 
-/// Runs until the consumer is dropped. Each attempt takes all of `commits`, which bounds that queue.
+/// Runs until the consumer is dropped. Each attempt drains `commits`, which keeps that queue short.
 pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: mpsc::Sender<GroupError>) {
     let mut offsets = Offsets::new();
     let mut waiting = Vec::new();
@@ -63,7 +64,7 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
                     continue;
                 }
                 failing_since = None;
-                // One waiting failure suffices.
+                // If the channel is full, an earlier failure is still waiting to be reported, which is enough.
                 let _ = failures.try_send(error.clone());
             }
         }
@@ -71,7 +72,8 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
     }
 }
 
-/// Stores the offsets, and removes those that need no further attempt. [`GroupError::Fenced`] leaves none.
+/// Stores the offsets, and removes each offset that needs no further attempt. After [`GroupError::Fenced`], `offsets`
+/// is empty.
 async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
     let all: Vec<_> = offsets
         .values()
@@ -85,7 +87,7 @@ async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
         Err(GroupError::Fenced) => {}
         Err(error) => return Err(error),
     }
-    // One lost claim refuses the whole commit.
+    // A single lost claim makes the combined commit fail, so commit each offset separately.
     while let Some(first) = offsets.first_entry() {
         let (claim, position) = first.get();
         match claim.commit(*position).await {

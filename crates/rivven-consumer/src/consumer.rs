@@ -23,7 +23,7 @@ pub struct Message {
     pub record: Record,
 }
 
-/// Member of a group that returns the records of its partitions, in the order of each.
+/// Member of a group that returns the records of its partitions, each partition in offset order.
 ///
 /// A record counts as processed once [`Self::next`], [`Self::commit`] or [`Self::close`] is called again. Dropping the
 /// consumer commits nothing more, so the next owner repeats the records since the last commit.
@@ -54,7 +54,8 @@ impl Consumer {
         })
     }
 
-    /// Marks the last record as processed, and waits for the next. Partitions come and go only during this call.
+    /// Marks the last record as processed, and waits for the next record. Partitions are assigned and handed over only
+    /// during this call.
     ///
     /// Cancel safety: no record is lost.
     ///
@@ -98,8 +99,9 @@ impl Consumer {
         self.inner.close().await
     }
 
-    /// Leaves the group without a further commit, as after a record that could not be processed. The partitions
-    /// move at once or, if no coordinator answers within two seconds, when the session ends.
+    /// Leaves the group without a further commit, for example after a record that could not be processed.
+    ///
+    /// The partitions move at once. If no coordinator answers within two seconds, they move when the session ends.
     ///
     /// # Errors
     /// [`GroupError::NotAllowed`] if the certificate was revoked.

@@ -11,7 +11,8 @@ use crate::window::Window;
 /// Topic and number of a partition.
 pub(crate) type Key = (TopicId, u32);
 
-/// One assignment of a partition to a consumer. Cheap to clone. If the partition returns, it has another handle.
+/// One assignment of a partition to a consumer. Cheap to clone. If the partition is assigned again later, it gets a new
+/// handle.
 #[derive(Clone, Debug)]
 pub struct Partition(Arc<Shared>);
 
@@ -21,7 +22,8 @@ struct Shared {
     token: u64,
     log: PartitionLog,
     progress: Mutex<Progress>,
-    /// Wakes the consumer. Each message resets or sets a field of `progress`, which bounds the queue.
+    /// Wakes the consumer. The queue is bounded in practice, because a message is sent only when a flag in `progress`
+    /// changes.
     wake: mpsc::UnboundedSender<Key>,
 }
 
@@ -29,9 +31,10 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) window: Window,
-    /// Whether a dropped delivery has moved the cursor back, so that the fetched records do not follow it.
+    /// Whether a dropped delivery has moved the cursor back. The records that were already fetched must then be
+    /// discarded.
     pub(crate) is_rewound: bool,
-    /// Size of the window that the consumer waits for.
+    /// Size to which the window must shrink before the consumer is woken.
     pub(crate) awaited_size: Option<usize>,
 }
 
@@ -75,7 +78,7 @@ impl Partition {
         self.0.token
     }
 
-    /// Log of the partition, which tells the id of the topic, its offsets, and the offset of a time.
+    /// Log of the partition. Use it to get the topic id, the range of offsets, and the offset at a given time.
     #[must_use]
     pub fn log(&self) -> &PartitionLog {
         &self.0.log
@@ -105,8 +108,8 @@ impl Eq for Partition {}
 
 /// Record that the program has to [acknowledge](Self::ack), in any order and from any task.
 ///
-/// If it is dropped instead, as after an error or a panic, its partition is read again from this record on, after a
-/// second. So a program that handles one batch at a time never sees a gap.
+/// If a delivery is dropped without an acknowledgement, as after an error or a panic, the consumer waits a second and
+/// reads the partition again from this record on. So a program that handles one batch at a time never sees a gap.
 #[derive(Debug)]
 #[must_use = "a record that is not acknowledged is delivered again"]
 pub struct Delivery {
@@ -131,7 +134,7 @@ impl Delivery {
         &self.ticket.partition
     }
 
-    /// Marks the record as processed. It is committed once all earlier ones of its partition are marked too.
+    /// Marks the record as processed. It is committed once all earlier records of its partition are acknowledged too.
     pub fn ack(self) {
         self.ticket.acknowledge();
     }

@@ -3,7 +3,8 @@
 use rivven_group::GroupError;
 use rivven_log::LogError;
 
-/// Failure of a [`Consumer`](crate::Consumer). An outage of the cluster is none: the consumer waits for its end.
+/// Failure of a [`Consumer`](crate::Consumer). An outage of the cluster is not an error: the consumer waits until the
+/// outage ends.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumeError {

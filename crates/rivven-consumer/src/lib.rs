@@ -1,5 +1,7 @@
-//! [`Consumer`] reads its share of the partitions of `rivven-log` in a group of `rivven-group`, and commits.
-//! [`BatchConsumer`] does so in batches, and leaves the acknowledgements to the program.
+//! Consumers that read partitions of `rivven-log` as members of a `rivven-group` group, and commit their offsets.
+//!
+//! [`Consumer`] returns one record at a time. [`BatchConsumer`] returns batches, and leaves the acknowledgements to the
+//! program.
 //!
 #![doc = include_str!("../README.md")]
 

@@ -5,25 +5,26 @@ use std::time::Duration;
 use rivven_cluster::{Lapsed, Position};
 use rivven_log::{LogError, PartitionLog};
 
-/// Settings of a [`Consumer`](crate::Consumer). The members of a group may differ in them.
+/// Settings of a [`Consumer`](crate::Consumer). The members of a group may use different settings.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConsumerOptions {
-    /// Start in a partition for which the group has no offset. Default: [`StartAt::Earliest`]. A partition that was
-    /// created after the group began is always read from its beginning.
+    /// Where to start in a partition for which the group has no offset. Default: [`StartAt::Earliest`]. A partition
+    /// that was created after the group began is always read from its beginning.
     pub start: StartAt,
     /// Reaction to an offset that the log no longer has. Default: [`OutOfRange::Fail`].
     pub out_of_range: OutOfRange,
     /// Interval of the commits, which bounds the work that is repeated after a crash. Default: 1 s; at least 10 ms.
     pub commit_interval: Duration,
     /// Time without a call of [`Consumer::next`](crate::Consumer::next) after which the partitions move to other
-    /// members. They also move if the oldest record of one waits that long for its acknowledgement.
-    /// Default: five minutes; 0.5 s to one hour.
+    /// members. They also move if a partition's oldest record stays unacknowledged for this long. Default: five
+    /// minutes. Range: 0.5 s to one hour.
     pub progress_timeout: Duration,
-    /// Stable name, with which a restart within a session moves no partition. Default: none.
+    /// Stable member name. A named consumer that restarts within its session keeps its partitions. Default: none.
     pub name: Option<String>,
-    /// Most records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers from the oldest that is not
-    /// acknowledged. The partition continues once half of them are left. Default: 10,000; choose more than you buffer.
+    /// Most records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers, counted from the oldest
+    /// unacknowledged record. At this limit, delivery pauses until the count has fallen to half. Default: 10,000.
+    /// Choose a value above the number of records that you buffer.
     pub max_unacknowledged: usize,
 }
 
@@ -44,23 +45,24 @@ impl Default for ConsumerOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartAt {
-    /// The oldest that retention has kept.
+    /// The oldest record that retention has kept.
     Earliest,
-    /// The next that is appended.
+    /// The next record that is appended.
     Latest,
-    /// The first that was appended at this time or later, in milliseconds since 1970.
+    /// The first record that was appended at this time or later, in milliseconds since 1970.
     TimeMs(u64),
 }
 
 impl StartAt {
-    /// Offset of that record in `log`.
+    /// Offset in `log` of the first record to read.
     ///
     /// # Errors
     /// The log cannot be read.
     pub async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
         match self {
             Self::Earliest => match log.offsets().await {
-                // Such a leader does not know the end of the log, but serves committed records.
+                // A leader with too few in-sync replicas does not know the end of the log, but still serves committed
+                // records.
                 Err(error) if error.code() == Lapsed::TooFewInSync.code() => {
                     match log.read(0, 0, Duration::ZERO).await {
                         Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available.start),
@@ -83,7 +85,8 @@ pub enum OutOfRange {
     Fail,
     /// Logs a warning, and continues with the oldest record that may not have been read.
     Earliest,
-    /// Logs a warning, and continues at the end; after a truncation, with the first record of a later leader.
+    /// Logs a warning, and continues at the end of the log. After a truncation, continues with the first record of a
+    /// later leader.
     Latest,
 }
 

@@ -9,20 +9,23 @@ use rivven_log::{LogClient, LogError};
 
 use crate::{ConsumeError, StartAt};
 
-/// Number of topics that are asked at a time.
+/// Number of topics that are looked up at a time.
 const AT_ONCE: usize = 64;
 
-/// Start of the options, and the partitions to which it applies: those that existed when the group began. All records
-/// of any other partition are younger than the group, so it is read from its beginning.
+/// Start position from the options, and the partitions to which it applies.
+///
+/// It applies only to partitions that existed when the group began. Any other partition is read from its beginning,
+/// because all its records are younger than the group.
 #[derive(Debug)]
 pub(crate) struct Starts {
     start: StartAt,
-    /// Last partition of each topic; `None` if it did not exist. Empty for [`StartAt::Earliest`], which needs no key.
+    /// Last partition of each topic when the group began, or `None` if the topic did not exist. The map is empty for
+    /// [`StartAt::Earliest`], which needs no stored key.
     last_partitions: BTreeMap<String, Option<PartitionId>>,
 }
 
 impl Starts {
-    /// Starts of a group that begins now.
+    /// Looks up the current partitions of `topics`, for a group that begins now.
     pub(crate) async fn now(
         logs: &LogClient,
         topics: &[String],
@@ -37,7 +40,7 @@ impl Starts {
         })
     }
 
-    /// Stores these starts for `group`, or takes over those of an earlier member.
+    /// Stores the last partitions for `group`. If an earlier member has already stored them, adopts its values.
     pub(crate) async fn agree_with(&mut self, group: &Group) -> Result<(), GroupError> {
         let mut agreements = Vec::new();
         for (topic, last) in &mut self.last_partitions {

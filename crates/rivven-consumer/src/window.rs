@@ -1,18 +1,18 @@
-//! [`Window`]: the records of one partition that the program has and the offset that may be committed. Pure.
+//! [`Window`]: tracks the delivered records of one partition, and the offset that may be committed. Pure.
 
 use std::collections::VecDeque;
 
 use rivven_cluster::Position;
 
-/// Delivered records, from the oldest that is not acknowledged.
+/// Delivered records, beginning with the oldest unacknowledged record.
 ///
-/// A record can be delivered again, after a seek or a rewind. So each delivery has a *serial* of its own, and a late
-/// answer to an earlier one has no effect.
+/// A record can be delivered again, after a seek or a rewind. So each delivery has its own *serial*, and a late
+/// acknowledgement or drop of an earlier delivery has no effect.
 #[derive(Debug)]
 pub(crate) struct Window {
     /// Position before which all records are acknowledged.
     processed: Position,
-    /// Serials rise, and the first slot is not acknowledged.
+    /// One slot for each delivery, in ascending order of serials. The first slot is never acknowledged.
     slots: VecDeque<Slot>,
     last_serial: u64,
 }
@@ -54,14 +54,15 @@ impl Window {
         }
     }
 
-    /// Takes back a delivery and all later ones. Returns `false` if that has happened before.
+    /// Withdraws the delivery `serial` and all later deliveries. Returns `false` if that delivery is no longer in the
+    /// window.
     pub(crate) fn rewind(&mut self, serial: u64) -> bool {
         self.find(serial)
             .inspect(|index| self.slots.truncate(*index))
             .is_some()
     }
 
-    /// Continues at `position`, which may be committed only after the records that are delivered.
+    /// Continues at `position`. The new position becomes committable only after all delivered records are acknowledged.
     pub(crate) fn skip_to(&mut self, position: Position) {
         let serial = self.deliver(position);
         self.acknowledge(serial);

@@ -1,7 +1,8 @@
-//! The assignor: even shares that move as few partitions as possible. Pure.
+//! The assignor: gives the members even shares, and moves as few partitions as possible. Pure.
 //!
-//! Topics with the same subscribers form a pool. Each pool is divided among its subscribers, whose parts differ by one
-//! at most. So the shares are even if all members subscribe alike, and nearly even for each pool otherwise.
+//! Topics with the same subscribers form a *pool*. Each pool is divided among its subscribers, so that their numbers of
+//! partitions differ by at most one. If all members have the same subscription, there is one pool and the shares are
+//! even. Otherwise the shares are even only within each pool.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,10 @@ pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<(TopicId, u32)>;
 /// One member, as the assignor sees it.
 pub(crate) struct Share<'a> {
     pub(crate) sources: &'a Sources,
-    /// Partitions that the member works on, which are the last to move. `None` if that is its whole target.
+    /// Partitions that the member currently works on. The assignor moves these last. `None` if the member works on its
+    /// whole target.
     pub(crate) granted: Option<&'a Grants>,
-    /// Partitions that the member should own, sorted: the previous result, replaced by the new one.
+    /// Partitions that the member should own, sorted. The assignor reads its previous result here, and replaces it.
     pub(crate) target: &'a mut Vec<PartitionId>,
 }
 
@@ -38,9 +40,9 @@ impl Share<'_> {
 struct Pool {
     /// Positions of the subscribers among the shares, ascending.
     members: Vec<usize>,
-    /// Partitions; `None` once given to a member.
+    /// Partitions of the pool. An entry becomes `None` once it is given to a member.
     free: Vec<Option<PartitionId>>,
-    /// Previous targets, as members in ascending order with positions in `free`.
+    /// Previous targets, as pairs of a member and a position in `free`, sorted by member.
     previous: Vec<(usize, usize)>,
 }
 
@@ -52,7 +54,7 @@ struct Span {
     count: u32,
 }
 
-/// Replaces the target of every share. Applied to its own result, it changes nothing.
+/// Replaces the target of every share. Idempotent: a second run on the result changes nothing.
 pub(crate) fn assign(shares: &mut [Share<'_>], topics: &Topics) {
     let (mut pools, spans) = pools(shares, topics);
     for (member, share) in shares.iter_mut().enumerate() {
@@ -81,7 +83,7 @@ fn pools(shares: &[Share<'_>], topics: &Topics) -> (Vec<Pool>, Vec<Span>) {
     for (member, share) in shares.iter().enumerate() {
         classes.entry(share.sources).or_default().push(member);
     }
-    // Number of partitions and subscribing classes of each topic.
+    // A class is a distinct subscription. For each topic, collect its number of partitions and its classes.
     let mut wanted: BTreeMap<Option<TopicId>, (u32, Vec<&Sources>)> = BTreeMap::new();
     for &class in classes.keys() {
         let mut want = |topic, count| wanted.entry(topic).or_insert((count, Vec::new())).1.push(class);
@@ -150,7 +152,8 @@ impl Pool {
                 .filter(|partition| share.works_on(partition))
                 .nth(least)
                 .is_some();
-            // An extra partition stays where it is, or else goes to the member with the fewest of other pools.
+            // If the pool does not divide evenly, an extra partition stays with its owner. Any other extra partition
+            // goes to the member with the fewest partitions from other pools.
             let rank = (!works_on_more, had.len() <= least, share.target.len());
             parts.push((rank, member, had));
         }
@@ -163,7 +166,8 @@ impl Pool {
             };
             let goal = MAX_SHARE.min(share.target.len() + least + usize::from(place < extras));
             if had.len() > goal - share.target.len() {
-                // The last ones move: those not granted yet, then the highest numbers of all topics.
+                // The partitions at the end of this order move away. Partitions that are not granted yet move first,
+                // then the highest partition numbers across all topics.
                 had.sort_by_cached_key(|(_, at)| {
                     let partition = self.free.get(*at).copied().flatten();
                     partition.map(|partition| (!share.works_on(&partition), partition.number))
@@ -177,7 +181,7 @@ impl Pool {
                 hungry.push((member, goal));
             }
         }
-        // Dealt in turns, so that the partitions of one topic spread over the members.
+        // Deal the free partitions round-robin, so that the partitions of one topic spread over the members.
         let mut free = self.free.into_iter().flatten();
         while !hungry.is_empty() {
             hungry.retain(|&(member, goal)| {

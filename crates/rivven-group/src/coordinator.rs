@@ -3,9 +3,9 @@
 //! The rules follow KIP-848, except that targets are not stored: the next coordinator derives them from the grants.
 //!
 //! Invariants:
-//! - A member learns only what is stored.
+//! - A member learns of a change only after the change is stored.
 //! - A partition is granted only after the end of its previous grant is stored.
-//! - A grant ends only on the word of its owner, or a full session after the last answer that extended it.
+//! - A grant ends only when its owner gives it up, or a full session after the last answer that extended it.
 
 mod group;
 mod member;
@@ -37,31 +37,32 @@ const MAX_GROUP_MEMBERS: usize = 20_000;
 /// Most members of all groups.
 const MAX_MEMBERS: usize = 100_000;
 
-/// Granted partitions of all groups from which no further group is admitted.
+/// Limit on the granted partitions of all groups. At this limit, no new group is admitted.
 const MAX_GRANTS: usize = 4_000_000;
 
-/// Most operations in a write. A transaction has 128, and one replaces the head.
+/// Most operations in a write. A transaction may have 128 operations, and one of them replaces the head.
 const MAX_WRITE_OPS: usize = 127;
 
-/// Bytes from which a write takes no further record. With one more of 1 MiB it still fits a command.
+/// Size at which a write takes no further record. The last record may add up to 1 MiB, which still fits a command.
 const MAX_WRITE_BYTES: usize = 1 << 20;
 
 /// State of the active coordinator.
 ///
-/// The driver may use the result of [`Self::handle_request`] only if it knows afterwards that no later coordinator has
+/// The driver may use the result of [`Self::handle_request`] only after it has confirmed that no later coordinator has
 /// begun.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     groups: BTreeMap<String, Group>,
-    /// Groups that may have something to write, in the order of their turns. Those with [`Group::is_queued`].
+    /// Groups that may have something to write, in the order in which they are served. Each has [`Group::is_queued`]
+    /// set.
     queue: VecDeque<String>,
     /// Groups in the write that is in flight.
     writing: Vec<String>,
     /// Revision of the last write.
     revision: u64,
-    /// No session ends earlier.
+    /// Lower bound on the end of all sessions.
     next_expiry: Option<Instant>,
-    /// Session of the members that choose none.
+    /// Session length for members that do not choose their own.
     pub(crate) default_session: Duration,
 }
 
@@ -78,8 +79,8 @@ impl Coordinator {
         }
     }
 
-    /// Adds a stored member, with a full session: the previous coordinator may have just extended it. A member without
-    /// a readable record is deleted.
+    /// Adds a stored member. It gets a full session, because the previous coordinator may have just extended its
+    /// session. A member without a readable record is deleted.
     pub(crate) fn load(&mut self, now: Instant, group: &str, name: &str, record: Option<Record>) {
         self.groups
             .entry(group.to_owned())
@@ -121,7 +122,7 @@ impl Coordinator {
         expired
     }
 
-    /// Notices topics that were created, deleted or have grown.
+    /// Checks for subscribed topics that were created, deleted or given more partitions.
     pub(crate) fn handle_topics(&mut self, lookup: Lookup<'_>) {
         let groups = self.groups.iter_mut();
         let changed = groups.filter_map(|(name, group)| group.handle_topics(lookup).then(|| name.clone()));
@@ -130,8 +131,10 @@ impl Coordinator {
         }
     }
 
-    /// Plans, and returns the next write. The driver repeats it until it is stored or this coordinator is fenced.
-    /// Changes gather meanwhile, so the assignor runs once for many.
+    /// Updates the assignments, and returns the next write.
+    ///
+    /// The driver repeats the write until it is stored or this coordinator is fenced. Changes accumulate meanwhile, so
+    /// one run of the assignor covers many of them.
     pub(crate) fn poll_write(&mut self, now: Instant, lookup: Lookup<'_>) -> Option<Vec<KvOp>> {
         if !self.writing.is_empty() {
             return None;
@@ -161,7 +164,8 @@ impl Coordinator {
                 });
             }
             if ops.len() > before {
-                // A member that commits nothing and leaves at once has still used the group.
+                // Delete the idle mark, because even a member that commits nothing and leaves at once has used the
+                // group.
                 if !std::mem::replace(&mut group.is_unmarked, true) {
                     ops.push(KvOp::delete(idle_key(&name)));
                 }
@@ -192,19 +196,24 @@ impl Coordinator {
         written
     }
 
-    /// Answer to an accepted request, whose wait may be over. `None` until then, or until its member is written.
+    /// Answer to an accepted request. `has_waited` says that the request's wait time is over.
+    ///
+    /// Returns `None` while the member's last change is not stored, and while a request that may still wait has no
+    /// news.
     pub(crate) fn answer(&self, request: &Request, has_waited: bool) -> Option<Answer> {
         let answer = match self.groups.get(&request.group) {
             Some(group) => group.answer(request),
             None => Some(Group::without_member(request)),
         };
-        // A worker repeats its confirmations, so it need not wait for a slow write, which would cost it its session.
+        // A waiting heartbeat may be answered before the write, because a worker repeats its confirmations. Waiting for
+        // a slow write would cost the worker its session.
         let needs_no_write = matches!(request.step, Step::Renew { .. }) && !request.wait.is_zero();
         let answer = answer.or(needs_no_write.then_some(Answer::Unchanged));
         answer.filter(|answer| has_waited || *answer != Answer::Unchanged)
     }
 
-    /// Refuses a request of a client whose member would grow beyond `room`. Members that do not grow always pass.
+    /// Refuses a client's request if the member's quota size would grow beyond `room`. A request that does not grow the
+    /// member is always accepted.
     pub(crate) fn check_room(&self, request: &Request, room: Room) -> Result<(), Answer> {
         let (Some(client), Some(sources)) = (&request.client, request.sources()) else {
             return Ok(());

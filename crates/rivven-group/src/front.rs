@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a step is also sent through another node.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
 
-/// Steps for protocol fronts, after KIP-848. They keep no state, so any node can serve any consumer. Programs that do
-/// the work themselves use [`Group::join`].
+/// Single steps for *protocol fronts*: servers that offer groups through another protocol. The steps follow KIP-848.
+/// They keep no state, so any node can serve any consumer. Programs that do the work themselves use [`Group::join`].
 impl Group {
     /// Sends one heartbeat for `member`, and returns its whole assignment without waiting for a change.
     ///
@@ -34,8 +34,9 @@ impl Group {
     /// | `subscription` | required to join. Later it changes the topics, but no timeout; `None` keeps them |
     /// | `owned` | partitions that the consumer works on. A revoked one moves once it is missing here; `None` confirms nothing |
     ///
-    /// After [`GroupError::Fenced`] or [`GroupError::UnknownMember`] the consumer must give up all partitions and join
-    /// again. It must also give them up by itself before its session ends; otherwise only its commits are fenced.
+    /// After [`GroupError::Fenced`] or [`GroupError::UnknownMember`], the consumer must give up all partitions and join
+    /// again. The consumer must also give them up on its own before its session ends, because the group fences only its
+    /// commits.
     pub async fn heartbeat(
         &self,
         member: &MemberId,
@@ -46,7 +47,8 @@ impl Group {
         let answer = match (epoch, subscription) {
             (0, Some(subscription)) => {
                 let join = |replaces| Step::Join {
-                    // Only the order of one consumer's joins matters. A clock that is behind delays the next one.
+                    // The time only has to order the joins of one consumer. A clock that is behind merely delays the
+                    // next join.
                     attempt: unix_ms(),
                     replaces,
                     subscription: subscription.clone(),
@@ -81,16 +83,16 @@ impl Group {
         }
     }
 
-    /// Ends the session of `member`, which works on nothing any more. With `keeps_share`, its partitions wait one
-    /// session for a successor of the same name. Succeeds for a member that does not exist.
+    /// Ends the session of `member`, which must have stopped working on all partitions. With `keeps_share`, its
+    /// partitions wait one session for a successor of the same name. Succeeds if the member does not exist.
     pub async fn leave(&self, member: &MemberId, keeps_share: bool) -> Result<(), GroupError> {
         self.step(member, Step::Leave { keeps_share }).await.map(drop)
     }
 
-    /// Stores offsets for `member`, which has seen `epoch`. Each 128 are checked and stored atomically.
+    /// Stores offsets for `member`, which has seen `epoch`. Each chunk of 128 offsets is checked and stored atomically.
     ///
-    /// Fails with [`GroupError::Fenced`] unless the member has owned each partition ever since that epoch. It still
-    /// owns those that are being revoked.
+    /// Fails with [`GroupError::Fenced`] unless the member has owned each partition continuously since that epoch.
+    /// Partitions that are being revoked still count as owned.
     pub async fn commit(
         &self,
         member: &MemberId,

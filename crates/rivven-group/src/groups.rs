@@ -24,8 +24,8 @@ use crate::{
 
 /// Groups of a cluster: `Groups::from(&client)` or `Groups::from(&cluster)`.
 ///
-/// Make one for each client or node, and clone it: clones share what they know of the coordinator, and limit their
-/// calls together.
+/// Create one handle for each client or node, and clone it. Clones share the coordinator's last known location, and a
+/// common limit on calls.
 #[derive(Clone, Debug)]
 pub struct Groups(Arc<Link>);
 
@@ -51,7 +51,7 @@ impl Groups {
         Ok(Group { name, link })
     }
 
-    /// Names of all groups, sorted. Takes the permission to read `rivven/groups/`.
+    /// Names of all groups, sorted. Requires the permission to read `rivven/groups/`.
     pub async fn list(&self) -> Result<Vec<String>, GroupError> {
         let mut names = Vec::new();
         let mut scan = self.scan("");
@@ -65,12 +65,12 @@ impl Groups {
         Ok(names)
     }
 
-    /// Subscriptions and offsets of the groups whose names begin with `prefix`. Takes the permission to read
+    /// Subscriptions and offsets of the groups whose names begin with `prefix`. Requires the permission to read
     /// `rivven/groups/PREFIX`.
     #[must_use]
     pub fn scan(&self, prefix: &str) -> GroupScan {
         let mut scan = GroupScan::new(&self.0.kv, prefix, Consistency::Linearizable);
-        // No name has a slash, but the keys of a group do.
+        // A prefix with a slash matches no group name, but would match the keys inside a group. Skip those keys.
         if let Some((group, _)) = prefix.split_once('/') {
             scan.skip_past(group);
         }
@@ -80,8 +80,8 @@ impl Groups {
 
 /// One group. From [`Groups::group`]; cheap to clone.
 ///
-/// A client needs the permission for the keys `rivven/groups/NAME/`: to read them for members and offsets, and to write
-/// them for everything else.
+/// A client needs permissions for the keys under `rivven/groups/NAME/`. Reading members and offsets requires read
+/// permission. All other methods require write permission.
 ///
 /// # Errors
 /// All methods fail with [`GroupError`], and can be repeated.
@@ -95,20 +95,20 @@ pub struct Group {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberInfo {
-    /// Stable name, or else the id.
+    /// Stable name of the member, or its id if it has no stable name.
     pub name: String,
-    /// Id of the process. `None` if it has stopped, and its share waits for a successor.
+    /// Id of the member's process. `None` if the process has stopped, and its share waits for a successor.
     pub id: Option<String>,
-    /// Topics that it subscribes to.
+    /// Topics that the member subscribes to.
     pub topics: Vec<String>,
-    /// Partitions that it may work on.
+    /// Partitions that the member may work on.
     pub assignment: Assignment,
-    /// Partitions that it has yet to give up.
+    /// Revoked partitions that the member has not given up yet.
     pub revoking: Vec<PartitionId>,
-    /// Holder of its certificate, such as `client/billing`. `None` for a worker in a node.
+    /// Holder of the member's certificate, such as `client/billing`. `None` for a worker in a node.
     pub client: Option<String>,
-    /// Address and port from which it has joined, or `node N` for a worker in a node. `None` if it has joined through a
-    /// release up to 0.1.3.
+    /// Address and port from which the member has joined, or `node N` for a worker in a node. `None` if it has joined
+    /// through a release up to 0.1.3.
     pub host: Option<String>,
 }
 
@@ -126,11 +126,13 @@ impl Group {
         Ok(!first.is_empty())
     }
 
-    /// Stores that the group begins to read `topic`, unless it has begun earlier. `last` is the last partition that the
-    /// topic has now, or `None` if it does not exist. Returns the one that it had when the group began.
+    /// Records that the group begins to read `topic`, unless it has begun earlier.
     ///
-    /// A reader that starts at the end or at a time needs this for a partition without an offset. If the partition is
-    /// beyond the result or has another topic id, it is younger than the group: read it from its beginning.
+    /// `last` is the topic's current last partition, or `None` if the topic does not exist. Returns the last partition
+    /// that the topic had when the group began.
+    ///
+    /// A reader that starts at the end or at a time needs the result for partitions without an offset. A partition with
+    /// a higher number or another topic id is younger than the group, and should be read from its beginning.
     ///
     /// The result is `None` for a group that had offsets in the topic before the first call.
     pub async fn begin(
@@ -149,7 +151,7 @@ impl Group {
             has_offsets = !kv.list(&prefix, 1, Consistency::Linearizable).await?.is_empty();
         }
         let last = last.filter(|_| !has_offsets);
-        // Of several members that begin at once, the first decides.
+        // If several members begin at once, the first write wins.
         let txn = KvTxn::new()
             .when(KvCompare::absent(key.clone()))
             .then(KvOp::put(key.clone(), record::encode(&last)));
@@ -160,7 +162,8 @@ impl Group {
                 // The group was deleted meanwhile.
                 None => Ok(last),
             },
-            // A client at its quota of keys can still replace its offsets, which give the same result next time.
+            // A client at its quota of keys cannot create this key, but can still update its offsets. The offsets give
+            // the same result next time.
             Err(WriteError::Refused(_)) if has_offsets => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -204,7 +207,7 @@ impl Group {
         entry.map(|entry| decode_offset(&key, &entry.value)).transpose()
     }
 
-    /// All committed offsets at one moment. Those of a deleted topic are deleted within three minutes.
+    /// All committed offsets, as of one moment. The offsets of a deleted topic are removed within three minutes.
     pub async fn offsets(&self) -> Result<BTreeMap<PartitionId, Offset>, GroupError> {
         let prefix = record::offsets_prefix(&self.name);
         let entries = self
@@ -222,13 +225,14 @@ impl Group {
         offsets.collect()
     }
 
-    /// Sets offsets of a group without members, or fails with [`GroupError::NotEmpty`]. Each 128 are set atomically.
+    /// Sets offsets of a group without members, or fails with [`GroupError::NotEmpty`]. Each chunk of 128 offsets is
+    /// set atomically.
     pub async fn reset(&self, offsets: &[(PartitionId, Offset)]) -> Result<(), GroupError> {
         let mut puts = puts(&self.name, offsets)?;
         if puts.is_empty() {
             return Ok(());
         }
-        // An expiry that is under way fails without its mark, so it cannot delete the new offsets.
+        // Delete the idle mark. An expiry that is in progress then fails, so it cannot delete the new offsets.
         let unmark = KvOp::delete(record::idle_key(&self.name));
         match puts.len() < MAX_TXN_OPS {
             true => puts.push(unmark),
@@ -242,7 +246,8 @@ impl Group {
 
     /// Deletes a group without members and all its offsets, or fails with [`GroupError::NotEmpty`].
     ///
-    /// Each 10,000 offsets are deleted atomically. If it fails in between, the group still exists with the rest.
+    /// Each chunk of 10,000 offsets is deleted atomically. If the call fails between two chunks, the group still exists
+    /// with the remaining offsets.
     pub async fn delete(&self) -> Result<(), GroupError> {
         let range = KeyRange::prefix(record::group_prefix(&self.name));
         self.while_empty(vec![KvOp::DeleteRange { range }]).await
@@ -261,7 +266,7 @@ impl Group {
 
     /// Sets offsets in the topic with this name and id, by partition. The group may have members that read other topics.
     ///
-    /// Fails like [`Self::delete_offsets`]. Each 127 are set atomically.
+    /// Fails like [`Self::delete_offsets`]. Each chunk of 127 offsets is set atomically.
     pub async fn reset_topic(
         &self,
         topic: &str,
@@ -283,7 +288,7 @@ impl Group {
     /// Executes `ops` unless a member reads the topic.
     async fn while_unread(&self, topic: &str, id: TopicId, ops: Vec<KvOp>) -> Result<(), GroupError> {
         let kv = &self.link.kv;
-        // Every write of a member replaces this key.
+        // Every write of a member replaces the key `active`, so its revision shows whether the members have changed.
         let active_key = record::active_key(&self.name);
         let active = kv.get(&active_key, Consistency::Linearizable).await?;
         let reads_topic = |member: &MemberInfo| {
@@ -307,8 +312,8 @@ impl Group {
     }
 }
 
-/// Commits `txn`, and repeats it until the ranges that it deletes are empty. Its condition is about the members, so it
-/// fails with [`GroupError::NotEmpty`].
+/// Commits `txn`, and repeats it until the ranges that it deletes are empty. The conditions of `txn` concern the
+/// group's members, so a failed condition is reported as [`GroupError::NotEmpty`].
 pub(crate) async fn complete(kv: &Kv, txn: KvTxn) -> Result<(), GroupError> {
     loop {
         let committed = kv.txn(txn.clone()).await?;

@@ -36,7 +36,7 @@ pub use service::{serve, state::METRICS};
 pub use types::{Assignment, MemberId, Offset, PartitionId, Subscription};
 pub use worker::{Worker, claim::Claim};
 
-/// Locks `mutex`. A panic under it has ended its task, whose owner reports that.
+/// Locks `mutex`, and ignores poisoning. A panic under the lock has ended its task, and the task's owner reports that.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! [`Link`]: the way from a client or a node to the coordinator.
+//! [`Link`]: routes requests from a client or a node to the coordinator.
 
 use std::{convert::Infallible, sync::Mutex, time::Duration};
 
@@ -23,13 +23,13 @@ use crate::{
 /// Most attempts of one request that are in flight.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Codes after which a request is soon sent through another node, besides those of every call.
+/// Error codes that cause a quick retry through another node, in addition to the codes that every call retries.
 const TEMPORARY_CODES: &[&str] = &[NO_COORDINATOR, "unknown-method"];
 
 /// Pause between two reads that probe a node.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Time limit of such a read. It is long, so that workers go on if all nodes are slow.
+/// Timeout of a read that probes a node. It is long, so that workers continue if all nodes are slow.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Link {
     route: Mutex<Route>,
 }
 
-/// Nodes of the last reply.
+/// Nodes that the last reply has named.
 #[derive(Debug, Default)]
 struct Route {
     coordinator: Option<NodeId>,
@@ -55,13 +55,15 @@ impl Link {
         }
     }
 
-    /// New group for the task of a worker.
+    /// New task group for the task of a worker.
     pub(crate) fn tasks(&self) -> TaskGroup {
         self.requester.tasks()
     }
 
-    /// Keeps `can_read` up to date on a node. A node with a hung disk still sends heartbeats, but its workers can
-    /// neither read nor commit offsets. A client needs no such check, because it changes nodes.
+    /// Keeps `can_read` up to date, if this link belongs to a node.
+    ///
+    /// A node with a hung disk still sends heartbeats, but its workers can neither read nor commit offsets. A client
+    /// needs no such check, because it switches to another node.
     pub(crate) async fn probe(&self, can_read: &watch::Sender<bool>) -> Infallible {
         if self.requester.node_id().is_none() {
             return std::future::pending().await;
@@ -102,7 +104,8 @@ impl Link {
                     Ok(answer) => return Ok(answer),
                     Err(CallError::Deadline) => {}
                     Err(error) => {
-                        // After any other failure, the next node is tried as if this one had not answered.
+                        // An error that earns no quick retry counts like a missing answer: the next node is tried when
+                        // it is due.
                         if let Some(pause) = retry.pause_after(&error) {
                             due = due.min(Instant::now() + pause);
                         }
@@ -137,8 +140,8 @@ impl Link {
         Ok(reply.exact.unwrap_or(reply.answer))
     }
 
-    /// Node for attempt `number`: in turn the last coordinator, the nearest node, and the others. `None` stands for the
-    /// nearest one: this node, or any that a client reaches.
+    /// Node for attempt `number`. Attempts cycle through the last known coordinator, the nearest node, and the other
+    /// nodes. `None` means the nearest node: this node itself, or any node that a client reaches.
     fn choose(&self, number: usize) -> Option<NodeId> {
         let route = lock(&self.route);
         let coordinator = route.coordinator?;
@@ -151,7 +154,7 @@ impl Link {
     }
 }
 
-/// Text of an error that another attempt may avoid.
+/// Returns the message of an error that is worth a retry, and converts a permanent error to a [`GroupError`].
 fn retriable(error: CallError) -> Result<String, GroupError> {
     let cause = match &error {
         CallError::Rejected(rejection) => rejection.message.clone(),

@@ -1,5 +1,5 @@
-//! Commits of offsets. They go straight to the keys, so they need no coordinator, and permissions and quotas apply as
-//! to any write.
+//! Commits of offsets. A commit writes directly to the keys, so it needs no coordinator. Permissions and quotas apply
+//! as for any other write.
 
 use std::sync::Arc;
 
@@ -16,15 +16,16 @@ use crate::{
 /// Most operations of a transaction.
 pub(crate) const MAX_TXN_OPS: usize = 128;
 
-/// Most times that a commit finds the record of its member changed.
+/// Most attempts of one commit. A commit is repeated when the member's record has changed.
 const MAX_ROUNDS: usize = 32;
 
-/// Commits for one member. Remembers its record, so that a commit is one write while the record stays the same.
+/// Commits offsets for one member. It caches the member's record, so that a commit needs only one write while the
+/// record is unchanged.
 #[derive(Debug)]
 pub(crate) struct Committer {
     kv: Kv,
     key: String,
-    /// Record and its revision. Locked during a read, so that many commits share one.
+    /// Cached revision and record. The lock is held during a read, so that concurrent commits share that read.
     known: Mutex<Option<(u64, Arc<Record>)>>,
 }
 
@@ -65,7 +66,8 @@ impl Committer {
         })
     }
 
-    /// Revision and record, and whether they were read just now because the known ones are `outdated`.
+    /// Returns the revision and the member's record, and whether they were just read. The cached record is used unless
+    /// its revision is `outdated`.
     async fn record(&self, outdated: Option<u64>) -> Result<(u64, Arc<Record>, bool), GroupError> {
         let mut known = self.known.lock().await;
         if let Some((revision, record)) = known.as_ref().filter(|known| Some(known.0) != outdated) {

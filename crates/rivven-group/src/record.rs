@@ -24,17 +24,18 @@ pub(crate) const HEAD: &str = "rivven/group-coordinator";
 /// First byte of every value.
 const VERSION: u8 = 1;
 
-/// Bytes that a member counts for besides its subscription: about the most that its key and its names can take.
+/// Quota bytes of a member, in addition to its subscription. This is about the largest size of its key and names.
 const MEMBER_BYTES: u64 = 1_024;
 
-/// Number of epochs. They fit the positive `i32` of other protocols.
+/// Number of distinct epochs. An epoch fits the positive `i32` that other protocols use.
 const EPOCHS: u64 = i32::MAX as u64;
 
 /// Stored state of a member.
 ///
-/// A *stamp* is the revision of the keys that the coordinator knew, plus one. It is at most the revision of the write
-/// that stores it, so stamps rise across coordinators, deleted groups and restores. A fencing token is the stamp of a
-/// grant, and an epoch is the short form of a stamp.
+/// A *stamp* is the last key revision that the coordinator knew, plus one. A stamp never exceeds the revision of the
+/// write that stores it. So stamps keep rising across coordinators, deleted groups and restores.
+///
+/// A fencing token is the stamp of a grant. An epoch is the short form of a stamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// Process that has the name. `None` while its share waits for a successor.
@@ -43,9 +44,9 @@ pub(crate) struct Record {
     pub(crate) sources: Sources,
     pub(crate) session: Duration,
     pub(crate) revoke_timeout: Duration,
-    /// Stamp of the last change of `assigned`; 0 only in memory, before the first.
+    /// Stamp of the last change of `assigned`. It is 0 before the first change, and 0 is never stored.
     pub(crate) stamp: u64,
-    /// Stamp before `stamp`, or 0. The member has seen at least this one.
+    /// Stamp before `stamp`, or 0. The member has seen at least this stamp.
     pub(crate) previous: u64,
     pub(crate) assigned: Grants,
     /// Partitions that the member owns until it confirms their revocation. Disjoint from `assigned`.
@@ -54,7 +55,7 @@ pub(crate) struct Record {
     pub(crate) revoked_at: u64,
     /// Names of the topics in `assigned`.
     pub(crate) topics: BTreeMap<TopicId, String>,
-    /// Client against whose quota the member counts; `None` for one of a node.
+    /// Client against whose quota the member counts, or `None` for a worker in a node.
     #[serde(deserialize_with = "appended")]
     pub(crate) client: Option<String>,
     /// See [`MemberInfo::host`](crate::MemberInfo::host).
@@ -63,8 +64,8 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Decodes a record, and checks its limits: clients may write these keys, and a record that outgrew a value would
-    /// block the writes of all groups.
+    /// Decodes a record, and checks its limits. The check is needed because clients may write these keys, and a record
+    /// that grows beyond the largest value would block the writes of all groups.
     pub(crate) fn decode(key: &str, value: &[u8]) -> Result<Self, GroupError> {
         let record: Self = decode(key, value)?;
         let names = [&record.id, &record.client, &record.host];
@@ -106,7 +107,8 @@ impl Record {
         token.or_else(|| self.revoking.get(partition)).copied()
     }
 
-    /// Latest stamp of this member that `presented` can stand for.
+    /// Expands the epoch `presented` to a stamp: the latest stamp with that epoch that is not above this member's
+    /// stamp.
     pub(crate) fn stamp_of(&self, presented: u32) -> Option<u64> {
         let presented = Some(u64::from(presented)).filter(|epoch| (1..=EPOCHS).contains(epoch))?;
         let behind = (u64::from(epoch(self.stamp)) + EPOCHS - presented) % EPOCHS;
@@ -115,7 +117,8 @@ impl Record {
 
     /// Whether process `id`, which has seen `stamp`, may commit an offset of `partition`.
     ///
-    /// The rule is grant ≤ presented ≤ member (KIP-1251): a change of other partitions refuses no commit.
+    /// The presented stamp must lie between the stamp of the grant and the member's current stamp (KIP-1251). So a
+    /// change of other partitions never causes a commit to be refused.
     pub(crate) fn may_commit(&self, id: &str, stamp: u64, partition: &PartitionId) -> bool {
         let is_granted = |token| (token..=self.stamp).contains(&stamp) || is_planted("group-old-token");
         self.is_of(id) && self.token(partition).is_some_and(is_granted)
@@ -127,19 +130,21 @@ pub(crate) fn epoch(stamp: u64) -> u32 {
     u32::try_from(stamp.saturating_sub(1) % EPOCHS + 1).unwrap_or(1)
 }
 
-/// Coordinator and its last write. Every write replaces it, provided that it is still the one before. That fences both
-/// earlier coordinators and delayed copies of this one's writes.
+/// Identifies the current coordinator and its last write.
+///
+/// Every write of a coordinator replaces the head, on the condition that the head is unchanged since the coordinator's
+/// previous write. This fences earlier coordinators, and delayed duplicates of the current coordinator's writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) node: NodeId,
     /// Fencing token of the singleton.
     pub(crate) token: u64,
-    /// Revision of the head that this one has replaced.
+    /// Revision of the previous head.
     pub(crate) after: u64,
 }
 
 impl Head {
-    /// Transaction that writes this head with `changes`, or else reads the current head.
+    /// Transaction that writes this head together with `changes`. If the stored head has changed, it reads that head.
     pub(crate) fn txn(&self, changes: Vec<KvOp>) -> KvTxn {
         let mut txn = KvTxn::new().otherwise(KvOp::get(HEAD));
         if !is_planted("group-unfenced-write") {
@@ -151,7 +156,7 @@ impl Head {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    // Only maps of unknown length fail to encode, and no value has one.
+    // Encoding fails only for maps of unknown length, and no stored value contains such a map.
     postcard::to_extend(value, vec![VERSION])
         .unwrap_or_default()
         .into()
@@ -183,7 +188,7 @@ pub(crate) fn decode_offset(key: &str, value: &[u8]) -> Result<Offset, GroupErro
     Ok(Offset { epoch, ..offset })
 }
 
-/// Reads a last field that earlier releases neither write nor read.
+/// Deserializes an optional trailing field that earlier releases neither write nor read.
 pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -199,7 +204,7 @@ pub(crate) fn unreadable(key: &str) -> GroupError {
     GroupError::Unreadable { key: key.to_owned() }
 }
 
-/// Prefix of all keys of `group`, which is also the permission to use it.
+/// Prefix of all keys of `group`. Permission for this prefix is permission to use the group.
 pub(crate) fn group_prefix(group: &str) -> String {
     format!("{GROUPS}{group}/")
 }
@@ -209,12 +214,13 @@ pub(crate) fn active_key(group: &str) -> String {
     format!("{GROUPS}{group}/active")
 }
 
-/// Key of the time at which the coordinator has found `group` without members. Written only while groups expire.
+/// Key that stores when the coordinator first found `group` without members. It is written only while
+/// `group-retention-time` is set.
 pub(crate) fn idle_key(group: &str) -> String {
     format!("{GROUPS}{group}/idle")
 }
 
-/// Key of a [`Record`]. An empty `name` gives the prefix of all.
+/// Key of a member's [`Record`]. An empty `name` gives the prefix of all member keys of the group.
 pub(crate) fn member_key(group: &str, name: &str) -> String {
     format!("{GROUPS}{group}/members/{name}")
 }

@@ -30,8 +30,8 @@ const SINGLETON: &str = "rivven.groups";
 
 /// Offers groups on this node. Call it once on every node of the cluster.
 ///
-/// One node at a time is the coordinator, and the others pass requests on to it. The result can be dropped;
-/// [`Singleton::stop`] keeps the coordinator away from this node.
+/// One node at a time is the coordinator, and the other nodes relay requests to it. The returned handle can be dropped.
+/// Calling [`Singleton::stop`] on it keeps this node from being the coordinator.
 ///
 /// # Errors
 /// As [`Cluster::singleton`].
@@ -81,7 +81,8 @@ impl Service {
         Ok(Reply::new(answer, self.cluster.me().node, nodes))
     }
 
-    /// Room for a request that sets a subscription; `None` for others, and if no quota applies.
+    /// Quota that is available to a request that sets a subscription. Returns `None` for other requests, and if no
+    /// quota applies.
     async fn room_for(&self, request: &Request) -> Result<Option<Room>, Rejection> {
         let (Some(client), Some(_)) = (&request.client, request.sources()) else {
             return Ok(None);
@@ -98,7 +99,8 @@ impl Service {
         }))
     }
 
-    /// Passes a request on to the coordinator. It does not wait there, because nodes have few calls to each other.
+    /// Relays a request to the coordinator. A relayed request never waits for changes, because only few calls between
+    /// two nodes can be in flight.
     async fn relay(&self, mut request: Request, deadline: Instant) -> Result<Reply, Rejection> {
         let me = self.cluster.me().node;
         let head = self.kv.get(HEAD, Consistency::Stale).await.ok().flatten();

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{GroupError, require};
 
-/// Most partitions of one member, so that its record fits a value. Further ones wait for more members.
+/// Most partitions of one member, so that its record fits into one value. Further partitions stay unassigned until more
+/// members join.
 pub(crate) const MAX_SHARE: usize = 40_000;
 
 /// Longest name of a group or a member, and longest id, in bytes.
@@ -65,8 +66,8 @@ pub(crate) type Grants = BTreeMap<PartitionId, u64>;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Sources {
     Shards(u32),
-    /// Names, sorted and separated by commas. One text is compared far faster than a set, and the assignor compares those
-    /// of all members.
+    /// Topic names, sorted and separated by commas. The assignor compares the subscriptions of all members, and strings
+    /// compare far faster than sets.
     Topics(String),
 }
 
@@ -116,27 +117,27 @@ pub struct Subscription {
     pub(crate) sources: Sources,
     pub(crate) session: Option<Duration>,
     pub(crate) revoke_timeout: Duration,
-    /// Known only to the worker.
+    /// Used only by the worker, and never sent to the coordinator.
     #[serde(skip)]
     pub(crate) progress_timeout: Option<Duration>,
 }
 
 impl Subscription {
-    /// The shards 0 to `count - 1`. While the members of a group disagree, the smallest count applies.
+    /// Subscribes to the shards 0 to `count - 1`. While the members of a group disagree, the smallest count applies.
     #[must_use]
     pub const fn shards(count: u32) -> Self {
         Self::of(Sources::Shards(count))
     }
 
-    /// All partitions of these topics, including those of topics that are created or grow later.
+    /// Subscribes to all partitions of these topics, including topics and partitions that are created later.
     pub fn topics(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::of(Sources::of_topics(names))
     }
 
     /// Sets the time after which a silent member loses its partitions: 0.5 s to one hour.
     ///
-    /// The default is five leases of a partition's leader, which outlasts a change of the coordinator. With a shorter
-    /// session, that change interrupts all claims.
+    /// The default is five leader leases, which outlasts a change of the coordinator. With a shorter session, such a
+    /// change interrupts all claims.
     #[must_use]
     pub const fn session(mut self, session: Duration) -> Self {
         self.session = Some(session);
@@ -151,12 +152,15 @@ impl Subscription {
         self
     }
 
-    /// Makes a worker lose all its claims if one of them is not taken, committed or
-    /// [noted](crate::Claim::note_progress) for this time: 0.5 s to one hour. It joins again at its next call of
+    /// Sets the time within which each claim must make progress: 0.5 s to one hour.
+    ///
+    /// A claim makes progress when it is taken, committed or [noted](crate::Claim::note_progress). If one claim misses
+    /// the timeout, the worker loses all its claims. It joins again at its next call of
     /// [`Worker::next`](crate::Worker::next).
     ///
-    /// By default a claim may rest for ever. A worker then loses only claims that it leaves untaken for the
-    /// [revoke timeout](Self::revoke_timeout) while it has no other; if it has, `status` names it.
+    /// By default, a claim that was taken may stay idle forever. Untaken claims are lost after the
+    /// [revoke timeout](Self::revoke_timeout), but only if the worker holds no other claim. If it holds other claims,
+    /// `status` reports the worker.
     #[must_use]
     pub const fn progress_timeout(mut self, timeout: Duration) -> Self {
         self.progress_timeout = Some(timeout);
@@ -204,7 +208,8 @@ pub struct MemberId {
 }
 
 impl MemberId {
-    /// Member without a stable name. Its process chooses `id`, which no other process ever uses.
+    /// Member without a stable name. Its process chooses `id`, which must be unique among all processes, past and
+    /// future.
     pub fn new(id: impl Into<String>) -> Self {
         let id = id.into();
         Self::named(id.clone(), id)
@@ -246,7 +251,7 @@ pub struct Assignment {
     pub topics: BTreeMap<TopicId, String>,
 }
 
-/// Progress of a group in one partition. A `u64` converts into it, and so does the [`Position`] of a reader of a log.
+/// Progress of a group in one partition. It can be converted from a `u64`, and from the [`Position`] of a log reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Offset {
@@ -254,8 +259,8 @@ pub struct Offset {
     pub position: u64,
     /// State of your own, at most 4 KiB.
     pub metadata: Bytes,
-    /// Leader epoch of the record before `position`, by which the next owner notices a truncated log. It is committed,
-    /// but is not part of the serde form of this type.
+    /// Leader epoch of the record before `position`. The next owner uses it to detect a truncated log. A commit stores
+    /// this field, but the serde form of this type omits it.
     #[serde(skip)]
     pub epoch: Option<LeaderEpoch>,
 }

@@ -22,11 +22,11 @@ use crate::{
 methods! {
     /// Joins a group, stays in it, or leaves it. Any node passes it on to the coordinator. Idempotent.
     pub(crate) Heartbeat = 0x0600, "group.heartbeat", Client, 1 << 20 => 2 << 20, Request => Reply, Roles::ANY, {
-        // A worker whose heartbeat is slowed loses its partitions, so it counts as a call of the core.
+        // A heartbeat is charged as a core call, because a worker loses its partitions if its heartbeats are throttled.
         const DECLARATION: Option<Declaration<Request, Reply>> =
             Declaration::writes(|request| group_prefix(&request.group), not_granted, Cost::CORE_WRITE);
 
-        // A worker whose heartbeat does not wait learns of changes with its next one.
+        // It is safe to skip the wait: the worker then learns of changes with its next heartbeat.
         fn without_wait(request: &Request) -> Option<Request> {
             (!request.wait.is_zero()).then(|| request.prompt())
         }
@@ -47,7 +47,7 @@ fn not_granted(request: &Request, sender: &Principal) -> Result<Reply, Rejection
     Err(Rejection::new(error.code(), error.to_string()))
 }
 
-/// Code of the rejection by a node that neither is the coordinator nor reaches it.
+/// Rejection code of a node that is not the coordinator and cannot reach it.
 pub(crate) const NO_COORDINATOR: &str = "no-coordinator";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub(crate) struct Request {
     pub(crate) step: Step,
     /// Time for which the coordinator waits for a change, before it answers [`Answer::Unchanged`].
     pub(crate) wait: Duration,
-    /// Whether a node has passed the request on. No node does so a second time.
+    /// Whether a node has relayed the request. A request is relayed at most once.
     pub(crate) is_relayed: bool,
     /// Client that has sent the request. The first node sets it from the certificate.
     #[serde(deserialize_with = "appended")]
@@ -76,7 +76,8 @@ pub(crate) enum Step {
     Join {
         /// Rises with each session of this id, so that a delayed join cannot end a later session.
         attempt: u64,
-        /// Id of the process that is to give up the name. A delayed join names none, or an earlier one.
+        /// Id of the process that this join takes the name from. A delayed join carries no id or an outdated id, so it
+        /// cannot displace a later process.
         replaces: Option<String>,
         subscription: Subscription,
     },
@@ -84,7 +85,8 @@ pub(crate) enum Step {
     Renew {
         /// Epoch of the last assignment that the member has seen.
         epoch: u32,
-        /// Partitions that the member still works on; it may omit assigned ones. `None` confirms no revocation.
+        /// Partitions that the member still works on. A revoked partition that is missing here counts as given up;
+        /// assigned partitions may be omitted. `None` confirms no revocation.
         owned: Option<Vec<PartitionId>>,
         /// New subscription.
         sources: Option<Sources>,
@@ -93,10 +95,11 @@ pub(crate) enum Step {
     },
     /// Ends the session. The member owns nothing.
     Leave {
-        /// Whether its share waits one session for a successor of the same name.
+        /// Whether the member's share waits one session for a successor of the same name.
         keeps_share: bool,
     },
-    /// Extends the session no more, on the word of another than the member. Releases up to 0.1.3 cannot decode this.
+    /// Stops extending the member's session, at the request of a caller other than the member. Releases up to 0.1.3
+    /// cannot decode this variant.
     Evict,
 }
 
@@ -107,7 +110,8 @@ pub(crate) struct Reply {
     pub(crate) coordinator: NodeId,
     /// Some nodes to call if the coordinator does not answer.
     pub(crate) nodes: Vec<NodeId>,
-    /// Answer that releases up to 0.1.3 cannot decode. `answer` then has the nearest one that they know.
+    /// The real answer, if releases up to 0.1.3 cannot decode it. `answer` then holds the closest answer that they
+    /// know.
     #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
     pub(crate) exact: Option<Answer>,
 }
@@ -124,13 +128,14 @@ impl Reply {
     }
 }
 
-/// Only the first two variants extend the session, from the time at which the request was sent.
+/// Answer of the coordinator. Only `Unchanged` and `Assigned` extend the session, counted from the time at which the
+/// request was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Unchanged,
     Assigned(Assignment),
     Left,
-    /// The process with this id has the name.
+    /// Another process holds the member name. Contains the id of that process.
     Taken(String),
     Replaced,
     Unknown,
@@ -171,7 +176,8 @@ impl Request {
         }
     }
 
-    /// Checks all limits. The caller does so for a clear error, and the node because it trusts no caller.
+    /// Checks all limits. The sender checks them to give a clear error, and the node checks again because it does not
+    /// trust senders.
     pub(crate) fn check(&self) -> Result<(), GroupError> {
         check_group_name(&self.group)?;
         self.member.check()?;

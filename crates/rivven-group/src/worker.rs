@@ -66,8 +66,8 @@ impl Group {
 
     /// Joins under a stable name of up to 200 bytes, so that a restart within a session moves no partition.
     ///
-    /// A worker that has the name is stopped with [`GroupError::Replaced`]. This one gets its share when it has left,
-    /// or its session has ended.
+    /// If another worker already has the name, that worker is stopped with [`GroupError::Replaced`]. The new worker
+    /// inherits the share once the old worker has left, or its session has ended.
     ///
     /// # Errors
     /// As [`Self::join`].
@@ -136,8 +136,9 @@ impl Worker {
         }
     }
 
-    /// Revokes all claims, waits until they are dropped or their time is over, and leaves the group. The share of a
-    /// stable name waits one session for a successor; any other moves at once.
+    /// Revokes all claims, waits until they are dropped or their revoke timeout ends, and leaves the group.
+    ///
+    /// If the worker has a stable name, its share waits one session for a successor. Otherwise the share moves at once.
     ///
     /// # Errors
     /// No coordinator has answered, so the share moves when the session ends.
@@ -157,7 +158,7 @@ impl Drop for Worker {
     }
 }
 
-/// Task of a worker. If it is dropped with its node, it revokes the claims.
+/// Heartbeat task of a worker. Dropping it, as happens when its node stops, revokes all claims.
 struct Driver(Arc<Shared>);
 
 impl Drop for Driver {
@@ -200,7 +201,7 @@ impl Driver {
         }
     }
 
-    /// Sends `request`. Returns `None` if another one is due before the answer.
+    /// Sends `request`. Returns `None` if a new request becomes due before the answer arrives.
     async fn exchange(&self, request: &Request) -> Option<Result<Answer, GroupError>> {
         let interval = lock(&self.0.state).interval();
         let (hedge_delay, timeout) = match request.step {
@@ -235,7 +236,7 @@ impl Driver {
         lock(&self.0.state).due(Instant::now())
     }
 
-    /// Waits until the program has acted or a time is over.
+    /// Waits until the program acts or a timer expires, and then handles timeouts and stalls.
     async fn tick(&self) {
         let (timeout, stalls_at) = {
             let state = lock(&self.0.state);

@@ -1,4 +1,4 @@
-//! [`Layout`]: the names in a directory of backups, and its small files.
+//! [`Layout`]: the file names in a backup directory, and the reading and writing of its manifests and heads.
 
 use std::{
     collections::BTreeMap,
@@ -36,9 +36,10 @@ pub(crate) struct ManifestName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Complete,
-    /// Some topics have failed. The next backup replaces it, so that repeated attempts push no complete one out.
+    /// Backup in which some topics have failed. The next backup replaces it, so that repeated attempts do not displace
+    /// a complete backup.
     Incomplete,
-    /// It has records that the cluster has lost.
+    /// Backup with records that the cluster has since lost.
     OtherHistory,
 }
 
@@ -52,11 +53,11 @@ impl Kind {
     }
 }
 
-/// Place at which the next backup continues. After an interruption it is ahead of the last manifest.
+/// Positions at which the next backup continues. After an interrupted backup, they are ahead of the last manifest.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Heads {
     pub(super) cluster_id: String,
-    /// Number of the last manifest, which shows if that is missing; 0 without one.
+    /// Number of the last manifest that was written, or 0 if there is none. It reveals a deleted manifest.
     pub(super) last_backup: u64,
     /// Synced records, by topic id and partition.
     pub(super) topics: BTreeMap<u64, BTreeMap<u32, SavedPartition>>,
@@ -98,7 +99,8 @@ impl Layout {
         Ok(found)
     }
 
-    /// At least one manifest. Includes the last that was written, so that no older backup passes for it.
+    /// Names of the manifests that should exist, or an error if there is none. Includes the last written manifest even
+    /// if its file is missing, so that an older backup is not mistaken for the newest.
     pub(crate) fn expected_manifests(&self) -> Result<Vec<ManifestName>, ArchiveError> {
         let number = self.heads().ok().flatten().map_or(0, |heads| heads.last_backup);
         let mut names = match disk::is_dir(&self.root) {
@@ -117,7 +119,8 @@ impl Layout {
         }
     }
 
-    /// Names a subdirectory with backups, because a schedule saves into one below `backup.dir`.
+    /// Error for a directory without backups. It points to a subdirectory that has backups, because scheduled backups
+    /// go into a subdirectory of `backup.dir`.
     fn has_no_backup(&self) -> ArchiveError {
         let names = disk::names(&self.root).unwrap_or_default();
         let mut below = names.iter().map(|name| self.root.join(name));
@@ -148,7 +151,7 @@ impl Layout {
     }
 }
 
-/// Lines in front of `json`.
+/// Header lines of a manifest or heads file: the format, and the checksum of `json`.
 fn header(json: &[u8]) -> String {
     format!("{FORMAT}{:08x}\n", crc32c::crc32c(json))
 }
@@ -165,7 +168,7 @@ fn store(path: &Path, content: &impl Serialize) -> Result<(), ArchiveError> {
     write().map_err(ArchiveError::io(path))
 }
 
-/// `None` if the file does not exist.
+/// Reads a manifest or heads file. Returns `None` if the file does not exist.
 fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ArchiveError> {
     let bytes = match disk::read(path, MAX_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

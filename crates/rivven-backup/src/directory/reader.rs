@@ -1,4 +1,4 @@
-//! Batches out of the files of a directory.
+//! Reads batches from the files of a backup directory.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,7 +16,7 @@ use crate::{
     progress::Progress,
 };
 
-/// Size of a read, so that small batches share one.
+/// Size of the read buffer, so that one system call reads many small batches.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Damage of a file.
@@ -40,10 +40,11 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Chunks of some topics. Several partitions take turns, so that they can be restored side by side.
+/// Reads the chunks of the selected topics. It interleaves several partitions, so that they can be restored in
+/// parallel.
 pub(crate) struct DirectoryReader {
     pub(crate) layout: Layout,
-    /// Offset from which a damaged file is replaced by placeholders, by its name.
+    /// For each damaged file, by name: the offset from which its batches are replaced by placeholders.
     pub(crate) lost_from: BTreeMap<String, u64>,
     partitions: VecDeque<PartitionReader>,
 }
@@ -162,7 +163,7 @@ impl FileReader {
             Ok(batch) if self.offset < self.file.offsets.end || self.checksum == self.file.crc32c => {
                 return Ok(batch);
             }
-            // All batches are intact, but they are another file's.
+            // Every batch is intact, but the file's checksum is wrong, so the batches belong to another file.
             Ok(_) => (
                 self.file.offsets.start,
                 "it has other batches than were saved".to_owned(),

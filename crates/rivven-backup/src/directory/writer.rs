@@ -25,17 +25,21 @@ use crate::{
     manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
 };
 
-/// Size from which a partition continues in a new file. Expired records leave the directory in whole files.
+/// File size at which a partition continues in a new file. Expired records are removed from the directory only in whole
+/// files.
 const FILE_BYTES: u64 = 64 << 20;
 
-/// Age from which it does so too, so that a partition with few records does not keep expired ones for years.
+/// File age at which a partition continues in a new file. Otherwise a partition with few records would keep expired
+/// records for years.
 const FILE_AGE_MS: u64 = 7 * 86_400_000;
 
-/// Bytes of a partition between two syncs, and time between two writes of the heads. An interruption loses that much.
+/// Bytes that are written for a partition between two syncs. An interruption loses the unsynced bytes.
 const SYNC_BYTES: usize = 8 << 20;
+/// Time between two writes of the heads. An interruption loses the progress since the last write.
 const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A backup leaves this share of its volume free, up to [`MAX_RESERVE_BYTES`], because a node may need it.
+/// A backup leaves the volume's size divided by this number free, but at most [`MAX_RESERVE_BYTES`]. A node on the same
+/// volume may need that space.
 const RESERVE_SHARE: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
@@ -60,7 +64,8 @@ struct State {
 }
 
 impl DirectoryWriter {
-    /// Locks `root`, and creates it if its parent exists. A missing parent may be a disk that is not mounted.
+    /// Locks the directory `root`, and creates it if its parent exists. A missing parent is an error, because it may be
+    /// a disk that is not mounted.
     pub(crate) fn open(
         root: &Path,
         cluster_id: &str,
@@ -126,7 +131,7 @@ impl DirectoryWriter {
                 previous,
             }),
         };
-        // Also before the backup, so that a lower `keep` helps on a full disk.
+        // Prune before the backup as well as after it, so that lowering `keep` frees space on a full disk.
         writer.prune()?;
         Ok(writer)
     }
@@ -162,13 +167,14 @@ impl DirectoryWriter {
         Ok(())
     }
 
-    /// Number of the last backup, if it is protected in that way.
+    /// Number of the last backup, if [`Self::keep_previous`] has protected it from deletion.
     pub(crate) fn kept_previous(&self) -> Option<u64> {
         let name = lock(&self.state).previous.as_ref()?.0;
         (name.kind == Kind::OtherHistory).then_some(name.number)
     }
 
-    /// Writer for the records of a partition from `start` on. It continues `head` if that has the first of them.
+    /// Writer for the records of a partition from `start` on. It appends to `head` if `head` contains the record at
+    /// `start`, and all its files are complete.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -196,8 +202,8 @@ impl DirectoryWriter {
         }
     }
 
-    /// Writes the manifest of `topics`, and returns its number. Other topics of the last backup stay in it if their name
-    /// `is_carried`.
+    /// Writes the manifest of `topics`, and returns its number. The manifest also keeps each other topic of the last
+    /// backup for whose name `is_carried` returns `true`.
     pub(crate) fn finish(
         &self,
         mut topics: Vec<SavedTopic>,
@@ -231,7 +237,7 @@ impl DirectoryWriter {
         Ok(number)
     }
 
-    /// Lets the next run continue after the records that are synced.
+    /// Saves the heads, so that the next run continues after the records that are synced.
     pub(crate) fn store_heads(&self) -> Result<(), ArchiveError> {
         let mut state = lock(&self.state);
         self.sync_names()?;
@@ -274,7 +280,7 @@ impl DirectoryWriter {
                 is_any_damaged = true;
             }
         }
-        // Another copy of a damaged manifest may need any file.
+        // Delete no batch files. An operator may restore a damaged manifest from a copy, and it may refer to any file.
         if is_any_damaged {
             return Ok(());
         }
@@ -288,7 +294,7 @@ impl DirectoryWriter {
         }
         let dir = self.layout.batches_dir();
         let remove_others = || {
-            // No deleted manifest may return without its files.
+            // Sync the deletions of manifests first, so that no manifest reappears after a crash without its files.
             disk::sync_dir(&self.layout.root)?;
             let names = disk::names(&dir)?;
             let mut others = names
@@ -324,7 +330,8 @@ fn heads_of(manifest: &Manifest) -> Heads {
     }
 }
 
-/// Appends the batches of one partition to its files. An error consumes it, because a failed sync may have lost writes.
+/// Appends the batches of one partition to its files. An error consumes the writer, because a failed sync may have lost
+/// writes.
 pub(crate) struct PartitionWriter {
     directory: Arc<DirectoryWriter>,
     topic: TopicId,
@@ -343,7 +350,7 @@ impl PartitionWriter {
             .collect::<Vec<&[u8]>>()
             .concat();
         if let Err(error) = self.directory.check_room(bytes.len()) {
-            // The next run continues here.
+            // Sync the batches written so far, so that the next run continues after them.
             return Err(ArchiveError::io(&self.sync()?.directory.layout.root)(error));
         }
         if let Some(last) = batches.last() {
@@ -397,7 +404,8 @@ impl PartitionWriter {
         Ok(())
     }
 
-    /// Last file, if it can take more. One with unknown bytes at its end is left alone: a manifest may cover them.
+    /// Reopens the partition's last file, if it can take more batches. A file with unknown bytes at its end is not
+    /// reused, because another manifest may cover those bytes.
     fn reopen(&self) -> Option<File> {
         let file = self.saved.files.last()?;
         let is_recent = file.created_ms.abs_diff(self.directory.taken_ms) < FILE_AGE_MS;

@@ -1,4 +1,4 @@
-//! The cluster's side of a backup: what to save, and its batches.
+//! Reads from the cluster for a backup: plans the offsets to save, and fetches their batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,8 @@ impl PlannedTopic {
 }
 
 impl Backups {
-    /// Fixes the ends of all partitions. The offsets of groups are read before, so that none is beyond its end.
+    /// Determines the end up to which each partition is saved. Reads the offsets of groups first, so that no offset
+    /// lies beyond the end of its partition.
     pub(super) async fn plan(
         &self,
         topics: &[TopicInfo],
@@ -83,7 +84,7 @@ impl Backups {
             {
                 continue;
             }
-            // The scan lacks their metadata.
+            // The scan omits the metadata of offsets, so read this group's offsets again.
             for (partition, offset) in self.groups.group(&group.name)?.offsets().await? {
                 if let Some(id) = partition.topic.filter(|id| topics.contains(id)) {
                     let offsets = all.entry(id).or_default().entry(group.name.clone()).or_default();
@@ -108,7 +109,7 @@ async fn extent(log: PartitionLog) -> Result<SavedPartition, LogError> {
     })
 }
 
-/// End of the record before `offset`; `None` if that has expired.
+/// End of the record before `offset`, or `None` if that record has expired.
 async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError> {
     let Some(last) = offset.checked_sub(1) else {
         return Ok(None);
@@ -145,7 +146,8 @@ pub(super) enum Next {
 }
 
 impl Source {
-    /// Whether the planned records continue those up to `position`. They do not if the log has lost some of these.
+    /// Whether the log still continues the saved records that end at `position`. Returns `false` if the log has lost
+    /// some of the saved records.
     pub(super) async fn continues(&self, position: End) -> Result<bool, ArchiveError> {
         if position.offset > self.planned.offsets.end {
             return Ok(false);

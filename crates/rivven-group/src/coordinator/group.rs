@@ -34,10 +34,10 @@ pub(super) struct Group {
     writing: Changes,
     /// Whether members, subscriptions or topics have changed since the assignor ran.
     needs_targets: bool,
-    /// Whether an unsettled member may be able to advance.
+    /// Whether an unsettled member may be able to move closer to its target.
     may_advance: bool,
     pub(super) is_queued: bool,
-    /// Whether a write has deleted the idle mark. None is set while the group has members.
+    /// Whether a write has already deleted the group's idle mark. No new mark is set while the group has members.
     pub(super) is_unmarked: bool,
 }
 
@@ -98,7 +98,7 @@ impl Group {
                 }
                 Ok(())
             }
-            // Valid at any epoch, because a heartbeat may be in flight.
+            // A leave is valid at any epoch, because a heartbeat in flight may have changed the epoch.
             Step::Leave { keeps_share } => {
                 if self
                     .members
@@ -134,7 +134,7 @@ impl Group {
         self.needs_targets
     }
 
-    /// Updates the targets, and moves each member towards its own.
+    /// Updates the targets, and moves each member towards its target.
     pub(super) fn reconcile(&mut self, now: Instant, stamp: u64, lookup: Lookup<'_>) {
         if mem::take(&mut self.needs_targets) {
             self.assign(lookup);
@@ -157,7 +157,8 @@ impl Group {
         }
     }
 
-    /// Moves a change into the write in flight. Returns the name, and the record unless it is to be deleted.
+    /// Moves one changed member into the write in flight. Returns the member's name and record. The record is `None` if
+    /// the member is to be deleted.
     pub(super) fn next_change(&mut self) -> Option<(String, Option<&Record>)> {
         let (name, released) = self.changed.pop_first()?;
         self.writing.insert(name.clone(), released);
@@ -165,7 +166,7 @@ impl Group {
         Some((name, record))
     }
 
-    /// Completes the write in flight, and returns the names in it.
+    /// Completes the write in flight, and returns the names of the members that it contained.
     pub(super) fn handle_written(&mut self) -> impl Iterator<Item = String> + use<> {
         for partition in self.writing.values().flatten() {
             self.owned.remove(partition);
@@ -259,7 +260,8 @@ impl Group {
                 }
                 Some(_) => {}
             }
-            // No process works on the share. It stays with the name, and is granted with new tokens.
+            // No process works on these partitions any more. The member name keeps them as its target, and they are
+            // granted again with new tokens.
             released.extend(member.partitions());
             joiner.target = mem::take(&mut member.target);
         }
@@ -269,7 +271,8 @@ impl Group {
         Ok(())
     }
 
-    /// A process relies on its session, so it keeps its partitions until it leaves or that session is over.
+    /// Evicts a member. A running process relies on its session, so it keeps its partitions until it leaves or the
+    /// session ends.
     fn evict(&mut self, now: Instant, name: &str, id: &str) {
         match self.members.get_mut(name) {
             Some(member) if member.record.id.is_none() => self.end_session(now, name, false),
@@ -331,7 +334,7 @@ impl Group {
     }
 }
 
-/// Refuses every process but the one that has the name and may keep it.
+/// Accepts only the process that holds the member's name and was neither replaced nor evicted.
 fn check_process(member: &Member, id: &str) -> Result<(), Answer> {
     match &member.record.id {
         None => Err(Answer::Unknown),

@@ -1,4 +1,4 @@
-//! [`Member`]: the session of one member, and its way to its target.
+//! [`Member`]: the session of one member, and the steps that move its partitions towards its target.
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
@@ -19,14 +19,15 @@ pub(super) struct Member {
     pub(super) target: Vec<PartitionId>,
     /// End of the session.
     pub(super) expires: Instant,
-    /// Time from which the session is not extended, unless `record.revoking` is empty.
+    /// Deadline for giving up `record.revoking`. After it, the session is not extended while any of those partitions
+    /// remains.
     pub(super) revoke_by: Instant,
-    /// Whether the member has presented `record.stamp`. Its assignment changes only then, so it is never more than one
-    /// epoch behind.
+    /// Whether the member has presented `record.stamp`. The assignment changes only while this is true, so the member
+    /// is never more than one epoch behind.
     pub(super) is_current: bool,
-    /// Whether a successor waits for the name, so that the session is not extended.
+    /// Whether a successor waits for the member's name. If so, the session is not extended.
     pub(super) is_replaced: bool,
-    /// Whether an operator has evicted the process, so that the session is not extended.
+    /// Whether an operator has evicted the process. If so, the session is not extended.
     pub(super) is_evicted: bool,
 }
 
@@ -85,7 +86,7 @@ impl Member {
         if seen != record.stamp && owned.is_some_and(|owned| owned.iter().any(is_foreign)) {
             return Err(Answer::Fenced);
         }
-        // A request from before the revocation says nothing about it.
+        // A request with an epoch from before the revocation cannot confirm the revocation.
         let knows = seen >= record.revoked_at || is_planted("group-early-confirmation");
         let mut released = Vec::new();
         if let Some(owned) = owned.filter(|_| knows && !record.revoking.is_empty()) {
@@ -97,7 +98,8 @@ impl Member {
                     .filter(|partition| !owned.contains(partition)),
             );
         }
-        // A stuck member still sends heartbeats. It may act until its session ends, so that has to end first.
+        // A stuck member still sends heartbeats, and may use its partitions until its session ends. So stop extending
+        // the session.
         if released.len() < record.revoking.len() && now >= self.revoke_by {
             return Err(Answer::Fenced);
         }
@@ -109,7 +111,8 @@ impl Member {
         Ok(released)
     }
 
-    /// Stamp of `epoch` if it is the current one, or the previous one, since answers get lost.
+    /// Stamp of `epoch`, if it is the member's current or previous epoch. The previous epoch is accepted because an
+    /// answer may have been lost.
     pub(super) fn accepted_stamp(&self, epoch: u32) -> Option<u64> {
         let accepted = [self.record.stamp, self.record.previous];
         self.record
@@ -117,7 +120,8 @@ impl Member {
             .filter(|stamp| accepted.contains(stamp))
     }
 
-    /// Keeps the share of a process that has stopped for one session. Returns the partitions that it does not keep.
+    /// Reserves the share of a stopped process for a successor, for one session. Returns the partitions that were being
+    /// revoked, which are not reserved.
     pub(super) fn vacate(&mut self, now: Instant) -> Vec<PartitionId> {
         self.record.id = None;
         self.is_replaced = false;
@@ -125,8 +129,11 @@ impl Member {
         mem::take(&mut self.record.revoking).into_keys().collect()
     }
 
-    /// Revokes partitions beyond the target, and grants those of it that are not `owned`. Returns `None` if the record
-    /// is unchanged, or else the partitions that need no confirmation because no process works on them.
+    /// Moves the member towards its target. Revokes the partitions outside the target, and grants the target's
+    /// partitions that are not in `owned`.
+    ///
+    /// Returns `None` if the record is unchanged. Otherwise returns the revoked partitions that need no confirmation,
+    /// because no process works on them.
     pub(super) fn advance(
         &mut self,
         (now, stamp): (Instant, u64),
@@ -140,7 +147,7 @@ impl Member {
             return None;
         }
         let is_kept = |partition: &PartitionId| target.binary_search(partition).is_ok();
-        // One revocation at a time, so that each has a deadline of its own.
+        // Allow only one revocation at a time, so that each revocation has its own deadline.
         if !record.revoking.is_empty() && !record.assigned.keys().all(is_kept) {
             return None;
         }
@@ -154,10 +161,12 @@ impl Member {
         let mut is_changed = record.stamp == 0 || !revoked.is_empty();
         if !revoked.is_empty() {
             (record.revoking, record.revoked_at) = (revoked, stamp);
-            // The member learns of it within a session, and only then begins to count.
+            // Add a session, because the member may learn of the revocation that much later, and only then starts its
+            // own timer.
             self.revoke_by = now + record.revoke_timeout + record.session;
         }
-        // A partition that returns during its revocation is still owned, so it is granted anew after the confirmation.
+        // A partition that returns to the target during its revocation is still in `owned`. It is granted again only
+        // after the revocation is confirmed.
         for partition in target {
             let is_free =
                 |owned: &mut BTreeSet<_>| owned.insert(*partition) || is_planted("group-no-revocation");

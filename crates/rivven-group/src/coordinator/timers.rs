@@ -10,13 +10,14 @@ use tokio::time::Instant;
 use super::Coordinator;
 use crate::{planted::is_planted, record::Head};
 
-/// Part of a session that every member gets again, because it could not send heartbeats during a stall.
+/// After a restart, every member gets at least its session divided by this number, because it could not send heartbeats
+/// during the stall.
 const LEAST_PART: u32 = 4;
 
 /// Timers of all members, stopped at the end of a coordinator.
 #[derive(Debug)]
 pub(crate) struct Timers {
-    /// Token of that coordinator.
+    /// Fencing token of the coordinator that ended.
     token: u64,
     members: Vec<TimeLeft>,
 }
@@ -30,7 +31,8 @@ struct TimeLeft {
 }
 
 impl Coordinator {
-    /// Stops the timers of this coordinator, which has `token`. It must extend no session afterwards.
+    /// Captures the timers of this coordinator, whose fencing token is `token`. The coordinator must not extend any
+    /// session afterwards.
     pub(crate) fn timers(&self, now: Instant, token: u64) -> Timers {
         let members = self.groups.iter().flat_map(|(group, state)| {
             state.members.iter().map(move |(name, member)| TimeLeft {
@@ -46,8 +48,8 @@ impl Coordinator {
 
     /// Continues `timers` of an earlier coordinator of this process, after the members were loaded at `now`.
     ///
-    /// Does nothing unless that coordinator wrote the head that this one has `replaced`: another one in between may have
-    /// extended sessions.
+    /// Does nothing unless the earlier coordinator wrote the head `replaced`, which this coordinator has overwritten.
+    /// Otherwise another coordinator ran in between, and may have extended sessions.
     pub(crate) fn resume(&mut self, now: Instant, timers: &Timers, replaced: Head) {
         if replaced.token != timers.token && !is_planted("group-outdated-timers") {
             return;

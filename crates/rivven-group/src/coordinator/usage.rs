@@ -1,4 +1,4 @@
-//! [`Usage`]: the bytes for which the members of a group count against the quotas of clients.
+//! [`Usage`]: the bytes that the members of a group count against the quotas of their clients.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use crate::record::{Record, quota_bytes};
 #[derive(Debug, Default)]
 pub(super) struct Usage(BTreeMap<String, u64>);
 
-/// Bytes that the keys of a cluster leave for a client.
+/// Quota bytes that are still available to a client's members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// Its quota, less its own keys.
+    /// The client's quota, minus the size of its keys.
     pub(crate) client: u64,
-    /// The limit for all clients, less all keys.
+    /// The limit for all clients together, minus the size of all their keys.
     pub(crate) total: u64,
 }
 

@@ -13,18 +13,19 @@ use crate::{
     wire::Step,
 };
 
-/// Longest wait for the member to go. It outlasts the default session of the profile `lan`.
+/// Longest wait for an evicted member to leave. It exceeds the default session of the profile `lan`.
 const WAIT: Duration = Duration::from_secs(7);
 
-/// Interval at which the eviction is repeated meanwhile, because a new coordinator does not know of it.
+/// Interval at which the eviction is repeated during the wait. Evictions are not stored, so a new coordinator would not
+/// know of it.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 impl Group {
     /// Stops the member `name` with [`GroupError::Evicted`] at its next heartbeat. Its partitions move once it has given
     /// them up, or its session has ended. A process that starts again can join again.
     ///
-    /// Returns whether it has gone within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such member, and
-    /// with [`GroupError::NoCoordinator`] if the coordinator runs a release up to 0.1.3.
+    /// Returns whether the member has left within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such
+    /// member, and with [`GroupError::NoCoordinator`] if the coordinator runs a release up to 0.1.3.
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;

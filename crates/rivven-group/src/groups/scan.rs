@@ -13,15 +13,15 @@ use crate::{
 /// Most keys of one read.
 const PAGE_KEYS: usize = 256;
 
-/// Groups in the order of their keys, from [`Groups::scan`](crate::Groups::scan). They are not of one moment.
+/// Scan of groups in key order, from [`Groups::scan`](crate::Groups::scan). The groups are read at different moments.
 #[derive(Debug)]
 pub struct GroupScan {
     kv: Kv,
     consistency: Consistency,
     page: VecDeque<(String, KvEntry)>,
-    /// Keys after the page; `None` after the last one.
+    /// Range of the keys after the current page, or `None` after the last page.
     rest: Option<KeyRange>,
-    /// Group whose keys are being read. It is kept here, so that a cancelled or failed read loses none.
+    /// Group whose keys are being read. It is kept in the scan, so that a cancelled or failed read loses no keys.
     current: Option<GroupInfo>,
 }
 
@@ -35,19 +35,19 @@ pub struct GroupInfo {
     pub members: u64,
     /// Topics that a member subscribes to.
     pub topics: BTreeSet<String>,
-    /// Whether it has an offset of a shard, or a member subscribes to shards.
+    /// Whether the group has an offset of a shard, or a member subscribes to shards.
     pub has_shards: bool,
     /// Committed positions.
     pub offsets: BTreeMap<PartitionId, u64>,
-    /// Error about the first member or offset that cannot be decoded. The other fields lack its content.
+    /// Error about the first member or offset that cannot be decoded. The other fields leave out undecodable entries.
     pub unreadable: Option<GroupError>,
-    /// Topics that it has [begun](crate::Group::begin).
+    /// Topics that the group has [begun](crate::Group::begin).
     pub(crate) begun: Vec<String>,
     /// Revision of the key `active`; 0 without members.
     pub(crate) active_revision: u64,
-    /// Highest revision of its keys, apart from the idle mark; 0 if it has no other.
+    /// Highest revision of the group's keys, not counting the idle mark. 0 if the group has no other key.
     pub(crate) last_revision: u64,
-    /// Most commits to one partition.
+    /// Highest number of commits to any one partition.
     pub(crate) commits: u64,
     pub(crate) idle: Option<IdleMark>,
 }
@@ -55,7 +55,7 @@ pub struct GroupInfo {
 /// Content of the key `idle`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleMark {
-    /// `None` if it cannot be decoded.
+    /// Time since which the group is idle, or `None` if the mark cannot be decoded.
     pub(crate) since_ms: Option<u64>,
     pub(crate) revision: u64,
 }
@@ -72,7 +72,7 @@ impl GroupScan {
         }
     }
 
-    /// Skips all groups up to and including `group`, as to continue an earlier scan.
+    /// Skips all groups up to and including `group`, for example to continue an earlier scan.
     pub fn skip_past(&mut self, group: &str) {
         // `0` is the character after `/`.
         let next = format!("{GROUPS}{group}0");
@@ -110,7 +110,8 @@ impl GroupScan {
 
     pub(crate) async fn next_key(&mut self) -> Result<Option<(String, KvEntry)>, GroupError> {
         if let Some(rest) = self.rest.as_ref().filter(|_| self.page.is_empty()) {
-            // A local read never waits, and the singleton of the coordinator must be able to renew meanwhile.
+            // A local read never yields, so yield here. The coordinator's singleton must be able to renew its lease
+            // during a scan.
             tokio::task::yield_now().await;
             let page = self.kv.page(rest, None, PAGE_KEYS, self.consistency).await?;
             let last = page.entries.last().filter(|_| page.more);
@@ -129,7 +130,8 @@ impl GroupInfo {
         }
     }
 
-    /// Whether the group has members, of which none subscribes to `topic`. Its records are then no lag of the group.
+    /// Whether the group has members, and none of them subscribes to `topic`. The topic's records then do not count as
+    /// lag of the group.
     #[must_use]
     pub fn has_left(&self, topic: &str) -> bool {
         self.members > 0 && !self.topics.contains(topic)
@@ -142,7 +144,7 @@ impl GroupInfo {
             .collect()
     }
 
-    /// Adds `key`, which is the prefix of the group and `suffix`.
+    /// Adds one key of the group. `suffix` is the part of `key` after the group's prefix.
     fn add(&mut self, key: &str, suffix: &str, entry: &KvEntry) -> Result<(), GroupError> {
         if suffix == "idle" {
             self.idle = Some(IdleMark {

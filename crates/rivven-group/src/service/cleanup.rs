@@ -1,4 +1,4 @@
-//! Deletes the keys of groups that nothing needs. Runs beside the coordinator.
+//! Deletes the keys of groups that are no longer needed. Runs on the node of the coordinator.
 //!
 //! | Keys | Deleted |
 //! |---|---|
@@ -6,9 +6,11 @@
 //! | the beginning of a topic | once no topic has had its name for [`NAME_HOLD`], unless a member subscribes to it |
 //! | all of a group | once it has been idle for `group-retention-time` |
 //!
-//! Keys have no times, so a scan gives a group without members an *idle mark* with the time of the cluster. A member or
-//! a reset deletes the mark, and any later write to the group voids it. Marks exist only while the setting does: an
-//! operator who sets it has that long before the first group goes.
+//! Keys have no timestamps, so a scan gives each group without members an *idle mark* that stores the cluster time. A
+//! joining member or a reset deletes the mark, and any later write to the group invalidates it.
+//!
+//! Marks exist only while `group-retention-time` is set. So after an operator sets it, that much time passes before the
+//! first group is deleted.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -31,11 +33,11 @@ use crate::{
 
 const SETTING: &str = "group-retention-time";
 
-/// Time for which a group remembers a missing topic. If one of that name is created meanwhile, the group reads it from
-/// its beginning.
+/// Time for which a group remembers a missing topic. If a topic of that name is created meanwhile, the group reads it
+/// from its beginning.
 const NAME_HOLD: Duration = Duration::from_secs(3_600);
 
-/// Most groups that are written at a time, so that callers keep their share of the Raft log.
+/// Most groups that are cleaned at a time, so that the cleanup does not crowd out other writes to the Raft log.
 const MAX_WRITES: usize = 32;
 
 /// Runs until it is dropped.
@@ -68,17 +70,18 @@ async fn clean_all(
     let began = Instant::now();
     missing.begin_scan();
     while let Some(group) = scan.next().await? {
-        // Read after the keys, so it has each of their topics that still exists.
+        // Read the map after the keys, so that it has every topic of those keys that still exists.
         let map = partitions.assignments();
         let expiry = match (retention_ms(&map), &time_ms) {
             (None, _) => group.idle.map(|_| Expiry::Unmark),
             (Some(retention_ms), Some(time_ms)) => {
-                // The group may have had a member since the clocks were read.
+                // Date a new mark as late as possible, because the group may have had a member since the clocks were
+                // read.
                 let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let latest_ms = time_ms.end().saturating_add(elapsed_ms);
                 Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
             }
-            // No majority has told its time.
+            // The cluster time is unknown, because no majority has answered.
             (Some(_), None) => None,
         };
         let obsolete = missing.obsolete_keys(began, &group, &map);
@@ -114,7 +117,8 @@ async fn clean(
         None => {}
         Some(Expiry::Mark { since_ms }) => writes.push(vec![KvOp::put(idle_key(name), encode(&since_ms))]),
         Some(Expiry::Unmark) => writes.push(vec![KvOp::delete(idle_key(name))]),
-        // The offsets may take several commands, each of which needs the mark.
+        // Delete the offsets first, and the idle mark last. The offsets may need several commands, and each command
+        // requires the mark.
         Some(Expiry::Delete) => {
             writes = vec![
                 vec![delete_prefix(offsets_prefix(name))],
@@ -157,10 +161,11 @@ enum Expiry {
 }
 
 impl Expiry {
-    /// Time by which a mark may be ahead. One that is further ahead was set by wrong clocks, and would never expire.
+    /// Longest time by which an idle mark may lie in the future. A mark that is further ahead was set by wrong clocks
+    /// and would never expire, so it is replaced.
     const MAX_AHEAD_MS: u64 = 60_000;
 
-    /// Step for `group` at `now_ms`, if marks from before `limit_ms` have expired.
+    /// Next step for `group` at the time `now_ms`. Idle marks from before `limit_ms` have expired.
     fn of(group: &GroupInfo, limit_ms: u64, now_ms: u64) -> Option<Self> {
         let has_members = group.members > 0 || group.active_revision > 0;
         let has_only_mark = group.last_revision == 0;
@@ -186,7 +191,7 @@ enum TopicRef {
     Name(String),
 }
 
-/// Topics that keys refer to and that do not exist, each with the time of the first scan that has missed it.
+/// Deleted topics that keys still refer to, each with the time of the first scan that found it missing.
 #[derive(Default)]
 struct MissingTopics {
     in_last_scan: BTreeMap<TopicRef, Instant>,
@@ -215,7 +220,7 @@ impl MissingTopics {
         deletions
     }
 
-    /// Notes that `topic` is missing, and returns for how long it has been.
+    /// Notes that `topic` is missing, and returns for how long it has been missing.
     fn note(&mut self, now: Instant, topic: TopicRef) -> Duration {
         let since = self.in_last_scan.get(&topic).copied().unwrap_or(now);
         self.in_this_scan.insert(topic, since);

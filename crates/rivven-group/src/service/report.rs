@@ -1,5 +1,7 @@
-//! Figures of the groups for the status and the metrics. Each node counts the lag of the partitions that it leads, from
-//! its own copy of the keys, so no call is needed.
+//! Reports the groups in the status and the metrics.
+//!
+//! Each node computes the lag of the partitions that it leads from its local copy of the keys, so the report needs no
+//! calls.
 
 mod rows;
 
@@ -19,18 +21,19 @@ use self::rows::{Row, Rows};
 use super::state::{IDLE, LAG, SUMMED_LAG, Service, pause_after_scan};
 use crate::{error::GroupError, groups::scan::GroupScan, lock, types::PartitionId};
 
-/// Time after which a group with members is named, if it has not committed waiting records.
+/// Time after which a group with members is reported as stalled, if records are waiting and its offset has not moved.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 
 /// Group, topic and partition.
 type Key = (String, TopicId, u32);
 
-/// Offsets of groups with members that are not at the end of their partition, each with the time since which it is unchanged.
+/// Offsets of active groups that are not at the end of their partition, each with the time of its last change.
 #[derive(Default)]
 struct Waiting(BTreeMap<Key, (u64, Instant)>);
 
 impl Waiting {
-    /// Replaces the offsets. Returns one that has not changed for too long.
+    /// Replaces the tracked offsets. Returns the key of an offset that has not changed for [`STALL_LIMIT`], if there is
+    /// any.
     fn update(&mut self, now: Instant, offsets: Vec<(Key, u64)>) -> Option<&Key> {
         let since = |key: &Key, offset| {
             self.0
@@ -52,8 +55,8 @@ impl Waiting {
     }
 }
 
-/// The groups as a service of the cluster, with their last report. Their data is keys, and their coordinator is a
-/// singleton, so backups and shutdowns need nothing further.
+/// Cluster service that returns the last report on the groups. It needs no hooks for backups or shutdown, because the
+/// groups are stored in keys and their coordinator is a singleton.
 #[derive(Default)]
 struct Figures(Mutex<ServiceReport>);
 
@@ -93,7 +96,7 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         let has_figures =
             is_coordinator || partitions.assignments().leaders_of(service.cluster.me().node) > 0;
         let Lags { rows, behind } = match has_figures {
-            // The figures of a node that cannot read its keys are left out.
+            // A node that cannot read its keys reports no figures.
             true => lags(&service, &partitions).await.unwrap_or_default(),
             false => Lags::default(),
         };
@@ -125,7 +128,8 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
     }
 }
 
-/// Sets the series of `rows`, and the others of `before` to 0. Returns the groups that have a series now.
+/// Sets the lag metric of each group in `rows`, and resets it to 0 for the other groups in `before`. Returns the groups
+/// that now have a series.
 fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {
@@ -144,7 +148,7 @@ fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
 #[derive(Default)]
 struct Lags {
     rows: Rows,
-    /// Offsets that members should move.
+    /// Offsets of groups with members that are not at the end of their partition.
     behind: Vec<(Key, u64)>,
 }
 
@@ -175,7 +179,7 @@ async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, 
                     .collect()
             };
             for &mut (number, end) in ends_by_topic.entry(id).or_insert_with(read_ends) {
-                // A partition without an offset, such as one that was added, is unread.
+                // A partition without an offset, such as a newly added partition, counts as entirely unread.
                 let offset = group.offsets.get(&PartitionId::of(id, number)).copied();
                 lag = Some(
                     end.saturating_sub(offset.unwrap_or(0))
@@ -191,7 +195,7 @@ async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, 
     Ok(lags)
 }
 
-/// Message about a member that takes no claims, if this node is the coordinator.
+/// Message about a member that leaves its claims untaken. Only the coordinator's node can return such a message.
 fn untaken_claims(service: &Service) -> Option<String> {
     let active = lock(&service.active).clone()?;
     let state = lock(&active.state);

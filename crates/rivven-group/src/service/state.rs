@@ -29,7 +29,8 @@ rivven_types::define_metrics! {
     EXPIRED = "rivven_group_expired_sessions_total", Counter, &[], "Members of groups that were silent for a session.";
 }
 
-/// Pause after a scan of all groups that `took` this long. Scans get a hundredth of the time, between 5 s and a minute.
+/// Pause after a scan of all groups that `took` this long. The pause is 100 times the scan's duration, but between 5 s
+/// and a minute.
 pub(super) fn pause_after_scan(took: Duration) -> Duration {
     took.saturating_mul(100)
         .clamp(Duration::from_secs(5), Duration::from_secs(60))
@@ -54,13 +55,14 @@ pub(super) struct Active {
 
 pub(super) struct State {
     pub(super) core: Coordinator,
-    /// Waiting requests by group and member. An entry is dropped, which wakes them, when the member is written. Every
-    /// member is written a last time.
+    /// Waiting requests, by group and member. Writing a member drops its entry, which wakes the requests. No entry
+    /// leaks, because the removal of a member is a write too.
     pub(super) waiting: BTreeMap<(String, String), watch::Sender<()>>,
     /// See [`Reply::nodes`](crate::wire::Reply::nodes).
     pub(super) nodes: Vec<NodeId>,
     pub(super) has_ended: bool,
-    /// Claims that each member leaves untaken, by its last heartbeat. The entry goes when the member is written.
+    /// Number of untaken claims that each member has reported in its last heartbeat. Writing a member removes its
+    /// entry.
     pub(super) untaken: BTreeMap<(String, String), u32>,
 }
 
@@ -88,7 +90,8 @@ impl Active {
             }
             handled
         };
-        // A quorum has confirmed that the next coordinator begins after this moment, and so after the request was sent.
+        // If this check passes, a quorum has confirmed that the next coordinator begins only after this moment, and
+        // therefore after the request was sent.
         let ended = || Rejection::new(NO_COORDINATOR, "the coordinator is moving to another node");
         self.run.check().map_err(|_| ended())?;
         if let Err(refusal) = handled {

@@ -29,7 +29,7 @@ use crate::{
     types::TIMEOUTS,
 };
 
-/// Length of the default session in leases of a partition's leader, which follow the profile of the cluster.
+/// Length of the default session, as a multiple of the leader lease. The lease depends on the cluster's profile.
 const SESSION_LEASES: u32 = 5;
 
 /// Pause before a failed write is repeated.
@@ -38,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Most nodes that a reply names.
 const MAX_NAMED_NODES: usize = 7;
 
-/// Reason why a coordinator ends before it is cancelled. The singleton then starts another.
+/// Reason why a coordinator ends before it is cancelled. The singleton then starts a new coordinator.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error("another coordinator has written")]
@@ -69,7 +69,7 @@ async fn take_over(
         token: run.token(),
         after: 0,
     };
-    // Fails only if a last write of the previous coordinator comes in between.
+    // The takeover below fails only if a last write of the previous coordinator lands after this read.
     let entry = kv.get(HEAD, Consistency::Linearizable).await;
     let entry = entry.map_err(GroupError::from)?;
     head.after = entry.as_ref().map_or(0, |entry| entry.mod_revision);
@@ -120,7 +120,8 @@ impl Drop for Serving<'_> {
     }
 }
 
-/// Reads all members. After the first read this node has every write of earlier coordinators, and no other can follow.
+/// Reads all members. Stale reads suffice after the first, linearizable read: this node then has every write of earlier
+/// coordinators, and they can write no more.
 async fn load(kv: &Kv, mut core: Coordinator) -> Result<Coordinator, GroupError> {
     kv.get(HEAD, Consistency::Linearizable).await?;
     let mut members = Vec::new();
@@ -190,8 +191,8 @@ async fn write_changes(
     }
 }
 
-/// Writes `head` with `changes` exactly once, and returns the revision. Repeats until the job is cancelled, while
-/// members keep what they own.
+/// Writes `head` with `changes` exactly once, and returns the revision. Retries until the job is cancelled. Members
+/// keep their partitions meanwhile.
 async fn store(kv: &Kv, head: Head, changes: Vec<KvOp>) -> Result<u64, Ended> {
     let txn = head.txn(changes);
     let mut is_logged = false;

@@ -15,8 +15,8 @@ use crate::{
 
 /// Ownership of one partition. From [`Worker::next`](crate::Worker::next).
 ///
-/// Work until it [is revoked](Self::is_revoked), commit, and drop it: that lets the next owner begin. A claim that is
-/// dropped earlier, as by a panic, is offered to this worker again after a second.
+/// Work on the partition until the claim [is revoked](Self::is_revoked). Then commit and drop the claim, which lets the
+/// next owner begin. A claim that is dropped earlier, as by a panic, is offered to this worker again after a second.
 #[derive(Debug)]
 pub struct Claim {
     pub(super) shared: Arc<Shared>,
@@ -38,15 +38,18 @@ impl Claim {
         self.topic.as_deref()
     }
 
-    /// Fencing token: higher than that of every earlier owner of the partition in this group. Send it with each request
-    /// to a protected resource, which must refuse lower ones than it has seen.
+    /// Fencing token, which is higher than the token of every earlier owner of the partition in this group. Send it
+    /// with each request to a protected resource. The resource must refuse tokens below the highest token that it has
+    /// seen.
     #[must_use]
     pub const fn token(&self) -> u64 {
         self.token
     }
 
-    /// Checks that no other worker can own the partition. Needs no message. Only the token protects what happens after
-    /// the check, and while the whole machine is suspended.
+    /// Checks locally that no other worker can own the partition.
+    ///
+    /// The check does not cover the time after it returns, or a suspension of the whole machine. Only the fencing token
+    /// protects against those cases.
     ///
     /// # Errors
     /// [`GroupError::Fenced`], from then on: the session or the time for the revocation is over.
@@ -83,7 +86,8 @@ impl Claim {
     /// Stores `offset`, atomically with a check that this claim still owns the partition. Returns once it is durable on
     /// a quorum.
     ///
-    /// Cancel safety: the commit may take effect, even after a later one of this claim, but never under another owner.
+    /// Cancel safety: a cancelled commit may still take effect, even after a later commit of this claim. It never takes
+    /// effect under another owner.
     ///
     /// # Errors
     /// [`GroupError::Fenced`] if the claim is lost. After other errors the commit can be repeated.
@@ -91,7 +95,8 @@ impl Claim {
         Self::commit_all(&[(self, offset.into())]).await
     }
 
-    /// Stores offsets of many claims of one worker, like [`Self::commit`]. Each 128 are checked and stored atomically.
+    /// Stores offsets of many claims of one worker, like [`Self::commit`]. Each chunk of 128 offsets is checked and
+    /// stored atomically.
     ///
     /// # Errors
     /// As [`Self::commit`], if that holds for any of the claims. Earlier ones may be stored.
@@ -130,15 +135,15 @@ impl Claim {
         Ok(())
     }
 
-    /// Tells a worker with a [progress timeout](crate::Subscription::progress_timeout) that the work on this claim goes
-    /// on, although there is nothing to commit. Needs no message.
+    /// Tells a worker with a [progress timeout](crate::Subscription::progress_timeout) that the work on this claim
+    /// continues, although there is nothing to commit. Sends no message.
     pub fn note_progress(&self) {
         lock(&self.shared.state).handle_progress(Instant::now(), self.partition, self.token);
     }
 
     fn standing(&self) -> Standing {
         let state = lock(&self.shared.state);
-        // The time is read under the lock, so that no answer extends a session after a failed check.
+        // Read the time under the lock, so that no answer can extend a session after a check has failed.
         state.standing(Instant::now(), self.partition, self.token)
     }
 }

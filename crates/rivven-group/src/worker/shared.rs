@@ -26,7 +26,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Changes the state, and wakes the program if that concerns a claim.
+    /// Changes the state, and wakes the program if the change affects a claim.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut WorkerState, Instant) -> T) -> T {
         let mut state = lock(&self.state);
         let result = change(&mut state, Instant::now());

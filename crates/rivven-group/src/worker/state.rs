@@ -16,19 +16,20 @@ use crate::{
     wire::{Answer, Request, Step},
 };
 
-/// Heartbeats in a session.
+/// Number of heartbeats per session.
 pub(crate) const HEARTBEATS: u32 = 8;
 
-/// Wait of a heartbeat with news. It is never abandoned, so a stream of news cannot starve the session.
+/// Wait time of a heartbeat that carries news. The worker never abandons such a heartbeat, so constant news cannot keep
+/// the session from being extended.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
 /// Pause between two joins.
 const JOIN_PAUSE: Duration = Duration::from_millis(50);
 
-/// Time until a partition is offered again whose claim the program has dropped unasked.
+/// Time until a partition is offered again, after the program has dropped a claim that was not revoked.
 const OFFER_PAUSE: Duration = Duration::from_secs(1);
 
-/// State of a worker. The driver has one request in flight, and passes in no answer to an earlier one.
+/// State of a worker. The driver keeps at most one request in flight, and discards answers to earlier requests.
 #[derive(Debug)]
 pub(crate) struct WorkerState {
     group: String,
@@ -39,22 +40,22 @@ pub(crate) struct WorkerState {
     attempt: u64,
     assigned: Grants,
     topics: BTreeMap<TopicId, String>,
-    /// Assigned partitions without a claim, and the time from which the program gets one.
+    /// Assigned partitions without a claim, each with the time from which the program can take its claim.
     offers: BTreeSet<(Instant, PartitionId)>,
-    /// Revoked partitions that still have a claim: its token, and the time at which it is lost.
+    /// Revoked partitions whose claim the program still holds, each with the claim's token and its deadline.
     revoked: BTreeMap<PartitionId, (u64, Instant)>,
     /// Time at which the request in flight was sent, and its wait.
     in_flight: Option<(Instant, Duration)>,
     /// Time of the next request, unless there is news.
     due: Instant,
-    /// Whether the coordinator should hear at once of a confirmation, or that the worker leaves.
+    /// Whether a request should be sent at once, to confirm a revocation or to leave the group.
     has_news: bool,
     is_stopping: bool,
-    /// Reason for stopping, unless the program has asked for it.
+    /// Reason for stopping, or `None` if the program has asked to stop.
     failure: Option<GroupError>,
     /// Last time at which the program has taken or dropped a claim.
     acted: Instant,
-    /// Last progress of each claim, if there is a timeout for that.
+    /// Time of the last progress of each claim. Tracked only if there is a progress timeout.
     progress: BTreeMap<PartitionId, Instant>,
     /// Whether the worker lets its session end, until the program asks for a claim.
     is_paused: bool,
@@ -114,7 +115,7 @@ impl WorkerState {
         let Some((sent, wait)) = self.in_flight.take() else {
             return;
         };
-        // A heartbeat that was answered early has not waited at the coordinator, so the worker does.
+        // Pace the heartbeats. If the coordinator has answered early, the worker waits for the rest of the time itself.
         self.due = sent + if wait.is_zero() { JOIN_PAUSE } else { wait };
         let sent = if is_planted("group-counts-from-answer") {
             now
@@ -126,7 +127,8 @@ impl WorkerState {
             (Answer::Unchanged, _) | (_, Phase::Left) => {}
             (Answer::Assigned(assignment), _) => self.adopt(now, sent, assignment),
             (Answer::Left, _) => self.phase = Phase::Left,
-            // Only a new process takes a name away. Otherwise two would take it from each other for ever.
+            // Only a process in its first session may take over a name. Otherwise two processes would displace each
+            // other forever.
             (Answer::Taken(other), Phase::Joining { replaces }) if self.attempt == 1 => {
                 *replaces = Some(other)
             }
@@ -189,9 +191,9 @@ impl WorkerState {
             .min()
     }
 
-    /// Loses all claims if the program hangs, and falls silent. Returns whether it does.
+    /// If the program hangs, drops all claims and pauses the heartbeats. Returns whether the program hangs.
     ///
-    /// It sends no leave, which could arrive after its next join.
+    /// The worker sends no leave request, because that request could arrive after the worker's next join.
     pub(crate) fn handle_stall(&mut self, now: Instant) -> bool {
         let is_stalled = self.stalls_at().is_some_and(|at| at <= now);
         if is_stalled {
@@ -201,7 +203,7 @@ impl WorkerState {
         is_stalled
     }
 
-    /// Ends a pause. Returns whether there was one.
+    /// Ends the pause that follows a stall. Returns whether the worker was paused.
     pub(crate) fn resume(&mut self) -> bool {
         mem::take(&mut self.is_paused)
     }
@@ -275,8 +277,8 @@ impl WorkerState {
         })
     }
 
-    /// Time of the next call of [`Self::poll_request`]; `None` while the answer to the last is awaited. A join is always
-    /// awaited, because a leave that overtook it would have no effect.
+    /// Time of the next call of [`Self::poll_request`], or `None` while the worker awaits an answer. The answer to a
+    /// join is always awaited, because a leave that overtook the join would have no effect.
     pub(crate) fn due(&self, now: Instant) -> Option<Instant> {
         match self.in_flight {
             None if self.is_paused && !self.is_stopping => Some(now + *TIMEOUTS.end()),
@@ -301,7 +303,7 @@ impl WorkerState {
         self.offers.first().map(|(from, _)| *from)
     }
 
-    /// Standing of a claim. It is right even if the driver has been suspended.
+    /// Standing of a claim. The result is correct even if the driver has been suspended and has missed its timeouts.
     pub(crate) fn standing(&self, now: Instant, partition: PartitionId, token: u64) -> Standing {
         match self.revoked.get(&partition) {
             _ if !self.has_session(now) => Standing::Lost,
@@ -340,7 +342,7 @@ impl WorkerState {
             session,
             until,
         };
-        // The coordinator makes the next change only after a heartbeat with this epoch.
+        // Send the next heartbeat at once, because the coordinator makes no further change until it sees this epoch.
         self.due = now;
         if !self.is_stopping {
             self.topics = assignment.topics;
@@ -375,8 +377,8 @@ impl WorkerState {
         self.version += 1;
     }
 
-    /// Loses all claims for good. The next session gets the same share with new tokens, unless this one has ended at
-    /// the coordinator too.
+    /// Ends the session, and with it all claims. The next session gets the same share with new tokens, unless the
+    /// coordinator has also ended the old session.
     fn lose_session(&mut self, now: Instant) {
         if matches!(self.phase, Phase::Member { .. }) {
             (self.in_flight, self.due) = (None, now);
@@ -391,7 +393,8 @@ impl WorkerState {
     }
 }
 
-/// Part of a session that a worker relies on, if its clock is a tenth slow and that of the coordinator a tenth fast.
+/// Part of a session that a worker relies on. The margin allows for a worker clock that is 10 % slow and a coordinator
+/// clock that is 10 % fast.
 fn validity(session: Duration) -> Duration {
     match is_planted("group-no-drift-margin") {
         true => session,

@@ -1,8 +1,10 @@
-//! [`Rows`]: the choice of the groups that have a row and a series of their own. Pure.
+//! [`Rows`]: chooses the groups that get their own status row and metric series. Pure.
 //!
-//! Every group with members has them. A group without members is either a job that has ended or a service that has
-//! crashed, and only the second needs an alert. It stands out by a recent commit, or by many. All nodes rank by the same
-//! keys, so their parts of a group's lag add up.
+//! Every group with members gets a row. A group without members is either a finished job or a crashed service, and only
+//! a crashed service needs an alert. A crashed service has usually committed recently, or often, so such groups get
+//! rows too. The remaining groups share one summed row.
+//!
+//! All nodes rank the groups by the same keys. So they choose the same groups, and their parts of a group's lag add up.
 
 use std::cmp::Reverse;
 
@@ -10,16 +12,16 @@ use rivven_cluster::GroupStatus;
 
 use crate::groups::scan::GroupInfo;
 
-/// Number of groups without members that are named because they were written last.
+/// Number of groups without members that get a row because they were written most recently.
 const MOST_RECENT: usize = 100;
 
-/// Number of further ones that are named because they have the most commits.
+/// Number of further groups without members that get a row because they have the most commits.
 const MOST_COMMITS: usize = 50;
 
-/// Name of the row of all others. No group can have it.
+/// Name of the row that sums all remaining groups. It is not a valid group name.
 const SUM_NAME: &str = "(others without members)";
 
-/// Groups of one scan. Its size does not depend on the number of groups without members.
+/// Rows of one scan. Memory use does not grow with the number of groups without members.
 #[derive(Default)]
 pub(super) struct Rows {
     live: Vec<Row>,
@@ -31,7 +33,7 @@ pub(super) struct Rows {
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) members: u64,
-    /// `None` if this node leads none of its partitions.
+    /// Lag in the partitions that this node leads, or `None` if it leads none of the group's partitions.
     pub(super) lag: Option<u64>,
     last_revision: u64,
     commits: u64,
@@ -59,7 +61,7 @@ impl Rows {
         self.idle.len() as u64 + self.summed_groups
     }
 
-    /// Named groups, the most urgent first, and the sum of the others if there are any.
+    /// Returns the rows of single groups, the most urgent first, and the summed row if any groups remain.
     pub(super) fn finish(mut self) -> (Vec<Row>, Option<GroupStatus>) {
         self.sum_surplus();
         let mut named = self.live;
