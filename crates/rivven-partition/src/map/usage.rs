@@ -1,5 +1,5 @@
-//! [`Usage`]: sizes, traffic and capacities as the nodes report them. They are an input of decisions, and never part of
-//! the replicated state.
+//! [`Usage`]: sizes, traffic and capacities as the nodes report them. Decisions use these figures, but they are never
+//! part of the replicated state.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,18 @@ use rivven_types::NodeId;
 
 use crate::{PartitionMap, TopicId};
 
-/// Share of its capacity, in percent, down to which a plan relieves a node.
+/// A plan relieves a full node down to this percentage of its capacity.
 pub(crate) const RELIEVED_PERCENT: u64 = 80;
 
-/// Share up to which a plan fills a node. New partitions and rebuilds avoid a fuller one.
+/// A plan fills a node up to this percentage of its capacity. New partitions and rebuilds avoid fuller nodes.
 pub(crate) const FILL_PERCENT: u64 = 85;
 
-/// Share from which a node is nearly full. A planned move is dropped if the data has grown so much meanwhile.
+/// Percentage of its capacity from which a node is nearly full. A planned move is dropped if the data has since grown
+/// enough to reach this limit.
 pub(crate) const NEARLY_FULL_PERCENT: u64 = 90;
 
-/// Share up to which a rebuild fills a node if there is no other, since a missing replica is the greater risk.
+/// A rebuild fills a node up to this percentage if no other node has room, because a missing replica is the greater
+/// risk.
 pub(crate) const LAST_RESORT_PERCENT: u64 = 95;
 
 /// Size and traffic of one replica.
@@ -46,7 +48,7 @@ impl ReplicaLoad {
 pub struct StorageLimits {
     /// Size that all replicas together may have, including the present ones.
     pub capacity_bytes: Option<u64>,
-    /// Rate at which the node sends stored data to other replicas. Plans estimate their time by it.
+    /// Rate at which the node sends stored data to other replicas. Plans use it to estimate their duration.
     pub copy_bytes_per_second: Option<u64>,
 }
 
@@ -56,13 +58,13 @@ pub struct StorageLimits {
 pub struct NodeUsage {
     /// Size of all replicas.
     pub bytes: u64,
-    /// Rate at which its replicas that are not in sync have recently grown.
+    /// Rate at which the node's out-of-sync replicas have recently grown.
     pub fill_bytes_per_second: u64,
     /// Limits of the storage.
     pub limits: StorageLimits,
 }
 
-/// Reports of the nodes. A partition without one counts as empty, and a node without one as unlimited.
+/// Reports of the nodes. A partition without a report counts as empty, and a node without a report counts as unlimited.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     pub(crate) nodes: BTreeMap<NodeId, NodeUsage>,
@@ -139,8 +141,8 @@ impl Usage {
         capacity.map_or(u64::MAX, |capacity| capacity / 100 * percent)
     }
 
-    /// Size of each node once all its replicas in `map` are filled, by slot. It includes moves that began after the
-    /// reports.
+    /// Size that each node will have once all its replicas in `map` are filled, by slot. Includes moves that began
+    /// after the reports.
     pub(crate) fn assigned_bytes(&self, map: &PartitionMap) -> Vec<u64> {
         let mut sums = vec![0_u64; map.nodes.len()];
         for (id, loads) in &self.topics {

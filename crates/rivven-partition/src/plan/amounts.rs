@@ -1,11 +1,13 @@
-//! Evens out bytes or traffic by trades between two nodes that keep each topic spread.
+//! Evens out bytes or traffic between nodes by *trades*. A trade moves one replica, or swaps two, and keeps each topic
+//! evenly spread.
 //!
-//! Nothing moves while all nodes are near their targets. Otherwise the trades that waste the fewest copies come first:
+//! Each node has a *target* amount, and its *gap* is its planned amount minus that target. Nothing moves while all
+//! nodes are near their targets. Otherwise the kinds of trades that waste the fewest copies come first:
 //!
-//! - A *direct* trade copies only to a node that is far below its target before the plan, and gets copies anyway.
-//! - A *thrifty* trade copies hardly more than it takes off the gaps.
+//! - A *direct* trade copies only to a node that was far below its target before the plan, and so gets copies anyway.
+//! - A *thrifty* trade copies hardly more than the amount by which it closes the gaps.
 //!
-//! Each trade lowers the sum of the squared gaps over the targets, so no later plan undoes it.
+//! Each trade lowers the sum of `gap² / target` over all nodes, so no later plan undoes it.
 
 mod pair;
 mod skim;
@@ -15,7 +17,7 @@ use self::pair::{Held, Kind, Pair};
 use super::draft::{Draft, Effort, Topic};
 use crate::cell::Slot;
 
-/// Most replicas that the search for trades examines: under a second.
+/// Most replicas that the search for trades examines. This many steps take less than a second.
 const MAX_STEPS: usize = 1_000_000;
 
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], quantity: Quantity) {
@@ -53,7 +55,7 @@ fn is_even(draft: &Draft, quantity: Quantity) -> bool {
     nodes.all(|slot| (-tolerance.far_below..=tolerance.far_above).contains(&quantity.deviation(draft, *slot)))
 }
 
-/// Replicas that may move, by slot and ascending.
+/// Movable replicas of each slot, in ascending order.
 fn list_replicas(draft: &Draft, topics: &[Topic<'_>]) -> Vec<Vec<Held>> {
     let mut lists = vec![Vec::new(); draft.layout.hosts.len()];
     for (index, topic) in (0..).zip(topics) {
@@ -77,7 +79,7 @@ struct Market<'a> {
 }
 
 impl Market<'_> {
-    /// Lets the fullest nodes trade with the emptiest. Returns whether any have.
+    /// Lets the fullest nodes trade with the emptiest nodes. Returns whether any trade was made.
     fn round(&mut self, nodes: &mut [Slot], kind: Kind) -> bool {
         let Kind {
             is_direct,

@@ -1,4 +1,4 @@
-//! [`Draft`]: a plan in the making, with the bytes, the traffic and the room that it leaves to each node.
+//! [`Draft`]: a plan under construction, with the bytes, traffic and free capacity that each node would have.
 
 use std::hint::black_box;
 
@@ -18,7 +18,7 @@ use crate::{
 /// together then hardly affect the balance, so they are placed by count.
 const LIGHT_FRACTION: f64 = 1.0 / 32.0;
 
-/// Size and traffic of a partition that are light in any cluster.
+/// A partition counts as light in any cluster if its size and traffic do not exceed these values.
 const LIGHT_BYTES: f64 = 16_384.0;
 const LIGHT_BYTES_PER_SECOND: f64 = 1_024.0;
 
@@ -38,7 +38,7 @@ pub(super) struct Place {
 pub(super) struct Topic<'a> {
     pub(super) span: &'a Span,
     loads: &'a [ReplicaLoad],
-    /// Means of its partitions.
+    /// Mean size of the topic's partitions. `traffic` is their mean traffic.
     pub(super) bytes: f64,
     traffic: f64,
 }
@@ -68,7 +68,7 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// Splits topics into the light ones and the others, of which the largest come first.
+    /// Splits `topics` into light and heavy topics. The heavy topics are sorted largest first.
     pub(super) fn split(mut topics: Vec<Self>) -> (Vec<Self>, Vec<Self>) {
         let replicas: f64 = topics.iter().map(|topic| topic.span.replicas).sum();
         let limit = |figure: fn(&Self) -> f64| {
@@ -83,7 +83,8 @@ impl<'a> Topic<'a> {
         let is_heavy = |topic: &Self| topic.bytes > bytes || topic.traffic > traffic;
         let mut heavy: Vec<Self> = topics.iter().copied().filter(is_heavy).collect();
         topics.retain(|topic| !is_heavy(topic));
-        // Topics of about one size keep the order of the layout, which is faster to read.
+        // Sort only by order of magnitude. Topics of similar size then keep the layout's order, which is faster to read
+        // from memory.
         heavy.sort_by_cached_key(|topic| super::shares::whole(topic.bytes).leading_zeros());
         (topics, heavy)
     }
@@ -97,7 +98,7 @@ impl<'a> Topic<'a> {
 pub(super) struct Amounts {
     pub(super) before: PerNode,
     pub(super) planned: PerNode,
-    /// Exact shares.
+    /// Exact share that each node should have.
     pub(super) targets: PerNode,
 }
 
@@ -119,7 +120,7 @@ impl Amounts {
 pub(super) struct Effort(pub(super) usize);
 
 impl Effort {
-    /// Enough for any search in a small cluster, and some passes over a large one.
+    /// Budget that suffices for any search in a small cluster, and for some passes over a large cluster.
     pub(super) const fn new(layout: &Layout, steps_per_partition: usize) -> Self {
         Self(4_000_000 + layout.len() * steps_per_partition)
     }
@@ -139,7 +140,8 @@ pub(super) struct Draft {
     pub(super) shares: Shares,
     pub(super) bytes: Amounts,
     pub(super) traffic: Amounts,
-    /// Bytes that each node can still receive. Replicas that leave it add none, since moves run in any order.
+    /// Bytes that each node can still receive. Replicas that leave a node do not add to this, because moves run in any
+    /// order.
     room: PerNode,
     /// Number of replicas that each node has taken and given so far.
     pub(super) taken: PerNode,
@@ -147,7 +149,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// `ids` has the node of each slot.
+    /// Measures `layout`, and computes each node's targets. `ids` has the node of each slot.
     pub(super) fn new(layout: Layout, topics: &[Topic<'_>], usage: &Usage, ids: &[NodeId]) -> Self {
         let mut draft = Self {
             shares: Shares::new(&layout),
@@ -172,7 +174,7 @@ impl Draft {
     }
 
     fn measure(&mut self, topics: &[Topic<'_>]) {
-        // One list of pairs, since this is the innermost loop of a plan.
+        // Sum bytes and traffic in a single list of pairs, because this is the innermost loop of a plan.
         let mut sums = vec![[0.0; 2]; self.layout.hosts.len()];
         let mut count = |slots: &[Slot], load: ReplicaLoad| {
             for slot in slots {
@@ -292,8 +294,10 @@ impl Draft {
         !self.layout.before(place.at).contains(&slot)
     }
 
-    /// Loads the sizes and replicas of small `topics` into the cache. Topics in the order of their sizes are scattered in
-    /// memory, and only in a loop this short does the processor wait for several at once.
+    /// Prefetches the sizes and replicas of small `topics` into the CPU cache.
+    ///
+    /// Topics that are sorted by size lie scattered in memory. The processor overlaps their cache misses only in loops
+    /// as short as these.
     pub(super) fn prefetch(&self, topics: &[&Topic<'_>]) {
         for topic in topics {
             for number in [0, topic.loads.len() / 2, topic.loads.len().saturating_sub(1)] {
@@ -312,7 +316,7 @@ impl Draft {
         self.room.of(slot) > 0.0
     }
 
-    /// Whether the zone rule and its room let the recipient `to` take a place.
+    /// Whether the recipient `to` may take a place: the zone rule allows it, and the node has room.
     #[inline]
     pub(super) fn fits(&self, topic: &Topic<'_>, place: Place, to: Slot) -> bool {
         self.layout.fits(place.at, place.position, to)

@@ -11,7 +11,7 @@ use crate::{
 /// Options of a rebalance plan: nodes to drain, and partitions to leave unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlanOptions {
-    /// Nodes to drain. Removed nodes and those of weight 0 are always drained.
+    /// Nodes to drain. Removed nodes and nodes of weight 0 are always drained.
     pub exclude: BTreeSet<NodeId>,
     /// Whether to drain nodes that are down too. Otherwise they keep their replicas.
     pub replace_down: bool,

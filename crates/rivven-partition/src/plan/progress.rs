@@ -89,7 +89,8 @@ pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
     rows.into_values().collect()
 }
 
-/// Number of moves of the rebalance that wait for each node: to fill a replica, or to lead a partition without a leader.
+/// For each node, the number of moves of the rebalance that wait for it. A move waits for a node to fill a replica, or
+/// to lead a partition that has no leader.
 #[must_use]
 pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
     let mut moves = BTreeMap::new();

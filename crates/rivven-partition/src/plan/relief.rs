@@ -1,7 +1,7 @@
-//! Takes replicas off the nodes that are still nearly full, whatever that does to the spread of their topics.
+//! Moves replicas off the nodes that are still nearly full, even if that spreads their topics unevenly.
 //!
-//! One large partition can fill a node that has just its share of each topic. No plan fills a node as far as this stage
-//! begins, so no later plan brings it back there.
+//! One large partition can fill a node that has only its fair share of each topic. This stage starts at a fill level
+//! above the level to which any plan fills a node. So no later plan makes the node nearly full again.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{
 
 /// Node that is nearly full.
 struct Giver<'a> {
-    /// Size down to which it gives.
+    /// Size at which the node stops giving away replicas.
     target_bytes: f64,
     replicas: Vec<Replica<'a>>,
 }
@@ -27,7 +27,7 @@ struct Replica<'a> {
     bytes: u64,
 }
 
-/// `ids` has the node of each slot.
+/// Relieves all nearly full nodes. `ids` has the node of each slot.
 pub(super) fn run<'a>(
     draft: &mut Draft,
     topics: impl Iterator<Item = &'a Topic<'a>>,
@@ -74,7 +74,8 @@ pub(super) fn run<'a>(
 }
 
 impl Giver<'_> {
-    /// Gives the smallest replica that suffices, or else the largest, to the node that is furthest below its share.
+    /// Moves replicas away until the node reaches its target size. Each step takes the smallest replica that covers the
+    /// excess, or else the largest replica. The replica goes to the node that is furthest below its share.
     fn give(mut self, draft: &mut Draft, slot: Slot, takers: &[Slot], effort: &mut Effort) {
         self.replicas.sort_by_key(|replica| replica.bytes);
         while let Some(largest) = self.replicas.len().checked_sub(1) {

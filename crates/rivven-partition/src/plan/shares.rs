@@ -1,6 +1,7 @@
 //! [`Shares`]: the exact fraction of a topic that each node should hold.
 //!
-//! The *gap* of a node is what it holds minus its exact share. A count is even if every gap is less than one.
+//! The *gap* of a node is the number of replicas that it holds, minus its exact share. A node's count is *even* if its
+//! gap is less than one in either direction.
 
 use super::layout::{Layout, Span, VACANT};
 use crate::cell::Slot;
@@ -8,7 +9,7 @@ use crate::cell::Slot;
 /// Difference below which two counts are equal. It is far above the errors of rounding.
 pub(super) const EPSILON: f64 = 1e-6;
 
-/// Figure for each node. A vacancy reads as 0, and ignores changes.
+/// One number for each node. The slot of a vacancy reads as 0, and ignores changes.
 #[derive(Clone, Debug)]
 pub(super) struct PerNode(pub(super) Vec<f64>);
 
@@ -37,9 +38,9 @@ impl PerNode {
 /// Urgency with which a node gives or takes a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// Its count is not even.
+    /// The node's count is uneven.
     Must,
-    /// Its count is even afterwards, or closer to that.
+    /// The node's count is even after the move, or closer to even.
     May,
 }
 
@@ -56,12 +57,14 @@ impl Urgency {
     }
 }
 
-/// Topics with the same replication factor and the same limit per zone. They have the same fractions.
+/// Topics with the same replication factor and the same limit per zone. Each node should hold the same fraction of all
+/// these topics.
 struct Class {
     partitions: f64,
     /// Replicas to distribute over the recipients.
     replicas: f64,
-    /// Replicas that each zone can still hold, beside those that stay on other nodes than recipients.
+    /// Replicas that each zone can still hold, after subtracting the replicas that stay on nodes which are not
+    /// recipients.
     zone_caps: Vec<f64>,
     fractions: PerNode,
     largest_fraction: f64,
@@ -97,8 +100,8 @@ impl Shares {
         Self(classes)
     }
 
-    /// Distributes by `weights`: first over the zones within the zone rule, then over their nodes, each of which holds
-    /// at most one replica of a partition.
+    /// Computes the fractions in proportion to `weights`. First distributes the replicas over the zones, within the
+    /// zone rule. Then distributes them over each zone's nodes, with at most one replica of a partition per node.
     pub(super) fn weigh(&mut self, layout: &Layout, weights: &PerNode) {
         for class in &mut self.0 {
             let zones = layout
@@ -134,13 +137,14 @@ impl Shares {
         self.0.get(span.shape).map_or(&[], |class| &class.fractions.0)
     }
 
-    /// Whether some node must hold a replica of the topic. Otherwise only its holders can have an uneven count.
+    /// Whether the topic is *wide*: some node's share is at least one replica. If not, only nodes that hold its
+    /// replicas can have an uneven count.
     pub(super) fn is_wide(&self, span: &Span) -> bool {
         let class = self.0.get(span.shape);
         class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
     }
 
-    /// Share of each node in `amounts`, each of which belongs to the shape with the given index.
+    /// Each node's share of `amounts`. Each amount comes with the index of the shape that it belongs to.
     pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
         let mut shares = PerNode::zeros(layout);
         for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {
@@ -170,7 +174,7 @@ struct Vessel {
 /// Distributes `total` by weight, with no share above its cap and without rounding.
 fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
     let mut level = 0.0;
-    // The level only rises, and each round but the last fills a further vessel.
+    // Water filling: the level only rises, and each round but the last fills at least one more vessel.
     for _ in 0..=vessels.len() {
         let is_full = |vessel: &&Vessel| vessel.weight * level >= vessel.cap;
         let taken: f64 = vessels.iter().filter(is_full).map(|vessel| vessel.cap).sum();
@@ -187,7 +191,7 @@ fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
         .collect()
 }
 
-/// Rounds to a whole number; a negative one is 0.
+/// Rounds to the nearest whole number. Negative numbers give 0.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 pub(super) fn whole(number: f64) -> u64 {
     (number + 0.5) as u64

@@ -47,7 +47,7 @@ pub struct PlannedNode {
 }
 
 impl PlannedNode {
-    /// Whether the plan takes at least a twentieth of its bytes off the node, and does not leave it nearly full.
+    /// Whether the plan removes at least a twentieth of the node's bytes, and does not leave the node nearly full.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
         self.bytes_after < self.bytes_before - self.bytes_before / 20

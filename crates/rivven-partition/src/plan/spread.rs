@@ -1,7 +1,7 @@
 //! Spreads each topic: fills its vacancies, and gives every node its exact share, rounded down or up.
 //!
-//! Moves from a node that must give to one that must take come first, since each mends two counts. Where the rounding
-//! leaves a choice, the gaps over all topics decide, so that the later stages have little to move.
+//! Moves from a node that must give to a node that must take come first, because each such move corrects two counts.
+//! Where the rounding leaves a choice, the gaps over all topics decide, so that the later stages have little to move.
 
 mod chain;
 mod forecast;
@@ -23,11 +23,12 @@ use super::{
 };
 use crate::cell::Slot;
 
-/// Failed attempts of direct moves, and steps in the search for chains, for each partition.
+/// Budget of attempted direct moves, per partition.
 const DIRECT_STEPS: usize = 256;
+/// Budget of steps in the search for chains, per partition.
 const CHAIN_STEPS: usize = 32;
 
-/// Number of the fullest nodes that are asked for replicas before all are listed.
+/// Number of the fullest nodes that are tried as givers first. The other nodes are listed only if these do not suffice.
 const FIRST_GIVERS: usize = 64;
 
 pub(super) struct Outcome {
@@ -65,14 +66,14 @@ struct Spreader<'a> {
     tally: Tally,
     ranking: Ranking,
     unit: Unit,
-    /// Nodes that must take replicas of the topic, in the order of their turns.
+    /// Nodes that must take replicas of the topic, in round-robin order.
     lacking: VecDeque<Slot>,
     direct_effort: Effort,
     chain_effort: Effort,
 }
 
 impl Spreader<'_> {
-    /// Returns the number of vacancies that no recipient can take.
+    /// Spreads one topic. Returns the number of vacancies that no recipient can take.
     fn spread(&mut self, topic: &Topic<'_>) -> u64 {
         self.tally.count(self.draft, topic);
         self.tally.list_places(self.draft, topic);
@@ -117,7 +118,7 @@ impl Spreader<'_> {
         }
     }
 
-    /// Lists the nodes that must take replicas, and returns those that must give some.
+    /// Stores the nodes that must take replicas in `lacking`, and returns the nodes that must give replicas.
     fn find_uneven(&mut self, topic: &Topic<'_>) -> Vec<Slot> {
         let mut crowded = Vec::from_iter((self.tally.vacancies > 0).then_some(VACANT));
         self.lacking.clear();
@@ -132,7 +133,8 @@ impl Spreader<'_> {
         crowded
     }
 
-    /// Where a partition or a zone has a replica too many, lets the node with the most of the topic lose it.
+    /// Where a partition or a zone has one replica too many, drops the replica on the node that is furthest above its
+    /// share of the topic.
     fn choose_spares(&mut self, topic: &Topic<'_>) {
         for at in topic.span.free.clone() {
             for position in 0..self.draft.layout.set(at).len() {
@@ -152,7 +154,8 @@ impl Spreader<'_> {
         }
     }
 
-    /// Forgets the nodes that have become even. Returns whether nodes of these urgencies can be left.
+    /// Removes the nodes whose count has become even from the lists. Returns whether a move with these urgencies may
+    /// still be possible.
     fn has_work(
         &mut self,
         topic: &Topic<'_>,
@@ -183,7 +186,8 @@ impl Spreader<'_> {
             return;
         }
         let count = self.tally.places(from).len();
-        // Each node and topic begins elsewhere, or a new node would get the first partitions of every topic.
+        // Start at a different place for each node and topic. Otherwise a new node would get the first partitions of
+        // every topic.
         let first = (topic.span.free.start + usize::from(from) * 7_919) % count.max(1);
         for index in (first..count).chain(0..first) {
             if !giver.gives(self.gap(topic, from)) || !self.direct_effort.is_left() {
@@ -225,7 +229,8 @@ impl Spreader<'_> {
         }
     }
 
-    /// Fills the vacancies beyond the shares, or else with their previous nodes. Returns the number of the latter.
+    /// Fills the remaining vacancies, even if a node then exceeds its share. A vacancy that no recipient can take
+    /// returns to its previous node. Returns the number of such vacancies.
     fn fill_anyhow(&mut self, topic: &Topic<'_>) -> u64 {
         let mut vacancies = self.tally.places(VACANT).to_vec();
         vacancies.retain(|place| self.draft.holder(*place) == VACANT);
@@ -238,7 +243,8 @@ impl Spreader<'_> {
             let best = able.min_by(|a, b| self.gap(topic, *a).total_cmp(&self.gap(topic, *b)));
             stuck += u64::from(best.is_none());
             let layout = &self.draft.layout;
-            // The state refuses a target with a removed node, so one stays only if no other is left.
+            // The partition state refuses a target with a removed node, so choose a removed node only if no other is
+            // left.
             let previous = || {
                 layout
                     .dropped(place.at)
@@ -253,7 +259,7 @@ impl Spreader<'_> {
 
     fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) {
         let from = self.draft.holder(place);
-        // The ranking has counted what a node must give or take from the start.
+        // The ranking already includes the moves that a node must make, so count only optional moves.
         if !Must.gives(self.gap(topic, from)) {
             self.ranking.add(from, -self.unit.of(topic));
         }

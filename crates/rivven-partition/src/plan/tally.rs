@@ -1,5 +1,6 @@
-//! [`Tally`]: the replicas of one topic on each node. It is reused, so that a small topic costs nothing for the nodes
-//! without a replica of it.
+//! [`Tally`]: counts the replicas of one topic on each node.
+//!
+//! One tally is reused for all topics, so that a small topic costs time only for the nodes that hold its replicas.
 
 use super::{
     draft::{Draft, Place, Topic},
@@ -29,7 +30,7 @@ impl Tally {
         }
     }
 
-    /// Forgets the last topic, and counts this one.
+    /// Resets the tally, and counts the replicas of `topic`.
     pub(super) fn count(&mut self, draft: &Draft, topic: &Topic<'_>) {
         for slot in self.holders.drain(..).map(usize::from) {
             if let Some((count, places)) = self.counts.get_mut(slot).zip(self.places.get_mut(slot)) {
@@ -85,7 +86,8 @@ impl Tally {
         from
     }
 
-    /// Nodes whose count can be uneven: all for a wide topic, and otherwise its holders.
+    /// Nodes whose count can be uneven: all nodes for a wide topic, and otherwise only the nodes that hold its
+    /// replicas.
     pub(super) fn nodes(&self) -> &[Slot] {
         &self.holders
     }
@@ -103,7 +105,8 @@ impl Tally {
             .into()
     }
 
-    /// Gap of a recipient. The vacancies count as a node without a share, and all other nodes as even.
+    /// Gap of the node at `slot` for this topic. The vacancies count as one node with a share of 0. A node that is not
+    /// a recipient has a gap of 0.
     #[inline]
     pub(super) fn gap(&self, draft: &Draft, topic: &Topic<'_>, slot: Slot) -> f64 {
         if slot != VACANT && !draft.layout.is_recipient(slot) {

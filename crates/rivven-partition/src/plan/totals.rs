@@ -1,4 +1,4 @@
-//! Evens out the number of replicas over several topics, by moves that keep each of them spread.
+//! Evens out each node's total number of replicas over several topics, by moves that keep each topic spread.
 
 use std::collections::VecDeque;
 
@@ -58,7 +58,8 @@ struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    /// Moves replicas between nodes of these urgencies; with `is_free` only if that adds no copy. Returns their number.
+    /// Moves replicas from givers to takers of the given urgencies. With `is_free`, makes only moves that add no copy.
+    /// Returns the number of moves.
     fn sweep(&mut self, topics: &[Topic<'_>], giver: Urgency, taker: Urgency, is_free: bool) -> usize {
         let recipients = self.draft.layout.recipients.iter().copied();
         let mut givers = recipients
@@ -67,7 +68,7 @@ impl Totals<'_> {
             .count();
         let takers = recipients.filter(|slot| taker.takes(self.gaps.of(*slot)) && self.draft.has_room(*slot));
         let mut takers: VecDeque<Slot> = takers.collect();
-        // A move is free only if the giver has got the replica from the plan, or the taker has lost it.
+        // A move can be free only if this plan has given the replica to the giver, or has taken it from the taker.
         let has_taken = |slot: &Slot| giver.gives(self.gaps.of(*slot)) && self.draft.taken.of(*slot) > 0.0;
         let may_be_free = self.draft.layout.recipients.iter().any(has_taken)
             || takers.iter().any(|slot| self.draft.given.of(*slot) > 0.0);
@@ -84,7 +85,8 @@ impl Totals<'_> {
             let free = topic.span.free.clone();
             self.effort.spend(free.len());
             self.tally.count(self.draft, topic);
-            // Each topic begins elsewhere, or a new node would get the first partition of every one.
+            // Start at a different partition in each topic. Otherwise a new node would get the first partition of every
+            // topic.
             let first = free.start + moves % free.len().max(1);
             let mut is_open = self.has_taker(topic, &takers);
             for at in (first..free.end).chain(free.start..first) {
@@ -127,7 +129,7 @@ impl Totals<'_> {
         if is_free && set.iter().eq(draft.layout.before(at)) {
             return None;
         }
-        // The first replica comes last in most partitions, or a new node would get only preferred leaders.
+        // In most partitions, try the first replica last. Otherwise a new node would get only preferred leaders.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {
             let place = Place { at, position };

@@ -1,4 +1,5 @@
-//! [`Room`]: the sizes of the nodes during one round, with the copies that the round has decided.
+//! [`Room`]: the sizes of the nodes during one round of the reconciler, including the copies that the round has decided
+//! on.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -8,12 +9,12 @@ use std::{
 
 use crate::{PartitionMap, TopicId, Usage, cell::Slot, ids::PartitionKey};
 
-/// Reports that the reconciler decides by.
+/// Size reports on which the reconciler bases its decisions.
 #[derive(Debug)]
 pub(super) struct Reports {
-    /// `None` while copies wait for them.
+    /// Reported sizes, or `None` while they are being fetched and copies have to wait.
     pub(super) usage: Option<Arc<Usage>>,
-    /// Whether the last round has held a copy back for lack of them.
+    /// Whether the last round has delayed a copy because the sizes were missing.
     pub(super) are_wanted: bool,
 }
 
@@ -26,13 +27,13 @@ impl Default for Reports {
     }
 }
 
-/// Counts only when it is asked, since most rounds start no copy.
+/// Sizes of the nodes. They are computed on first use, because most rounds start no copy.
 pub(super) struct Room<'a> {
     map: &'a PartitionMap,
     usage: &'a Usage,
     /// Bytes by slot.
     assigned: OnceCell<Vec<Cell<u64>>>,
-    /// Replicas of some topics on each node.
+    /// Number of replicas on each node, cached for the topics that were asked for.
     topics: BTreeMap<TopicId, BTreeMap<Slot, u64>>,
 }
 

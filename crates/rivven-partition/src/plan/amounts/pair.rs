@@ -9,17 +9,18 @@ use crate::{
     },
 };
 
-/// Amount that a thrifty trade, and any other, may copy for each unit that it gains.
+/// Most that a thrifty trade may copy for each unit that it gains.
 const THRIFTY_COST: f64 = 1.1;
+/// Most that any other trade may copy for each unit that it gains.
 const MAX_COST: f64 = 8.0;
 
-/// Least fraction of the wanted amount that a trade which is not thrifty must gain.
+/// A trade that is not thrifty must gain at least this fraction of the wanted amount.
 const MIN_GAIN: f64 = 1.0 / 64.0;
 
 /// Number of replicas on each side of the best size that are tried for a swap.
 const SWAP_TRIES: usize = 4;
 
-/// Number of trades after which the search ends, if they suffice.
+/// Number of found trades at which the search ends, provided that together they move the wanted amount.
 const ENOUGH_TRADES: usize = 64;
 
 /// Quantity to even out.
@@ -29,14 +30,14 @@ pub(crate) enum Quantity {
     Traffic,
 }
 
-/// Deviations from a target, as fractions of it.
+/// Tolerated deviations of a node from its target, as fractions of the target.
 pub(super) struct Tolerance {
-    /// Trades go on while any node deviates more.
+    /// Trading continues while any node is more than `far_above` over its target, or more than `far_below` under it.
     pub(super) far_above: f64,
     pub(super) far_below: f64,
-    /// Two nodes that deviate less do not trade.
+    /// Two nodes do not trade if their deviations differ by less than this.
     pub(super) aim: f64,
-    /// Smaller targets count as this amount, so that nothing moves for trifles.
+    /// Lower bound on the target when a deviation is computed, so that tiny amounts cause no moves.
     least_target: f64,
 }
 
@@ -49,7 +50,7 @@ impl Quantity {
                 aim: 0.03,
                 least_target: 1_048_576.0,
             },
-            // Traffic varies from one plan to the next.
+            // Traffic gets wider tolerances, because it varies from one plan to the next.
             Self::Traffic => Tolerance {
                 far_above: 0.25,
                 far_below: 0.5,
@@ -85,7 +86,7 @@ impl Quantity {
     }
 }
 
-/// Replica in the list of a node: the index of its topic, and its offset among the free partitions of that.
+/// Replica in the list of a node. Packs the index of its topic, and its index among that topic's free partitions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held(u32);
 
@@ -113,7 +114,7 @@ struct Offer<'a> {
     place: Place,
     amount: f64,
     bytes: f64,
-    /// Amount that the plan copies in addition; negative if the replica returns to its node.
+    /// Amount that this move adds to the plan's copies. Negative if the replica returns to its original node.
     cost: f64,
 }
 
@@ -141,14 +142,15 @@ pub(super) struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// Makes all thrifty trades that it finds, or the best other one, and updates the lists of giver and taker. Returns
-    /// whether there was any.
+    /// Makes all thrifty trades that it finds, or the best single trade if the round is not thrifty. Updates the lists
+    /// of giver and taker. Returns whether any trade was made.
     pub(super) fn trade(&mut self, [of_giver, of_taker]: [&mut Vec<Held>; 2], effort: &mut Effort) -> bool {
         let mut trades = self.search(of_giver, of_taker, effort);
         trades.sort_by(|a, b| b.score.total_cmp(&a.score));
         let mut all_given = Vec::new();
         let mut all_returned = Vec::new();
-        // The rounding of a topic's shares leaves room for one replica.
+        // Change each topic's counts at most once, because the rounding of its shares allows only one replica more or
+        // less.
         let mut shifted_topics = std::collections::BTreeSet::new();
         for Trade { given, returned, .. } in trades {
             let is_open = |offer: Offer<'_>, from, to| {
@@ -182,8 +184,8 @@ impl<'a> Pair<'a> {
         !all_given.is_empty()
     }
 
-    /// Possible trades. Replicas of one topic can always be swapped. A replica is *loose* if its topic also stays spread
-    /// when it moves alone.
+    /// Finds the possible trades. Two replicas of the same topic can always be swapped. A replica is *loose* if it can
+    /// also move alone without making its topic uneven.
     fn search(&self, mut of_giver: &[Held], mut of_taker: &[Held], effort: &mut Effort) -> Vec<Trade<'a>> {
         let mut trades = Vec::new();
         let mut found = 0.0;
@@ -268,7 +270,8 @@ impl<'a> Pair<'a> {
 
     /// Adds the best swap for each of `given`.
     fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
-        // Few replicas return to their node, and these save a copy. So they are searched by themselves.
+        // Search separately among the replicas that would return to their original node. They are few, and each saves a
+        // copy.
         let saves = |offer: &Offer<'_>| offer.cost < 0.0;
         returned.sort_unstable_by(|a, b| saves(a).cmp(&saves(b)).then(a.amount.total_cmp(&b.amount)));
         for returned in returned.chunk_by(|a, b| saves(a) == saves(b)) {
@@ -303,19 +306,19 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// The trade, if it is worth its copies.
+    /// Scores a trade. Returns `None` if the trade is not worth its copies.
     fn judge(&self, given: Offer<'a>, returned: Option<Offer<'a>>) -> Option<Trade<'a>> {
         let moved = given.amount - returned.map_or(0.0, |offer| offer.amount);
         let cost = given.cost + returned.map_or(0.0, |offer| offer.cost);
         let amounts = self.quantity.amounts(self.draft);
         let above = amounts.gap(self.giver);
         let below = -amounts.gap(self.taker);
-        // Mean amount by which the two come closer to their targets.
+        // Mean amount by which the two nodes come closer to their targets.
         let closed = (above.abs() - (above - moved).abs() + below.abs() - (below - moved).abs()) / 2.0;
         if self.kind.is_thrifty && (closed < 1.0 || cost > THRIFTY_COST * closed) {
             return None;
         }
-        // Amount by which they come closer to each other.
+        // The gain is the amount by which the two nodes come closer to each other.
         let levelling = self.levelling();
         let gain = moved.min(2.0 * levelling - moved);
         if gain < 1.0 || !self.kind.is_thrifty && (cost > MAX_COST * gain || gain < MIN_GAIN * levelling) {
@@ -331,7 +334,8 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Whether a change of its bytes gives a later plan no further reason to trade with a node.
+    /// Whether a node's bytes stay balanced after `change`: its gap does not grow, or stays within the tolerance. A
+    /// later plan then has no new reason to trade with the node.
     fn keeps_bytes(&self, slot: Slot, change: f64) -> bool {
         let gap = self.draft.bytes.gap(slot);
         let tolerated = Quantity::Bytes.tolerance().aim * Quantity::Bytes.scale(self.draft, slot);

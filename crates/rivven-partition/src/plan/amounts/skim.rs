@@ -1,5 +1,7 @@
-//! One pass that moves single replicas from nodes above their targets to nodes below them, in the largest topics first.
-//! It leaves little to the search for trades, which is too slow for many small partitions.
+//! Quick first pass that moves single replicas from nodes above their targets to nodes below them, largest topics
+//! first.
+//!
+//! The pass leaves little work for the search for trades, which is too slow for many small partitions.
 
 use std::collections::VecDeque;
 
@@ -16,13 +18,14 @@ use crate::{
 /// Deviation within which a node has given or taken enough.
 const NEAR: f64 = 0.01;
 
-/// Up to this number of partitions, only trades relieve a node. They find ways with fewer copies.
+/// Up to this number of partitions, a full node is relieved only by trades, which need fewer copies than this pass.
 const FEW_PARTITIONS: usize = 2_000;
 
 /// Number of takers that are tried for a replica.
 const TRIES: usize = 8;
 
-/// Fills the nodes that were far below their bytes, and then relieves those that are still far above.
+/// Fills the nodes that were far below their target in bytes. Then relieves the nodes that are still far above their
+/// target.
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
     let bytes = Quantity::Bytes;
     let nodes = draft.layout.recipients.clone();

@@ -14,7 +14,7 @@ use crate::{
     settings::policy::Liveness,
 };
 
-/// Number of partitions of a topic that are loaded into the cache ahead. The processor foresees the others.
+/// Number of partitions of each topic that are prefetched into the CPU cache. The hardware prefetcher loads the rest.
 const PREFETCHED_PARTITIONS: u32 = 8;
 
 impl Layout {
@@ -216,7 +216,8 @@ impl Layout {
         }
     }
 
-    /// Quick test for the usual partition: all on recipients, and in different zones if that matters. It may miss one.
+    /// Fast check that all replicas can stay: they are on recipients, and in different zones if that matters. May
+    /// return `false` although they can stay.
     fn all_stay(&self, replicas: &[Replica], level: usize) -> bool {
         let mut zones = 0_u64;
         replicas.iter().all(|replica| {
@@ -228,8 +229,10 @@ impl Layout {
         })
     }
 
-    /// For a zone with too many replicas of the partition that starts at `start`: removes those on the nodes with the
-    /// highest load for their weight, which would otherwise have to lose a replica later.
+    /// Chooses which replicas leave a zone that has too many replicas of the partition at `start`.
+    ///
+    /// Removes the replicas on the nodes with the highest load for their weight, because these nodes would otherwise
+    /// have to lose a replica later.
     fn thin_out_zone(&mut self, start: usize, replicas: &[Replica]) {
         for (at, replica) in replicas.iter().enumerate() {
             let host = self.host(replica.slot);
@@ -268,7 +271,8 @@ impl Layout {
         (held(a) * weight(b)).cmp(&(held(b) * weight(a)))
     }
 
-    /// Removes one replica from the partition that starts at `start`: a vacancy if there is one, else the last.
+    /// Removes one replica from the partition that starts at `start`. Prefers a vacancy, and otherwise removes the last
+    /// replica.
     fn drop_one(&mut self, start: usize) {
         let here = self.is.get(start..).unwrap_or_default();
         let vacancy = here.iter().rposition(|slot| *slot == VACANT);
@@ -277,8 +281,10 @@ impl Layout {
     }
 }
 
-/// Loads the first partitions of `topics` into the cache. Four pointers lead to those of each topic, and only in loops
-/// this short does the processor follow the pointers of several topics at once.
+/// Prefetches the first partitions of `topics` into the CPU cache.
+///
+/// Reaching a topic's partitions takes four pointer loads. The processor overlaps the loads of several topics only in
+/// loops as short as these.
 fn prefetched<'a>(topics: &'a [&'a Topic]) -> &'a [&'a Topic] {
     for topic in topics {
         black_box(topic.cells.len());

@@ -1,7 +1,10 @@
-//! Chains of moves, for a replica that cannot move directly to a node that lacks one.
+//! Finds chains of moves, for a replica that cannot move directly to a node that is below its share.
 //!
-//! The replica moves to a third node, which passes one of its own on: an augmenting path of a bipartite matching. A
-//! further move is *free* if its replica was going to be copied anyway, or returns to a node that has it.
+//! The replica moves to a third node, which passes on one of its own replicas. This is an augmenting path in a
+//! bipartite matching.
+//!
+//! A further move in a chain is *free* if its replica was going to be copied anyway, or returns to a node that already
+//! has it.
 
 use crate::{
     cell::Slot,
@@ -25,7 +28,7 @@ pub(super) struct Search {
 #[derive(Clone, Copy)]
 struct Reached {
     slot: Slot,
-    /// Index of the node before it, and the place that it takes from that one. `None` for a giver.
+    /// Index of the previous node in the chain, and the place that this node takes from it. `None` for a giver.
     by: Option<(usize, Place)>,
 }
 
@@ -50,7 +53,7 @@ impl Search {
         let mut index = 0;
         while let Some(Reached { slot: from, by }) = reached.get(index).copied().filter(|_| effort.is_left())
         {
-            // The last places are those that have moved.
+            // Search in reverse, because the places that have already moved are at the end of the list.
             for place in tally.places(from).iter().rev().copied() {
                 effort.spend(1);
                 // Two moves of one partition could break the zone rule together.
@@ -82,7 +85,7 @@ impl Search {
     }
 }
 
-/// Moves that lead to the node at `index`, the last one first.
+/// Moves of the chain that leads to the node at `index`, in reverse order.
 fn moves(reached: &[Reached], mut index: usize) -> impl Iterator<Item = (Place, Slot)> {
     std::iter::from_fn(move || {
         let node = reached.get(index)?;

@@ -1,4 +1,4 @@
-//! [`Forecast`]: finds the topics that are not spread, and what spreading them must move.
+//! [`Forecast`]: finds the unevenly spread topics, and counts the replicas that must move to spread them.
 
 use crate::{
     cell::Slot,
@@ -24,7 +24,7 @@ impl Unit {
     }
 }
 
-/// Effect of the moves that the topics leave no choice about.
+/// Effect of the moves that are unavoidable to spread each topic.
 pub(super) struct Forecast<'a> {
     pub(super) uneven: Vec<&'a Topic<'a>>,
     /// Gaps over all topics once each node has given and taken what it must.
@@ -72,13 +72,13 @@ impl<'a> Forecast<'a> {
 #[derive(Default)]
 struct Obligations {
     vacancies: f64,
-    /// Replicas that nodes must give, with the vacancies.
+    /// Replicas that nodes must give, including the vacancies.
     given: f64,
     taken: f64,
 }
 
-/// Replicas of one topic by slot; all 0 between two topics. It sees every replica of the cluster, so it keeps none of
-/// the lists of a tally.
+/// Replica counts of one topic by slot, which are all 0 between two topics. The counter visits every replica of the
+/// cluster, so it omits the lists that a tally keeps.
 struct Counter(Vec<f64>);
 
 impl Counter {
@@ -86,7 +86,8 @@ impl Counter {
         Self(vec![0.0; draft.layout.hosts.len()])
     }
 
-    /// Also adds `amount` to `gaps` for each replica that a node has once it has given and taken what it must.
+    /// Counts the replicas of `topic` that must move. Also adds `amount` to a node's gap for each replica that the node
+    /// holds after those moves.
     fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
         let span = topic.span;
         let layout = &draft.layout;
@@ -117,7 +118,8 @@ impl Counter {
         if draft.shares.is_wide(span) {
             (0..).take(layout.hosts.len()).for_each(settle);
         } else {
-            // A second visit of a node finds no replica, which is even for such a topic.
+            // Visiting a node twice is harmless. The second visit finds a count of 0, which is even for a topic that is
+            // not wide.
             layout.holders(span).for_each(settle);
         }
         found

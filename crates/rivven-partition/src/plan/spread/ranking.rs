@@ -4,7 +4,7 @@ use crate::{cell::Slot, plan::shares::PerNode};
 
 pub(super) struct Ranking {
     gaps: PerNode,
-    /// Ascending. It is read far more often than it changes, and short.
+    /// Ranks in ascending order. A sorted list suffices, because it is short and read far more often than it changes.
     order: Vec<Rank>,
 }
 
@@ -19,7 +19,7 @@ impl Rank {
         Self { key, slot }
     }
 
-    /// Orders by key and then by slot. A search compares single numbers without branches.
+    /// Sort key that orders by `key` and then by `slot`. A single number lets a binary search compare without branches.
     fn number(&self) -> u128 {
         u128::from(self.key) << Slot::BITS | u128::from(self.slot)
     }
