@@ -17,16 +17,17 @@ use crate::{Client, Kv, LeaderError, PartitionLeader, Retry, client::call_leader
 
 pub use self::node::{NodeRequester, leader_in};
 
-/// Time for which a client asks again for an unknown topic: the node that answers may not have applied its creation.
+/// Time for which a client repeats the lookup of an unknown topic. The answering node may not have applied the topic's
+/// creation yet.
 const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause between two such questions.
+/// Pause between two lookups of an unknown topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
 
 /// Calling side of a protocol that works both on nodes and in clients: `Requester::from(&cluster)` or
 /// `Requester::from(&client)`. Cheap to clone.
 ///
-/// It keeps the connections of a client open, but does not keep a node running.
+/// A requester keeps the connections of a client open, but does not keep a node running.
 #[derive(Clone, Debug)]
 pub struct Requester(Arc<Side>);
 
@@ -68,7 +69,7 @@ impl Requester {
         }
     }
 
-    /// New group for the tasks of the protocol. On a node they end with it.
+    /// New task group for the protocol. On a node, its tasks end when the node stops.
     ///
     /// # Panics
     /// Called for a client outside a tokio runtime.
@@ -98,10 +99,10 @@ impl Requester {
         }
     }
 
-    /// Calls method `M` of this node, or for a client of any node, like [`Client::call_any`].
+    /// Calls method `M` of this node. In a client, calls any node, like [`Client::call_any`].
     ///
-    /// A client repeats the call at one node after the other. So if the request holds input that might end a node, only
-    /// ask for the id of a node here, and send the request with [`Self::call`] inside [`Self::retry`].
+    /// A client repeats the call at one node after the other. So do not use this method for a request whose input might
+    /// crash a node. Use it only to get a node id, and send that request with [`Self::call`] inside [`Self::retry`].
     ///
     /// # Errors
     /// As [`Client::call_any`].
@@ -154,10 +155,11 @@ impl Requester {
         }
     }
 
-    /// Runs `attempt` until it succeeds, `retry` allows no further one, or this node or client has stopped.
+    /// Runs `attempt` until it succeeds, `retry` allows no further attempt, or this node or client has stopped.
     ///
-    /// A request that ends its node would end the next one too. So the call also stops once two nodes have each left an
-    /// attempt unanswered, and have since restarted or do not answer within a second.
+    /// A request that crashes one node would crash the next node too. So the retries also stop once two nodes are lost.
+    /// A node counts as lost if it has left an attempt unanswered, and has since restarted or does not answer within a
+    /// second.
     ///
     /// # Errors
     /// The error of the last attempt. [`Retry::outcome`] says whether any attempt may have had an effect.
@@ -184,8 +186,8 @@ impl Requester {
         }
     }
 
-    /// Id of `topic`, if it has the partition. Also finds one that was created a moment ago through another node, for
-    /// which a client waits up to two seconds.
+    /// Id of `topic`, if it has the partition. Also finds a topic that was just created through another node; a client
+    /// waits up to two seconds for that.
     ///
     /// # Errors
     /// The topic or the partition does not exist, or no node answered.
@@ -201,7 +203,7 @@ impl Requester {
             }
             match &*self.0 {
                 Side::Node(node) => {
-                    // After this read, the node has applied every creation.
+                    // After this linearizable read, the node has applied every earlier creation of a topic.
                     let _ = node.kv.get("rivven/topics/", Consistency::Linearizable).await;
                     return self.known_partition(topic, partition).await;
                 }

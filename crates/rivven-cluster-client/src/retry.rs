@@ -13,10 +13,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Default of [`Retry::longest_pause`].
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
-/// Rejections by a node that has no capacity for the call at present, and has not executed it.
+/// Codes with which a node rejects a call for lack of capacity. The node has not executed the call.
 const LOAD_CODES: [&str; 2] = ["request-quota", "overloaded"];
 
-/// Results of `Lead::check`: the node does not act as the leader now.
+/// Failures of `Lead::check` which mean that the node does not currently act as the leader.
 const NOT_LEADING: [Lapsed; 6] = [
     Lapsed::NotOpen,
     Lapsed::Unconfirmed,
@@ -75,20 +75,20 @@ impl Retry {
         self
     }
 
-    /// Sets the pause at which the doubling ends. Default: 250 ms; at least 10 ms.
+    /// Sets the longest pause between two attempts. Default: 250 ms; at least 10 ms.
     pub fn longest_pause(mut self, pause: Duration) -> Self {
         self.longest_pause = pause.max(FIRST_PAUSE);
         self
     }
 
-    /// Lets [`Requester::retry`](crate::Requester::retry) go on however many nodes are lost during the call. For requests
-    /// that cannot end a node, and that must outlast a restart of the whole cluster.
+    /// Lets [`Requester::retry`](crate::Requester::retry) continue however many nodes are lost during the call. Use it
+    /// for requests that cannot crash a node, and that must outlast a restart of the whole cluster.
     pub const fn despite_lost_nodes(mut self) -> Self {
         self.stops_at_lost_nodes = false;
         self
     }
 
-    /// Records a failed attempt. Returns the pause before the next one, or `None` if the call is not to be repeated.
+    /// Records a failed attempt. Returns the pause before the next attempt, or `None` if the call must not be repeated.
     pub fn pause_after(&mut self, error: &CallError) -> Option<Duration> {
         let may_repeat = match error.outcome() {
             Outcome::Unknown => {
@@ -131,7 +131,7 @@ fn is_temporary(error: &CallError) -> bool {
     }
 }
 
-/// [`is_temporary`], with what the method and the request add to that.
+/// Like [`is_temporary`], but also considers the method and the size of the request.
 pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
         // A node that starts has not registered its handlers yet.

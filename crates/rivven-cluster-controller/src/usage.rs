@@ -19,7 +19,8 @@ use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 /// Number of nodes that are asked at a time, each for one page.
 const MAX_AT_ONCE: usize = 64;
 
-/// Answers of the nodes. One of an earlier release, or whose data plane tells no sizes, is in neither field.
+/// Answers of the nodes. A node appears in neither field if it runs an earlier release, or if its data plane reports no
+/// sizes.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     pub(crate) usage: Usage,
@@ -43,7 +44,7 @@ pub(crate) async fn ask(
     let nodes: Vec<NodeId> = map.nodes().filter(runs).map(Node::id).collect();
     let ask_node = |node| async move {
         let mut question = Question { detail, after: None };
-        // One page more, for replicas that the node has yet to close.
+        // Allow one extra page, for replicas that the node has not closed yet.
         for _ in 0..=map.partition_count().div_ceil(MAX_PAGE_REPLICAS) {
             let answer = context
                 .transport

@@ -1,6 +1,8 @@
-//! Released methods and rows that name records, groups or states, and so cannot be behind a service of those crates.
+//! Released methods and status rows for records, groups and states. They are part of this crate's API, so they cannot
+//! move into the services of the crates that implement those features.
 //!
-//! The cluster's log lists the states, so every node reports and changes them, also one whose program has none.
+//! The cluster's log lists the states. So every node can report and change them, even a node whose program runs no
+//! state.
 
 mod forwards;
 mod state_changes;

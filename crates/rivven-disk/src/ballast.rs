@@ -10,10 +10,10 @@ use crate::{File, is_simulated, remove, space};
 /// Free space from which a disk needs no ballast.
 const AMPLE_BYTES: u64 = 16 << 30;
 
-/// File `ballast` in a directory. It has no content, and holds space that other programs cannot take.
+/// File `ballast` in a directory. It has no content, and reserves disk space that other programs cannot take.
 ///
-/// It exists only on Linux, on a file system that can allocate space without writing it, and once less than 16 GiB have
-/// been free. It may be deleted at any time.
+/// The file is created only on Linux, on a file system that can allocate space without writing it, and only when less
+/// than 16 GiB are free. It may be deleted at any time.
 #[derive(Clone, Debug)]
 pub struct Ballast {
     dir: PathBuf,
@@ -27,7 +27,7 @@ impl Ballast {
         Self { dir }
     }
 
-    /// Grows the file to `bytes`, if at least as many stay free.
+    /// Grows the file to `bytes`, provided that at least `bytes` remain free afterwards.
     ///
     /// # Errors
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. The file keeps its size.
@@ -40,16 +40,16 @@ impl Ballast {
         if !(needed..AMPLE_BYTES).contains(&space(&self.dir)?.free) {
             return Ok(());
         }
-        // A failed allocation may leave a part.
+        // A failed allocation may have allocated some of the space, so shrink the file back.
         self.grow_to(bytes).inspect_err(|_| drop(self.shrink_to(held)))
     }
 
-    /// Frees all but `kept` bytes. Returns whether that has freed any.
+    /// Shrinks the file to `kept` bytes. Returns whether any space was freed.
     pub fn release(&self, kept: u64) -> bool {
         self.held() > kept && self.shrink_to(kept).is_ok()
     }
 
-    /// Bytes that the file holds. A copy of it may have its length without the space.
+    /// Disk space that the file really holds. A sparse copy of the file has its length, but not its space.
     #[must_use]
     pub fn held(&self) -> u64 {
         if is_simulated(&self.dir) {
@@ -65,7 +65,7 @@ impl Ballast {
 
     fn grow_to(&self, bytes: u64) -> io::Result<()> {
         match is_simulated(&self.dir) {
-            // A simulated file has no holes.
+            // A simulated file is never sparse, so setting its length allocates the space.
             true => File::update(&self.path(), 0o600)?.set_len(bytes),
             false => allocate(&self.path(), bytes),
         }

@@ -1,6 +1,7 @@
 //! Plans and progress of rebalances.
 //!
-//! The bodies with sizes extend two that can get no new fields, and keep their names in the OpenAPI document.
+//! `ProgressBody` and `SizedPlanBody` add sizes to `RebalanceBody` and `PlanBody`, which cannot get new fields. In the
+//! OpenAPI document, the extended bodies keep the names of the original bodies.
 
 use rivven_cluster::{
     NodeId,

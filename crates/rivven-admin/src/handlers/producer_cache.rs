@@ -10,13 +10,13 @@ use rivven_cluster::{TopicId, transport::TaskGroup};
 use rivven_log::Producer;
 use tokio::time::{Instant, sleep};
 
-/// Time after which an unused producer is dropped. A partition thus gets at most 24 a day from this node.
+/// Time after which an unused producer is dropped. So a partition sees at most 24 producers a day from this node.
 const IDLE_TIME: Duration = Duration::from_secs(3_600);
 
-/// Interval at which unused producers, and those of deleted topics, are dropped.
+/// Interval at which unused producers, and the producers of deleted topics, are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Producers by topic. A task sweeps them as long as there are any.
+/// Producers by topic. A sweeping task runs while the cache is not empty.
 #[derive(Clone, Debug)]
 pub(crate) struct ProducerCache<P = Producer>(Arc<Mutex<BTreeMap<TopicId, Cached<P>>>>);
 
@@ -40,7 +40,8 @@ impl<P: Clone + Send + 'static> ProducerCache<P> {
         Some(cached.producer.clone())
     }
 
-    /// Keeps `producer` unless another request was faster, and returns the one that is kept.
+    /// Caches `producer`, unless a concurrent request has already cached a producer for the topic. Returns the cached
+    /// producer.
     pub(super) fn insert(
         &self,
         id: TopicId,

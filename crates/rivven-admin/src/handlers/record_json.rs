@@ -1,7 +1,7 @@
-//! JSON of records, read and written one at a time.
+//! Converts records from and to JSON, one record at a time.
 //!
-//! A body of 1 MiB can hold 350,000 records or 500,000 headers. As a list of [`RecordBody`] or [`HeaderBody`], these
-//! would take up to 90 times that.
+//! A body of 1 MiB can hold 350,000 records or 500,000 headers. Decoded as a list of [`RecordBody`] or [`HeaderBody`],
+//! it would take up to 90 times its size in memory.
 
 use std::fmt;
 
@@ -22,14 +22,14 @@ pub(super) const PAGE_BYTES: usize = 256 << 10;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Append {
-    /// All records, or the fault of the first bad one.
+    /// All records, or the error message for the first invalid record.
     #[serde(deserialize_with = "checked_records")]
     pub(super) records: Result<Vec<Addressed>, String>,
 }
 
 /// Record to append.
 pub(super) struct Addressed {
-    /// `None` leaves the choice to the producer.
+    /// Partition to append to. With `None`, the producer chooses.
     pub(super) partition: Option<u32>,
     pub(super) record: NewRecord,
 }
@@ -87,8 +87,8 @@ fn headers<S: Serializer>(headers: &[(String, Bytes)], out: S) -> Result<S::Ok, 
 }
 
 impl Page {
-    /// Page with the first records that were read `from` a position: at most `limit`, and at most [`PAGE_BYTES`]
-    /// unless it is a single one.
+    /// Page with the first records that were fetched at `from`. It has at most `limit` records, and at most
+    /// [`PAGE_BYTES`] unless its only record is larger.
     pub(super) fn new(partition: u32, from: Position, fetched: Fetched, limit: usize) -> Self {
         let mut records = Vec::new();
         let mut next = from;

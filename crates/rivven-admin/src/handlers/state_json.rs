@@ -14,7 +14,8 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Takes the state from the path. Its permissions are those of the keys below `rivven/states/NAME/`.
+/// Takes the name of the state from the path. A request for a state needs the permission for the keys below
+/// `rivven/states/NAME/`.
 fn name(params: &mut Params<'_>) -> Result<String, ApiError> {
     let name = params.name()?;
     params.rules.keys = format!("rivven/states/{name}/");
@@ -41,7 +42,7 @@ pub(crate) fn query(params: &mut Params<'_>) -> Prepared<StateAnswerBody> {
 pub(crate) fn propose(params: &mut Params<'_>) -> Prepared<StateAnswerBody, Value> {
     let name = name(params)?;
     let key = params.query.take("key");
-    // An unset variable in a script must not make all its commands repeats of one another.
+    // Refuse an empty key. An unset variable in a script would otherwise make all its commands look like repeats.
     if key.as_ref().is_some_and(String::is_empty) {
         return Err(bad_parameter("`key` is empty"));
     }
@@ -52,7 +53,8 @@ pub(crate) fn propose(params: &mut Params<'_>) -> Prepared<StateAnswerBody, Valu
     })
 }
 
-/// Checks the syntax alone, since a `Value` would round large numbers. Removes a byte-order mark.
+/// Checks that `json` is valid JSON, and removes a byte-order mark. Does not parse it into a `Value`, which would round
+/// large numbers.
 fn checked(mut json: Bytes) -> Result<Bytes, ApiError> {
     if let Some(rest) = json.strip_prefix(b"\xef\xbb\xbf") {
         json = json.slice_ref(rest);

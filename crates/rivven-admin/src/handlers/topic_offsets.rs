@@ -1,6 +1,7 @@
 //! `GET /v1/offsets/{topic}`: offsets, sizes and lag of the partitions of a topic.
 //!
-//! Leaders, replicas and groups are asked apart, each with a time limit. So an outage leaves only its own figures out.
+//! Leaders, replicas and groups are queried separately, each with its own timeout. So if one source is unavailable,
+//! only its figures are missing.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,10 +20,11 @@ use crate::{
     error::ApiError,
 };
 
-/// Most groups that are named.
+/// Most groups that an answer lists.
 const MAX_GROUPS: usize = 100;
 
-/// Time limit for the groups and the replicas, which are asked after the leaders. A silent replica takes 2 s of it.
+/// Timeout for querying the groups and the replicas, which follows the query of the leaders. A replica that does not
+/// answer uses up 2 s of this time.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
@@ -116,7 +118,8 @@ async fn with_groups(
     Ok(body)
 }
 
-/// Notes `group` in the partitions in which it is the slowest so far, and returns its sum.
+/// Records `group` as the slowest group in each partition where its lag is the largest so far. Returns the group's row,
+/// with its total lag.
 fn add_lag(group: GroupInfo, id: TopicId, partitions: &mut [PartitionOffsetsBody]) -> TopicGroupBody {
     let mut sum = Some(0);
     for of in partitions {

@@ -8,13 +8,13 @@ use tokio::sync::Semaphore;
 
 use crate::error::ApiError;
 
-/// Size in bytes from which a conversion costs more than the change to another thread.
+/// Size in bytes from which a conversion costs more than moving it to another thread.
 const LARGE_BYTES: usize = 32 << 10;
 
 /// Threads for conversions.
 ///
-/// The runtime takes its tasks in turn. If each of hundreds of callers had a conversion of milliseconds there, heartbeats
-/// and calls for keys would wait for all of them. So large ones queue here, and take at most half of the cores.
+/// If hundreds of callers each ran a conversion of some milliseconds on the async runtime, heartbeats and key-value
+/// calls would wait for all of them. So large conversions queue here, and use at most half of the cores.
 #[derive(Debug)]
 pub(crate) struct Workers {
     permits: Arc<Semaphore>,
@@ -28,7 +28,7 @@ impl Workers {
         Self { permits, tasks }
     }
 
-    /// Runs `work`, which converts about `bytes`.
+    /// Runs the conversion `work`, whose input has about `bytes`. A small conversion runs inline.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -38,7 +38,7 @@ impl Workers {
             return work();
         }
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        // The work goes on if its caller leaves, so it keeps the permit itself.
+        // The closure owns the permit, because it keeps running if the caller is cancelled.
         let converted = self.tasks.blocking(move || {
             let _permit = permit;
             work()

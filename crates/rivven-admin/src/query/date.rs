@@ -4,7 +4,8 @@ use std::str::FromStr;
 
 use time::{Date, Month, Time, UtcOffset};
 
-/// Milliseconds since 1970 of a date of RFC 3339. It may end after the day or the minute, and without a zone it is UTC.
+/// Parses an RFC 3339 date into milliseconds since 1970. The text may end after the day or after the minute. A time
+/// without a zone is UTC.
 #[must_use]
 pub fn date_ms(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
@@ -20,7 +21,8 @@ pub fn date_ms(text: &str) -> Option<u64> {
     u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
-/// Checks that `number` is in milliseconds. Seconds would mean 1970, and finer units a time after all records.
+/// Checks that the time `number` is in milliseconds. A time in seconds would be read as 1970, and a time in a finer
+/// unit as later than all records.
 ///
 /// # Errors
 /// Text with the right number. It puts `prefix` before each number, as the user has to.

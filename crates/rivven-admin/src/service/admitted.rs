@@ -1,5 +1,5 @@
-//! Handlers of HTTP requests within the guards of [admission](rivven_cluster::transport::admission), by the cost in
-//! the table of endpoints.
+//! Runs HTTP handlers under [admission](rivven_cluster::transport::admission) control. The cost of each request comes
+//! from the table of endpoints.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,7 +56,7 @@ pub(super) fn read<'a>(
             if let Some(version) = version {
                 conditions::tag(&mut response, version, true);
             }
-            // For a read, an invalid condition is ignored: it only costs a transfer.
+            // A read ignores an invalid condition, because the worst result is an unneeded transfer of the body.
             let conditions = Conditions::of(&head.headers).unwrap_or_default();
             Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
         }
@@ -84,13 +84,14 @@ pub(super) fn write(api: &Arc<Api>, cost: Cost, run: Run, input: Input) -> BoxFu
         .boxed()
 }
 
-/// Tells a caller who exceeds a rate when to return. A large request can use up the rate of many seconds.
+/// Adds a `Retry-After` header to the error of an exceeded rate. The wait can be long, because a large request can use
+/// up the quota of many seconds.
 fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
     if error.status != StatusCode::TOO_MANY_REQUESTS {
         return error;
     }
     let wait = match api.admission.time_until_turn(cost) {
-        // Raft counts the requests for keys.
+        // Admission has no wait for requests for keys, because Raft counts their quota.
         Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
         wait => wait,
     };
@@ -107,11 +108,11 @@ fn declared_as_read() -> ApiError {
     )
 }
 
-/// Part of a response that takes no memory of the budget.
+/// Part of a response that does not count against the memory budget.
 enum Rest {
     /// Head of a response with a complete body.
     Head(response::Parts),
-    /// Watch, long listing or backup. These are written in pieces, and have permits of their own.
+    /// Response of a watch, a long listing or a backup. Its body is streamed, and has its own permit.
     Streamed(Response<Body>),
 }
 

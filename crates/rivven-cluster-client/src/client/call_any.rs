@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::retry::{Retry, is_refused_for_load};
 
-/// [`Client::call_any`], which also waits while the node refuses the call for its load.
+/// Like [`Client::call_any`], but also retries while the node refuses the call because of load or quota.
 pub(super) async fn call_any<M: Method>(
     raft: &Client<ClusterState>,
     request: &M::Request,

@@ -26,7 +26,7 @@ pub(super) struct ReadOptions {
 
 pub(super) type Reading<'a, T> = BoxFuture<'a, Result<T, ReadError>>;
 
-/// The methods of [`Kv`](super::Kv) describe the results.
+/// Executes the operations of a [`Kv`](super::Kv), whose methods document the results.
 pub(super) trait Backend: fmt::Debug + Send + Sync {
     fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>>;
 
@@ -44,7 +44,8 @@ pub(super) trait Backend: fmt::Debug + Send + Sync {
 
     fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
 
-    /// `None` if the node cannot answer the query, so that the caller has to list the keys.
+    /// Answers a predecessor query. Returns `None` if the node cannot answer it, so that the caller has to list the
+    /// keys.
     fn predecessor<'a>(
         &'a self,
         query: &'a PredecessorQuery,

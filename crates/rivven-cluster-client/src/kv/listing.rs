@@ -6,7 +6,7 @@ use rivven_kv::KvEntry;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KvListing {
-    /// Revision of the listing. Watch from the next one to receive later changes.
+    /// Revision of the listing. Watch from the next revision to receive later changes.
     pub revision: u64,
     /// Keys and values, in key order.
     pub entries: Vec<(String, KvEntry)>,

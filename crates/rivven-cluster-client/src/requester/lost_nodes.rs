@@ -1,8 +1,10 @@
-//! [`LostNodes`]: stops a call that may be the reason why nodes end.
+//! [`LostNodes`]: stops the retries of a call that may be crashing nodes.
 //!
-//! One lost node proves nothing, and the call must go on through an ordinary crash. Two that are lost while they have
-//! the same request may be lost because of it. A change of the leader also leaves a call unanswered, so a node counts
-//! only if the process that had the request does not answer any more.
+//! A single lost node proves nothing, and a call must survive an ordinary crash. But if two nodes are lost while they
+//! handle the same request, the request may be the cause.
+//!
+//! A change of the leader also leaves a call unanswered. So a node counts as lost only if the process that had the
+//! request no longer answers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,7 +21,7 @@ const MAX_LOST_NODES: usize = 2;
 /// Time in which a node must answer to count as running.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Nodes that have left an attempt of one call unanswered, each with its process at that time, if that is known.
+/// Nodes that have left an attempt of one call unanswered. Each has the identity of its process at that time, if known.
 #[derive(Default)]
 pub(super) struct LostNodes(BTreeMap<NodeId, Option<PeerIdentity>>);
 
@@ -60,7 +62,7 @@ async fn still_runs(
     process: Option<&PeerIdentity>,
     ctx: CallCtx,
 ) -> bool {
-    // Every node answers this at once, for any role.
+    // Use `AskLeaders` as a ping, because every node answers it at once, for any role.
     let answer = transport
         .call::<AskLeaders>(node, &(String::new(), None), ctx)
         .await;

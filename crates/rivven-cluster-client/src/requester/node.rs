@@ -16,13 +16,13 @@ use crate::{
 pub struct NodeRequester {
     /// Id of the node.
     pub id: NodeId,
-    /// Its keys.
+    /// Handle to the node's key-value map.
     pub kv: Kv,
-    /// State that it has applied.
+    /// Cluster state that the node has applied.
     pub published: Arc<Published>,
-    /// Group of all its tasks.
+    /// Group of all tasks of the node.
     pub tasks: TaskGroup,
-    /// Returns its transport, or `None` once the node was dropped.
+    /// Returns the node's transport, or `None` once the node was dropped.
     pub transport: Box<dyn Fn() -> Option<Transport> + Send + Sync>,
 }
 

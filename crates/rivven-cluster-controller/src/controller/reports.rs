@@ -1,5 +1,5 @@
-//! [`Reports`]: fetches the sizes of the replicas beside the rounds of the controller, so that no election waits for a
-//! slow node.
+//! [`Reports`]: fetches the sizes of the replicas in the background of the controller's rounds, so that no election
+//! waits for a slow node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,11 +14,13 @@ use tokio::{
 
 use crate::usage::{self, wire::Detail};
 
-/// Time limit of a call. A node that misses it counts as unlimited, since a rebuild must not wait for it.
+/// Timeout of a call for sizes. A node that misses it counts as having unlimited capacity, so that a rebuild does not
+/// wait for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which the answers are used, and the least multiple of the time that they took.
+/// Least time for which fetched sizes are used.
 const LIFETIME: Duration = Duration::from_secs(5);
+/// Fetched sizes are used for at least this multiple of the time that their fetch took.
 const LIFETIME_FACTOR: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// `None` if copies have to wait for them.
+    /// Current sizes, or `None` if the controller must wait for a fetch before it starts copies.
     pub(super) fn current(&self, map: &PartitionMap) -> Option<Arc<Usage>> {
         match map.effective().in_sync() {
             InSyncRule::LiveReplica => Some(Arc::default()),
@@ -36,7 +38,7 @@ impl Reports {
         }
     }
 
-    /// Never returns.
+    /// Fetches the sizes whenever the controller wants them. Never returns.
     pub(super) async fn fetch(&self, context: &Context, published: &Published, peers: &Peers) {
         let mut are_wanted = self.are_wanted.subscribe();
         while are_wanted.wait_for(|are_wanted| *are_wanted).await.is_ok() {

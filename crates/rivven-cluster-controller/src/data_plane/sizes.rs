@@ -1,4 +1,4 @@
-//! Reads the sizes of the replicas from the data plane, and tells them to other nodes.
+//! Reads the sizes of the replicas from the data plane, and serves them to other nodes.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::usage::{
 };
 
 impl PlaneHost {
-    /// Answers the calls for sizes. Also reads them now and then, so that the first caller gets a rate.
+    /// Serves the calls for sizes. Also reads the sizes periodically, so that even the first caller gets a fill rate.
     pub fn serve_usage(
         self: &Arc<Self>,
         router: &Router,
@@ -28,7 +28,8 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            // A question for one topic begins after the highest number of the topic before it.
+            // A question about a single topic starts after partition `u32::MAX` of the previous topic, so it is a first
+            // page too.
             let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
             if is_first_page {
                 reader.refresh().await;

@@ -1,4 +1,4 @@
-//! Plans and progress by the sizes that the nodes report.
+//! Rebalance plans and progress, based on the sizes that the nodes report.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,16 +21,17 @@ use crate::{
     },
 };
 
-/// Time limit of a call for a plan.
+/// Timeout of a call for sizes when a plan is made.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time limit of a call for a new topic or for the progress, and for which the health waits for a plan.
+/// Timeout of a call for sizes when a new topic is placed, or progress is reported. A health report also waits this
+/// long for a plan.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// Time for which new topics are placed by the same answers.
+/// Time for which fetched sizes are reused to place new topics.
 const ROOM_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Time for which the health offers the same plan, unless the placement changes.
+/// Time for which health reports reuse a plan, unless the placement changes.
 const OFFER_LIFETIME: Duration = Duration::from_secs(10);
 
 type Members = BTreeMap<NodeId, Liveness>;
@@ -38,7 +39,8 @@ type Planner = Box<dyn FnOnce(&PartitionState, &Members, &Usage) -> Result<Plan,
 
 impl PartitionManager {
     /// Plans to move the replica of one partition from the node `from` to the node `to`. Changes nothing:
-    /// [`Self::start_rebalance`] carries the plan out. A later rebalance may move it again, unless it is pinned.
+    /// [`Self::start_rebalance`] carries the plan out. A later rebalance may move the replica again, unless its
+    /// partition is pinned.
     ///
     /// # Errors
     /// [`WriteError`]: the replica does not exist, `to` cannot take it, or no quorum answered.
@@ -59,7 +61,7 @@ impl PartitionManager {
 
     /// Size of each node, and the bytes that moves, rebuilds and refills have yet to copy to it. Needs no quorum.
     ///
-    /// A node is left out if it does not answer within 0.75 s, or its data plane tells no sizes.
+    /// A node is left out if it does not answer within 0.75 s, or its data plane reports no sizes.
     pub async fn progress(&self) -> Vec<NodeProgress> {
         match self.source() {
             Ok(source) => source.progress().await,
@@ -67,8 +69,10 @@ impl PartitionManager {
         }
     }
 
-    /// Number of moves of the running rebalance that wait for each node, as known to this node. A move waits for the
-    /// nodes that must fill a replica, or for those with its last replicas if the partition has no leader.
+    /// For each node, the number of moves of the running rebalance that wait for it, as known to this node.
+    ///
+    /// A move waits for the nodes that must fill a replica. If the partition has no leader, the move waits for the
+    /// nodes that hold its last in-sync replicas.
     pub async fn awaited_nodes(&self) -> BTreeMap<NodeId, u64> {
         let Ok(source) = self.source() else {
             return BTreeMap::new();
@@ -88,9 +92,9 @@ impl PartitionManager {
 }
 
 impl DutySource {
-    /// Sizes of the rebalance that an operator could start now, for the health. Needs no quorum.
+    /// Sizes of the rebalance that an operator could start now, for the health report. Needs no quorum.
     ///
-    /// A plan that takes long is finished in the background, and the last one stands in for it.
+    /// If planning takes long, it finishes in the background, and this call returns the previous plan.
     pub async fn offered_plan(self: &Arc<Self>) -> Option<PlanSizes> {
         let state = self.published.read(PartitionState::clone);
         if state.map().rebalance().is_some() {
@@ -135,7 +139,7 @@ impl DutySource {
         .boxed()
     }
 
-    /// Sizes and capacities of the nodes, without those of their replicas.
+    /// Total size and capacity of each node, without the sizes of single replicas.
     pub(super) fn room(&self) -> BoxFuture<'_, Usage> {
         async move {
             let mut room = self.sizes.room.lock().await;
@@ -162,7 +166,7 @@ impl DutySource {
             let answers =
                 usage::ask(&self.context, &self.peers, state.map(), Detail::All, PLAN_TIMEOUT).await;
             let mut members = self.peers.liveness(&state);
-            // A node whose room is unknown must get no replicas.
+            // Treat nodes that have not answered as suspect, so that a node with unknown free space gets no replicas.
             members.extend(answers.silent.iter().map(|node| (*node, Liveness::Suspect)));
             let work = move || {
                 let _planning = planning;

@@ -26,7 +26,7 @@ const MAX_AT_ONCE: usize = 64;
 impl PartitionManager {
     /// Bytes of the largest replica of each partition of `topic`, by its number. Needs neither a quorum nor leaders.
     ///
-    /// A partition is left out if none of its nodes tells a size within 2 s.
+    /// A partition is left out if none of its nodes reports a size within 2 s.
     pub async fn sizes(&self, topic: TopicId) -> BTreeMap<u32, u64> {
         let mut sizes = BTreeMap::new();
         let Ok(source) = self.source() else {
@@ -61,7 +61,7 @@ impl PartitionManager {
     }
 }
 
-/// Asks `node` for only the pages that have replicas of `topic`.
+/// Fetches the sizes of the replicas of `topic` on `node`. Requests only the pages that contain this topic.
 async fn replicas_on(source: &DutySource, node: NodeId, topic: TopicId, deadline: Instant) -> Vec<Row> {
     let transport = &source.context.transport;
     let mut rows = Vec::new();

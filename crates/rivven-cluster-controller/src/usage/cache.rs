@@ -1,4 +1,4 @@
-//! [`Cache`]: bounds the calls and the memory that callers cause who need sizes.
+//! [`Cache`]: caches sizes and plans, to bound the calls and the memory that requests for sizes cause.
 
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use tokio::{
 pub(crate) struct Cache {
     pub(crate) room: Mutex<Option<Room>>,
     pub(crate) offer: watch::Sender<Option<Offer>>,
-    /// Held while the next offer is made.
+    /// Held while the next offered plan is computed.
     pub(crate) offering: Arc<Mutex<()>>,
-    /// Held during any plan, which has the sizes of all partitions in memory.
+    /// Held while any plan is computed, because each plan keeps the sizes of all partitions in memory.
     pub(crate) planning: Arc<Mutex<()>>,
 }
 
-/// Last answers for new partitions.
+/// Last sizes that were fetched to place new partitions.
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(crate) at: Instant,
     pub(crate) usage: Usage,
 }
 
-/// Last plan for the health.
+/// Last plan that was computed for the health report.
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) at: Instant,
-    /// Placement generation that it is based on.
+    /// Placement generation that the plan is based on.
     pub(crate) generation: u64,
     pub(crate) sizes: Option<PlanSizes>,
 }

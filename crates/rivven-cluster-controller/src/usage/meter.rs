@@ -7,11 +7,13 @@ use tokio::time::Instant;
 
 use super::wire::{Detail, MAX_PAGE_REPLICAS, Page, Question, Row};
 
-/// Time over which the rate is measured, and the least time between its marks.
+/// Time over which the fill rate is measured.
 const WINDOW: Duration = Duration::from_secs(20);
+/// Least time between two samples of the fill rate.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which a reading serves further callers, for each replica. So reading takes a small share of a thread.
+/// A reading of all sizes is reused for this time multiplied by the number of replicas. This keeps the reading to a
+/// small share of one thread.
 const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 
 /// Reading of one replica.
@@ -19,11 +21,11 @@ const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 pub(crate) struct Reading {
     pub(crate) row: Row,
     pub(crate) is_in_sync: bool,
-    /// Whether its partition does not move, and all replicas are in sync.
+    /// Whether the replica's partition is not moving, and all its replicas are in sync.
     pub(crate) is_settled: bool,
 }
 
-/// Bytes that had been filled in at some time.
+/// Sample of the fill rate: the total bytes that were copied to this node up to some time.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     at: Instant,
@@ -32,16 +34,16 @@ struct Mark {
 
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    /// Ascending.
+    /// Last reading of each replica, in ascending order of keys.
     readings: Vec<Reading>,
     bytes: u64,
     last: Option<Mark>,
-    /// Oldest first.
+    /// Samples within the window, oldest first.
     marks: VecDeque<Mark>,
 }
 
 impl Meter {
-    /// Takes the readings of all replicas, ascending.
+    /// Records the readings of all replicas, which must be in ascending order of keys.
     pub(crate) fn record(&mut self, at: Instant, readings: Vec<Reading>) {
         let mut filled = self.last.map_or(0, |last| last.filled);
         let mut earlier = self.readings.iter().peekable();
@@ -54,7 +56,7 @@ impl Meter {
             };
             filled = filled.saturating_add(growth);
         }
-        // The time before a copy began would lower its rate.
+        // Drop the samples while nothing is copied, because idle time before a copy would lower its measured rate.
         let is_idle =
             self.last.is_some_and(|last| last.filled == filled) && readings.iter().all(|of| of.is_in_sync);
         self.marks.retain(|mark| !is_idle && at - mark.at <= WINDOW);
@@ -74,7 +76,7 @@ impl Meter {
             .is_some_and(|last| now - last.at < REUSE_PER_REPLICA * count)
     }
 
-    /// `None` if the data plane tells nothing.
+    /// Page of sizes that answers `question`, or `None` if the data plane reports neither sizes nor limits.
     pub(crate) fn page(&self, question: Question, limits: StorageLimits) -> Option<Page> {
         let first = match question.detail {
             Detail::Nothing => self.readings.len(),

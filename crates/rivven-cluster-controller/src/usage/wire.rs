@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const MAX_PAGE_REPLICAS: usize = 4_096;
 
 methods! {
-    /// Returns a page of the receiver's sizes, if its data plane tells any.
+    /// Returns a page of the receiver's sizes, if its data plane reports any.
     pub(crate) AskUsage = 0x0251, "cluster.usage", Client, 32 => 256 << 10, Question => Option<Page>;
 }
 
@@ -16,7 +16,7 @@ methods! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Detail {
     Nothing,
-    /// Those of partitions that move, or have a replica out of sync.
+    /// Replicas of partitions that are moving, or have a replica out of sync.
     Unsettled,
     All,
 }
@@ -24,7 +24,7 @@ pub(crate) enum Detail {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Question {
     pub(crate) detail: Detail,
-    /// Last replica of the page before.
+    /// Last replica of the previous page.
     pub(crate) after: Option<(TopicId, u32)>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Page {
     pub(crate) fill_bytes_per_second: u64,
     pub(crate) capacity_bytes: Option<u64>,
     pub(crate) copy_bytes_per_second: Option<u64>,
-    /// Ascending.
+    /// Sizes of replicas, in ascending order of keys.
     pub(crate) replicas: Vec<Row>,
 }
 

@@ -1,11 +1,12 @@
-//! Completes the actions of all findings, and withholds those that another finding forbids.
+//! Completes the actions of all findings, and removes the actions that another finding forbids.
 
 use rivven_cluster_runtime::{ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
 use super::{HealthFinding, survey::Survey};
 
-/// Makes the actions of `findings` fit to be followed one by one. Call it before effects are folded into their causes.
+/// Adjusts the actions of `findings`, so that an operator can safely take them one by one. Call it before findings that
+/// are effects are folded into their causes.
 pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     let all = findings.iter().flat_map(|finding| &finding.actions);
     let kept_running = all.filter(|action| action.kind == ActionKind::KeepRunning);
@@ -13,14 +14,16 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     for finding in findings {
         withhold_stops(finding, &kept_running);
         add_data_dirs(survey, finding);
-        // Findings of several nodes have the actions of each.
+        // A finding about several nodes has the actions of each node, so sort them and remove duplicates.
         finding.actions.sort_by_key(|action| action.is_last_resort);
         finding.actions.dedup();
     }
 }
 
-/// A node that has the last copy of records in open files loses them if it stops, or if it loses its quorum before
-/// another replica is filled.
+/// Removes the actions that would endanger the nodes in `kept_running`.
+///
+/// Such a node has the last copy of some records only in open files. The records are lost if the node stops, or if it
+/// loses its quorum before another replica is filled.
 fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
     if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {
         return finding

@@ -6,14 +6,14 @@ use rivven_types::NodeId;
 
 use super::{HealthFinding, finding::command_of, survey::Survey};
 
-/// Whether a node lacks room, so that a plan is worth its cost.
+/// Whether any node is short of space. Only then is a rebalance plan worth computing.
 pub(super) fn is_short(survey: &Survey) -> bool {
     let mut problems = survey.reports().flat_map(|(_, report)| &report.problems);
     problems.any(|problem| problem.kind() == Some(ProblemKind::StoreNearlyFull))
         || unwarned(survey).next().is_some()
 }
 
-/// Nearly full nodes whose data plane has no store in the status, and so does not warn by itself.
+/// Nearly full nodes that raise no warning themselves, because their data plane reports no store in the status.
 fn unwarned(survey: &Survey) -> impl Iterator<Item = &NodeProgress> {
     let has_no_store = |node| {
         survey
@@ -26,7 +26,8 @@ fn unwarned(survey: &Survey) -> impl Iterator<Item = &NodeProgress> {
         .filter(move |row| row.is_nearly_full() && has_no_store(row.node))
 }
 
-/// Adds the missing warnings. Puts a rebalance before the other remedies for lack of room, since it deletes nothing.
+/// Adds warnings for nearly full nodes that have none. Where a rebalance would help, puts it before the other remedies,
+/// because it deletes nothing.
 pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
     let kind = ProblemKind::StoreNearlyFull;
     for row in unwarned(survey) {
@@ -58,7 +59,7 @@ pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
 }
 
 fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
-    // Less than a twentieth is no relief.
+    // Moves count as relief only if more than a twentieth of the node's bytes are leaving.
     let leaving = survey
         .progress
         .iter()

@@ -1,4 +1,4 @@
-//! Lets the services of this node judge their reports from all members.
+//! Lets each service of this node derive findings from its reports on all members.
 
 use rivven_cluster_runtime::{ServiceFinding, ServiceReport, ServiceSurvey};
 

@@ -20,14 +20,14 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while the disk is nearly full, so that an operator soon sees the effect of a remedy.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Age from which a measurement says nothing about the disk, which may have stopped answering.
+/// Age at which a measurement is ignored, because the disk may have stopped answering.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
-/// Free space from which no volume is nearly full. It is the size of the largest ballast, so the problem lasts while the
-/// node lives on the space of its ballast.
+/// A volume with this much free space never counts as nearly full. The value equals the largest ballast, so the problem
+/// stays reported while the node runs on the space of its released ballast.
 const AMPLE_BYTES: u64 = 256 << 20;
 
-/// Number of files that the process must be able to open at once. With one, the problem would come and go.
+/// Number of files that the process must be able to open at once. With a single file, the reported problem would flap.
 const SPARE_DESCRIPTORS: usize = 4;
 
 /// Latest measurement of the disk.
@@ -78,7 +78,7 @@ impl DiskMonitor {
         problems.note(ProblemKind::OpenFilesExhausted, self.lack_of_descriptors());
     }
 
-    /// The message has no current figure, because each new text is logged.
+    /// Message about a nearly full disk. It omits the current free space, because each change of the text is logged.
     fn lack_of_space(&self) -> Option<String> {
         let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
         Some(format!(
@@ -90,7 +90,7 @@ impl DiskMonitor {
     }
 
     fn lack_of_descriptors(&self) -> Option<String> {
-        // A file of a real disk would block while that hangs.
+        // Open `/dev/null`, because opening a file on a real disk would block while the disk hangs.
         let path = match rivven_disk::is_simulated(&self.dir) {
             true => self.dir.join("lock"),
             false => PathBuf::from("/dev/null"),

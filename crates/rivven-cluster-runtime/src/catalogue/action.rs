@@ -143,8 +143,10 @@ impl Action {
         self
     }
 
-    /// Command line for a shell; `None` for a step that no single command takes. The words `DIR`, `FILE`, `ID`, `NAME` and
-    /// `WHY` stand for arguments that the action lacks. For a recovery it is the command that shows the plan.
+    /// Shell command for this action, or `None` if no single command performs it.
+    ///
+    /// The words `DIR`, `FILE`, `ID`, `NAME` and `WHY` stand for arguments that the action lacks. For a recovery, the
+    /// command only shows the plan.
     #[must_use]
     pub fn command(&self) -> Option<String> {
         use ActionKind as Kind;
@@ -188,7 +190,7 @@ impl Action {
         Some(format!("{PROGRAM} {arguments}"))
     }
 
-    /// Number of bytes of its texts.
+    /// Total bytes of the action's strings.
     pub(crate) fn text_bytes(&self) -> usize {
         let settings = self.settings.iter().flat_map(|(name, value)| [name, value]);
         let texts = self.topic.iter().chain(&self.path).chain(settings);
@@ -209,7 +211,7 @@ impl Action {
 
 const PROGRAM: &str = "rivven-node";
 
-/// Text as one word for a shell.
+/// Quotes `text` as one word for a shell.
 pub fn shell_quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
     if text.chars().all(is_plain) {

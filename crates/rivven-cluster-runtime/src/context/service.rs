@@ -15,8 +15,8 @@ pub type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Protocol that runs on a node, and takes part in its status, its backups and its shutdown.
 ///
-/// The node calls each method on a thread of its own, within the service's [budget](Self::budget). If a method panics or
-/// takes longer, the node goes on without its result, and reports the problem `service-failed`.
+/// The node calls each method on a separate thread, within the service's [budget](Self::budget). If a method panics or
+/// exceeds its budget, the node continues without the result, and reports the problem `service-failed`.
 ///
 /// The node owns its services, so a service should hold a `WeakCluster`, not a `Cluster`.
 pub trait Service: Send + Sync + 'static {
@@ -37,14 +37,16 @@ pub trait Service: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Up to 64 parts for a backup, which has already taken the keys. Unless `is_stale`, they must have all that the
-    /// service has acknowledged. After an error, the backup is written without them, and says so.
+    /// Returns up to 64 parts for a backup. The node calls it after it has read the keys for that backup.
+    ///
+    /// Unless `is_stale` is set, the parts must contain everything that the service has acknowledged. After an error,
+    /// the backup is written without the parts, and is marked as lacking them.
     fn backup(&self, _is_stale: bool) -> ServiceFuture<'_, Result<Vec<BackupPart>, String>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 
-    /// Passes the work of this node on, during a shutdown. Calls and tasks still work. Returns warnings for the report of
-    /// the shutdown.
+    /// Hands this node's work over to other nodes during a shutdown. Calls and tasks still work at this point. Returns
+    /// warnings for the shutdown report.
     fn hand_over(&self) -> ServiceFuture<'_, Vec<String>> {
         Box::pin(ready(Vec::new()))
     }
@@ -61,15 +63,18 @@ pub trait Service: Send + Sync + 'static {
 pub struct ServiceBudget {
     /// Time limit for `hand_over`, and again for `close`. Default 5 s; at most 60 s.
     pub stop_time: Duration,
-    /// Time limit for `backup` and the writing of its parts. Default 60 s; at most an hour, and half of the time limit of
-    /// the backup.
+    /// Time limit for `backup` and the writing of its parts. Default 60 s. It is capped at an hour, and at half of the
+    /// time limit of the whole backup.
     pub backup_time: Duration,
-    /// Size of all parts of one backup. Default 1 GiB. They never take more than a third of the free space.
+    /// Size limit for all parts of one backup. Default 1 GiB. The parts are also limited to a third of the free disk
+    /// space.
     pub backup_bytes: u64,
-    /// Promise that no method blocks its thread. The node then needs no threads for them, and calls `report` for each
-    /// status, which is then never old. Default `false`.
+    /// Declares that no method of the service blocks its thread. Default `false`.
     ///
-    /// A method that blocks in spite of this promise blocks the status or the shutdown.
+    /// The node then starts no threads for the service. It calls `report` for each status request, so the status is
+    /// never stale.
+    ///
+    /// A method that blocks although this flag is set also blocks the status or the shutdown.
     pub never_blocks: bool,
 }
 
@@ -94,8 +99,10 @@ pub struct BackupPart {
 }
 
 impl BackupPart {
-    /// Part whose content `write` writes, on a thread that may block. `name` has 1 to 64 of the characters `a-z`, `0-9`,
-    /// `_` and `-`. A restore leaves the content in the file `services/SERVICE/restored/NAME` of the data directory.
+    /// Part whose content is written by the function `write`, which may block.
+    ///
+    /// `name` has 1 to 64 of the characters `a-z`, `0-9`, `_` and `-`. A restore leaves the content in the file
+    /// `services/SERVICE/restored/NAME` of the data directory.
     pub fn new(
         name: impl Into<String>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,

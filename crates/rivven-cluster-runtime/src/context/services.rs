@@ -1,4 +1,4 @@
-//! [`Services`]: all services of a node, as its other parts use them.
+//! [`Services`]: the registry through which the other parts of a node call its services.
 
 mod backup;
 mod guard;
@@ -32,7 +32,7 @@ use crate::{
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
-/// Maximum number of services on a node, with up to six of this project.
+/// Maximum number of services on a node. This project's own services take up to six of these places.
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
@@ -43,7 +43,7 @@ const REQUIRED: &str = "rivven-state";
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
 
-/// Time for which a health report waits for new reports of the services, before it takes their last ones.
+/// Time for which a health report waits for fresh reports of the services. After that, it uses their previous reports.
 const REPORT_WAIT: Duration = Duration::from_millis(200);
 
 /// Time limit for `judge`.
@@ -54,11 +54,11 @@ const JUDGE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Reports {
     /// Table of each service that has rows.
     pub tables: Vec<ServiceStatus>,
-    /// Their problems.
+    /// Problems that the services report.
     pub findings: Vec<ServiceFinding>,
-    /// Their readiness checks.
+    /// Readiness checks of the services.
     pub checks: Vec<Check>,
-    /// Their rows with types of their own.
+    /// Rows of the services that have dedicated types in the status.
     pub built_in: BuiltInRows,
 }
 
@@ -68,16 +68,16 @@ struct Registered {
     is_closed: bool,
 }
 
-/// Services of this node. No method depends on one of them returning.
+/// Services of this node. No method of this type hangs if a service hangs.
 pub struct Services {
     node_id: NodeId,
     is_simulated: bool,
     runtime: Handle,
     registered: Mutex<Registered>,
-    /// Codes of the findings that the log has already named.
+    /// Codes of the findings that are already logged.
     logged: Mutex<BTreeSet<&'static str>>,
     whole: Assembler,
-    /// For backups without the required services, one of which may hang in `whole`.
+    /// Assembles backups without the required services. It is separate because a required service may hang in `whole`.
     reduced: Assembler,
 }
 
@@ -103,7 +103,8 @@ impl Services {
         }
     }
 
-    /// Adds a service. It `is_required` if the cluster's own log refers to its data: a backup then fails without its parts.
+    /// Adds a service. Set `is_required` if the cluster's own log refers to the service's data. A backup then fails if
+    /// it cannot get the service's parts.
     ///
     /// # Errors
     /// Its name is not valid or in use, the node has too many services, or it has stopped.
@@ -142,7 +143,8 @@ impl Services {
                     omitted_rows: limited.omitted_rows,
                 });
             }
-            // A required service logs its failures itself, and has findings during each start.
+            // Do not log the findings of a required service. It logs its failures itself, and has findings during every
+            // start.
             if !guarded.is_required {
                 to_log.extend(report.findings.iter().cloned());
             }
@@ -154,7 +156,7 @@ impl Services {
         reports
     }
 
-    /// Has the reports renewed, and waits briefly for that.
+    /// Asks all services for fresh reports, and waits briefly for them.
     pub async fn renew_reports(&self) {
         join_all(
             self.list()
@@ -164,7 +166,8 @@ impl Services {
         .await;
     }
 
-    /// Findings of all services about the cluster. `survey` returns the reports of the service with a name.
+    /// Findings of all services about the cluster. `survey` takes the name of a service, and returns its reports from
+    /// all members.
     pub async fn judge(&self, survey: impl Fn(&str) -> ServiceSurvey) -> Vec<ServiceFinding> {
         let judged = self.list().into_iter().map(|guarded| {
             let survey = survey(&guarded.name);
@@ -174,7 +177,8 @@ impl Services {
                 let findings = guarded.call(Method::Judge, JUDGE_TIMEOUT, call).await;
                 guarded.note(Method::Judge, findings.as_ref().err());
                 let mut findings = findings.unwrap_or_default();
-                // A required service has a finding for each of its many parts.
+                // The findings of a required service are not limited, because it has a finding for each of its many
+                // parts.
                 if !guarded.is_required {
                     ServiceFinding::limit_all(&mut findings);
                 }
@@ -216,7 +220,7 @@ impl Services {
             .await
     }
 
-    /// Has all services pass their work on, at the same time. Returns warnings.
+    /// Lets all services hand over their work concurrently. Returns warnings.
     pub async fn hand_over(&self) -> Vec<String> {
         let handed_over = self.list().into_iter().map(|guarded| async move {
             let service = Arc::clone(&guarded.service);
@@ -246,7 +250,8 @@ impl Services {
                 .err()
         });
         let failures = join_all(Vec::from_iter(closed)).await;
-        // The others may hold a handle of the node. They are dropped outside the lock.
+        // Drop the optional services, because they may hold a handle to the node. This copy of the list delays their
+        // drop until the lock is released.
         let _closed = self.list();
         lock(&self.registered)
             .services
@@ -254,7 +259,8 @@ impl Services {
         failures.into_iter().flatten().collect()
     }
 
-    /// Drops all services, which may own the parts of the node that own this set.
+    /// Drops all services. This breaks a reference cycle, because a service may own the parts of the node that own this
+    /// registry.
     pub fn clear(&self) {
         let services = std::mem::take(&mut lock(&self.registered).services);
         drop(services);

@@ -1,4 +1,4 @@
-//! Limits of the calls of clients to this node, from the settings of the cluster and the memory of the node.
+//! Limits the calls of clients to this node, based on the cluster's settings and the node's memory.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rivven_transport::admission::{Admission, Quota};
 use super::memory;
 use crate::context::Context;
 
-/// Gives `admission` the rates of the cluster's settings, and a first memory budget.
+/// Configures `admission` with the rate limits from the cluster's settings, and with an initial memory budget.
 pub fn limit(admission: &Admission, context: &Context, published: &Arc<Published>) {
     memory::set_first_budget(context, published, admission);
     let published = Arc::clone(published);

@@ -1,4 +1,4 @@
-//! [`BuiltInRows`]: the rows of services that have released types and fields of their own.
+//! [`BuiltInRows`]: the status rows of services that have dedicated types and fields in the released API.
 
 use std::cmp::Reverse;
 
@@ -29,8 +29,8 @@ pub struct BuiltInRows {
 }
 
 impl BuiltInRows {
-    /// Adds the rows of another service. Changes of states rely on their rows, so these count only from an `is_required`
-    /// service.
+    /// Adds the rows of another service. Rows of states are accepted only if `is_required` is set, because the checks
+    /// before a change of a state rely on them.
     pub(crate) fn merge(&mut self, other: Self, is_required: bool) {
         if is_required {
             self.states.extend(other.states);
@@ -42,7 +42,8 @@ impl BuiltInRows {
         self.limit();
     }
 
-    /// Drops the rows that a node would not keep. A service with many calls it once, instead of copying all for each report.
+    /// Drops the rows beyond the node's limits. A service with many rows should call this once, so that each report
+    /// copies only the remaining rows.
     pub fn limit(&mut self) {
         self.states.truncate(MAX_ROWS);
         self.topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));

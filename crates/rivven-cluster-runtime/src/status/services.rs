@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Check, built_in::BuiltInRows};
 use crate::{Action, HealthState, Problem, ProblemKind};
 
-/// Limits of the report of one service. The reports of all must fit into one message.
+/// Limits of the report of one service. The reports of all services must fit into one message.
 const MAX_COLUMNS: usize = 16;
 const MAX_CELL_BYTES: usize = 200;
 const MAX_ROWS_BYTES: usize = 8 << 10;
@@ -23,8 +23,8 @@ const CELL_OVERHEAD: usize = 3;
 
 /// Condition of a service on one node.
 ///
-/// The node keeps 16 columns, 200 bytes of a cell, the first 8 KiB of the rows, 8 findings, 8 checks, and 4 KiB of a
-/// message.
+/// The node truncates a report to 16 columns, 200 bytes per cell, the first 8 KiB of rows, 8 findings, 8 checks, and 4
+/// KiB per message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceReport {
@@ -36,7 +36,7 @@ pub struct ServiceReport {
     pub findings: Vec<ServiceFinding>,
     /// Readiness checks. The node is ready only if all pass.
     pub checks: Vec<Check>,
-    /// Rows that have types and fields of their own in the health of a cluster.
+    /// Rows that have dedicated types and fields in the health report of a cluster.
     pub built_in: BuiltInRows,
 }
 
@@ -67,7 +67,7 @@ impl ServiceReport {
         }
         self.rows = kept;
         ServiceFinding::limit_all(&mut self.findings);
-        // The checks that fail decide.
+        // Keep the failing checks first, because they decide the readiness.
         if self.checks.len() > MAX_CHECKS {
             self.checks.sort_by_key(|check| check.ok);
             self.checks.truncate(MAX_CHECKS);
@@ -85,19 +85,22 @@ impl ServiceReport {
 pub struct ServiceFinding {
     /// Stable code in kebab case. For a code of the [catalogue](ProblemKind), the catalogue decides the state.
     pub code: &'static str,
-    /// State that the problem gives the cluster; `Healthy` for a note.
+    /// Health state of the cluster while the problem lasts. Use `Healthy` for a mere note.
     pub state: HealthState,
     /// Cause and remedy, with `; ` between them.
     pub message: String,
     /// The problem in a few words. Default: the cause in the message, or the title in the catalogue.
     pub title: Option<String>,
-    /// Command that resolves it. Default: that of the catalogue, or one that shows the status.
+    /// Command that resolves the problem. Default: the command in the catalogue, or a command that shows the status.
     pub command: Option<String>,
-    /// Up to 8 steps of the remedy, as data. In a report they concern its own node. Default: those of the catalogue.
+    /// Up to 8 steps of the remedy, as data. In a report, they apply to the reporting node. Default: the actions in the
+    /// catalogue.
     pub actions: Vec<Action>,
-    /// Nodes that it concerns. Only for [`Service::judge`](crate::Service::judge); a report concerns its own node.
+    /// Nodes that the problem concerns. Used only by [`Service::judge`](crate::Service::judge); a finding in a report
+    /// always concerns the reporting node.
     pub nodes: Vec<NodeId>,
-    /// Whether to leave it out while the cluster has no leader, which is then the cause. Default `false`.
+    /// Whether to hide the finding while the cluster has no leader, because the missing leader is then the real cause.
+    /// Default `false`.
     pub needs_leader: bool,
 }
 
@@ -132,13 +135,13 @@ impl ServiceFinding {
             findings.truncate(MAX_FINDINGS);
         }
         for finding in findings {
-            // A code becomes a label of a metric.
+            // Replace an invalid code, because codes become labels of a metric.
             if !is_name(finding.code, MAX_CODE_BYTES, b"-") {
                 finding.code = ProblemKind::ServiceFailed.code();
             }
             shorten(&mut finding.message, MAX_MESSAGE_BYTES);
             finding.title.iter_mut().for_each(limit_cell);
-            // A part of a command could do harm.
+            // Drop an overlong command entirely, because running a truncated command could do harm.
             finding
                 .command
                 .take_if(|command| command.len() > MAX_MESSAGE_BYTES);
@@ -156,7 +159,7 @@ impl ServiceFinding {
 pub struct ServiceSurvey {
     /// Rows of each member that has answered, without findings and checks. A member that lacks the service has no rows.
     pub reports: BTreeMap<NodeId, ServiceReport>,
-    /// Members that answer other nodes, but not this one.
+    /// Members that answer other nodes, but do not answer this node.
     pub cut_off: BTreeSet<NodeId>,
 }
 
@@ -181,7 +184,7 @@ pub(crate) fn is_name(name: &str, most: usize, signs: &[u8]) -> bool {
     (1..=most).contains(&name.len()) && name.bytes().all(is_plain)
 }
 
-/// Cuts `text` to `most` bytes, the last of which then say that.
+/// Truncates `text` to at most `most` bytes. A truncated text ends with `...`.
 pub(crate) fn shorten(text: &mut String, most: usize) {
     const MARK: &str = "...";
     if text.len() > most {

@@ -1,4 +1,4 @@
-//! [`Forwards`]: a service for the released methods with which records and groups were reported.
+//! [`Forwards`]: a service that passes on the rows from the deprecated methods for reporting records and groups.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,10 +9,11 @@ use crate::{
     services::{BuiltInRows, Service, ServiceBudget, ServiceReport},
 };
 
-/// Free space from which a disk is never nearly full. A smaller disk is so with a tenth of its size.
+/// A disk with this much free space never counts as nearly full. A small disk counts as nearly full when less than a
+/// tenth of it is free.
 const AMPLE_BYTES: u64 = 1 << 30;
 
-/// Rows that these methods have got last.
+/// Rows that were last passed to the deprecated reporting methods.
 pub(super) struct Forwards(pub(super) Arc<Mutex<BuiltInRows>>);
 
 impl Service for Forwards {
@@ -37,7 +38,7 @@ impl Cluster {
     /// Reports the size of this node's records for [`Self::health`], which raises `store-nearly-full` in time. The 200
     /// topics with the most lag and bytes are kept.
     ///
-    /// `ignored` describes a limit of retention that has no effect, for the problem `retention-ignored`.
+    /// `ignored` describes a retention limit that has no effect, and raises the problem `retention-ignored`.
     #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
     pub fn report_store(&self, store: StoreStatus, topics: Vec<TopicStatus>, ignored: Option<String>) {
         let space = store.free_bytes.zip(store.disk_bytes);
@@ -57,8 +58,8 @@ impl Cluster {
         rows.topics = topics;
     }
 
-    /// Reports this node's part of the figures of consumer groups for [`Self::health`]. The 200 with the most lag are
-    /// kept.
+    /// Reports this node's part of the figures of consumer groups for [`Self::health`]. The 200 groups with the most
+    /// lag are kept.
     ///
     /// `stalled` describes a group that makes no progress, for the problem `group-stalled`.
     #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
@@ -69,8 +70,8 @@ impl Cluster {
 }
 
 impl WeakCluster {
-    /// Reports that the data plane keeps data which its leader lacks, as the problem `data-set-aside`; `None` ends
-    /// that. `message` should name the data, and how to bring it back or drop it.
+    /// Raises the problem `data-set-aside`: the data plane keeps data that its leader lacks. `None` clears the problem.
+    /// `message` should name the data, and say how to bring it back or drop it.
     #[deprecated(since = "0.1.4", note = "return the finding from `Service::report`")]
     pub fn set_data_set_aside(&self, message: Option<&str>) {
         if let Some(cluster) = self.upgrade() {

@@ -1,4 +1,5 @@
-//! Methods of [`Cluster`] with which an operator changes a state of `rivven-state`. The replicas must justify a change.
+//! Methods of [`Cluster`] with which an operator changes a state of `rivven-state`. Each method first checks in the
+//! status of the replicas that the change is justified.
 
 use rivven_cluster_state::states::StateChange;
 
@@ -9,7 +10,7 @@ use crate::{
 };
 
 impl Cluster {
-    /// Makes all replicas of the state `name` leave out the command at which they have stopped, and go on. Works on any
+    /// Makes all replicas of the state `name` skip the command at which they have stopped, and continue. Works on any
     /// node. [`StateStatus::failed_index`] names the command.
     ///
     /// # Errors
@@ -22,8 +23,9 @@ impl Cluster {
         self.change_state(name, StateChange::Skip(index)).await
     }
 
-    /// Like [`Self::skip_command`], also if the command may have been acknowledged. Its effect is then lost, and later
-    /// commands may have other effects than their callers were told. Prefer a program that applies the command.
+    /// Like [`Self::skip_command`], even if the command may have been acknowledged. The command's effect is then lost,
+    /// and later commands may have different effects than their callers were told. Prefer to deploy a program that can
+    /// apply the command.
     ///
     /// # Errors
     /// [`WriteError`]: no replica has failed at `index`, one has applied it, or a node or the quorum does not answer.
@@ -50,7 +52,8 @@ impl Cluster {
         self.change_state(name, StateChange::Delete).await
     }
 
-    /// Refuses a removal that the states could not follow: only members that run a state wait for it.
+    /// Refuses to remove a member that runs a state while another member does not run that state. Only members that run
+    /// a state wait for the state to follow a removal.
     pub(crate) async fn check_states(
         &self,
         change: Option<MemberChange>,
@@ -106,7 +109,7 @@ fn check_failed(health: &ClusterHealth, name: &str, index: u64) -> Result<(), Wr
     Err(refused("command-not-failed", message))
 }
 
-/// Checks that no node can have acknowledged the command `index`, also not before a crash.
+/// Checks that no node can have acknowledged the command `index`, not even before a crash.
 fn check_unacknowledged(replicas: &Replicas<'_>, name: &str, index: u64) -> Result<(), WriteError> {
     for (node, replica) in replicas {
         // A node that votes in the group has run the state before.

@@ -1,4 +1,4 @@
-//! [`StateList`]: the service with which every node answers for the states that the cluster's log lists.
+//! [`StateList`]: the service that reports on all states in the cluster's log. It runs on every node.
 
 use std::{collections::BTreeMap, future::ready, sync::Arc};
 
@@ -100,7 +100,8 @@ impl Service for StateList {
     }
 }
 
-/// Reason why a state takes no commands. Voters that answer only other nodes count as running.
+/// Reason why a state takes no commands, or `None` if it takes them. A voter that is cut off only from this node counts
+/// as running.
 fn outage(replicas: &Replicas<'_>, survey: &ServiceSurvey) -> Option<String> {
     use StateCondition::{Behind, Founding, Serving};
     if replicas.values().any(|replica| replica.condition == Founding) {

@@ -1,4 +1,5 @@
-//! Answer to `state.locate` on a node whose program runs no state, as during the deployment that adds the first one.
+//! Answers `state.locate` on a node whose program runs no state, for example during the deployment that adds the first
+//! state.
 
 use std::{
     sync::{Arc, Weak},
@@ -21,11 +22,11 @@ pub(super) fn serve(node: &Arc<HostParts>) {
         .register::<Locate, _, _>(move |caller, ()| locate(Weak::clone(&weak), caller));
 }
 
-/// Member with the lowest id that runs states. A client notices a change of the answer, so it must not depend on which
-/// member is quickest.
+/// Returns the member with the lowest id that runs states. The answer must not depend on which member replies first,
+/// because a client notices each change of the answer.
 async fn locate(node: Weak<HostParts>, caller: Caller) -> Result<NodeId, Rejection> {
     let none = || Rejection::new("unknown-method", "the program of this node runs no states");
-    // A member asks only about this node itself.
+    // Do not forward the call of a member, because a member asks only whether this node itself runs states.
     let node = node.upgrade().filter(|_| caller.role != Some(Role::Node));
     let node = node.filter(|node| !node.published.states().records.is_empty());
     let node = node.ok_or_else(none)?;

@@ -48,14 +48,15 @@ impl SimulatedVolume {
         lock(&self.0).size = Some(bytes);
     }
 
-    /// Takes all but `left` of the free bytes, as another program would. Has no effect on a volume without a size.
+    /// Occupies free space until only `left` bytes remain, as another program would. Has no effect on a volume without
+    /// a size.
     pub fn fill(&self, left: u64) {
         let mut volume = lock(&self.0);
         let free = volume.free_bytes().unwrap_or(0);
         volume.taken += free.saturating_sub(left);
     }
 
-    /// Returns all that [`Self::fill`] has taken.
+    /// Frees all space that [`Self::fill`] has occupied.
     pub fn make_room(&self) {
         lock(&self.0).taken = 0;
     }

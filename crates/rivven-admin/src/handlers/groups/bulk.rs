@@ -24,7 +24,7 @@ struct Topic {
     id: TopicId,
 }
 
-/// Group that has something to delete.
+/// Group that the request selects for deletion, or whose offsets it selects.
 struct Candidate {
     name: String,
     offsets: u64,
@@ -55,7 +55,7 @@ pub(crate) fn delete(params: &mut Params<'_>) -> Prepared<DeletedGroupsBody> {
                     .ok_or_else(|| unknown_group(&name))?;
                 (Vec::from_iter(Candidate::of(&group, topic.as_ref())), None)
             }
-            // An unset variable of a script must not select all groups.
+            // Refuse an empty prefix, so that an unset variable in a script does not select all groups.
             (None, Some(prefix), false) if !prefix.is_empty() => {
                 page(&groups, &prefix, start_after, topic.as_ref()).await?
             }
@@ -112,7 +112,8 @@ fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
     }
 }
 
-/// Candidates among the next groups with `prefix`, and the last of these groups if further ones may follow.
+/// Scans the next page of groups with `prefix`. Returns their candidates, and the name of the last scanned group if
+/// more groups may follow.
 async fn page(
     groups: &Groups,
     prefix: &str,
@@ -135,7 +136,7 @@ async fn page(
 }
 
 impl Candidate {
-    /// `None` if `group` has no offset in `topic`.
+    /// Candidate for `group`, or `None` if `topic` is given and the group has no offset in it.
     fn of(group: &GroupInfo, topic: Option<&Topic>) -> Option<Self> {
         let partitions = group.offsets.keys();
         let offsets = partitions

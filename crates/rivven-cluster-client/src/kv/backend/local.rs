@@ -1,4 +1,4 @@
-//! [`Local`]: keys through the node of this process.
+//! [`Local`]: the key-value backend that uses the node of this process.
 
 use std::{
     sync::{Arc, Weak},
@@ -24,7 +24,7 @@ use crate::{
     kv::{listing::KvListing, node::KvNode, watch::Updates},
 };
 
-/// It does not keep the node running.
+/// Backend for the node of this process. It does not keep the node running.
 #[derive(Debug)]
 pub(crate) struct Local(pub(crate) Weak<dyn KvNode>);
 
@@ -72,7 +72,7 @@ impl Backend for Local {
         options: ReadOptions,
     ) -> Reading<'a, KvListing> {
         Box::pin(async move {
-            // The state is locked only while the map is cloned, which shares its contents.
+            // Lock the state only to clone the map. The clone is cheap, because it shares the map's contents.
             let clone = |state: &ClusterState| {
                 let kept = revision.and_then(|at| self.0.upgrade()?.kept_store(&state.kv, at));
                 kept.unwrap_or_else(|| state.kv.clone())

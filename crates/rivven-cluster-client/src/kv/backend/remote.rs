@@ -1,4 +1,4 @@
-//! [`Remote`]: keys through a client. Writes go to the leader, and reads to any node.
+//! [`Remote`]: the key-value backend that uses a client. Writes go to the leader, and reads to any node.
 
 use std::time::Duration;
 

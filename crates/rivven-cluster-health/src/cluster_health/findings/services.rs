@@ -3,7 +3,7 @@
 use crate::cluster_health::{HealthFinding, group::Group, survey::Survey};
 
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
-    // Without a leader of the cluster, another finding says that nothing is served.
+    // Skip findings that need a leader while the cluster has none. Another finding already says that nothing is served.
     let findings = survey.of_services.iter();
     let findings = findings.filter(|finding| group.leader.is_some() || !finding.needs_leader);
     findings.map(HealthFinding::of_service).collect()

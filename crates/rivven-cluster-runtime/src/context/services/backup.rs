@@ -1,7 +1,8 @@
 //! Parts of the services in a backup.
 //!
-//! The parts of a service are first written to a file of their own, on its thread. So one that fails, hangs or writes
-//! without end costs only its own parts. A required service writes directly into the backup, which fails with it.
+//! The parts of a service are first written to a separate file, on the service's thread. So a service that fails, hangs
+//! or writes endlessly loses only its own parts. A required service writes directly into the backup, and its failure
+//! fails the whole backup.
 
 use std::{
     collections::BTreeSet,
@@ -38,7 +39,7 @@ const PIECE_BYTES: usize = 256 << 10;
 pub struct WithParts {
     /// The backup.
     pub backup: Backup,
-    /// Failure of each service whose parts it lacks.
+    /// Error message of each service whose parts are missing from the backup.
     pub failures: Vec<String>,
 }
 
@@ -53,7 +54,8 @@ pub(super) struct Assembler {
 
 impl Assembler {
     pub(super) fn new(local: LocalIdentity, data_dir: PathBuf, file_name: &'static str) -> Self {
-        // Left by a process that ended during a backup. The next backup removes it too.
+        // Remove the file that a process has left if it ended during a backup. If this fails, the next backup removes
+        // it.
         let leftover = data_dir.join(file_name);
         if rivven_disk::exists(&leftover).unwrap_or(false) {
             drop(rivven_disk::remove(&leftover));
@@ -114,7 +116,8 @@ impl Assembler {
         timeout(within, Box::pin(add)).await.unwrap_or_else(late)
     }
 
-    /// Parts of a service that is not required, which no longer depend on its code.
+    /// Fetches the parts of an optional service, and writes them to a scratch file. Reading the result no longer runs
+    /// any code of the service.
     async fn stored_parts(
         &self,
         guarded: &Arc<Guarded>,
@@ -138,7 +141,8 @@ impl Assembler {
     }
 
     fn scratch_file(&self, name: &str) -> PathBuf {
-        // A backup is the rescue of a node whose directory was deleted.
+        // Fall back to the temporary directory, because a backup must still work after the node's directory was
+        // deleted.
         match rivven_disk::is_dir(&self.data_dir) {
             true => self.data_dir.join(name),
             false => std::env::temp_dir().join(format!("rivven-{}-{name}", self.local.instance)),
@@ -146,12 +150,13 @@ impl Assembler {
     }
 }
 
-/// Mark that a backup lacks the parts of `service`.
+/// Empty attachment which marks that a backup lacks the parts of `service`.
 fn missing(service: &str) -> Attachment {
     (service_attachment(service, None), Box::new(|_| Ok(())))
 }
 
-/// Result of the service's `backup`, unless that has not returned.
+/// Calls the service's `backup`. The outer error means that the call has panicked or timed out; the inner error is the
+/// service's own.
 async fn parts(
     guarded: &Guarded,
     is_stale: bool,
@@ -167,7 +172,8 @@ async fn parts(
         .await
 }
 
-/// Writes the `parts` of `service` to a file at `path`, which loses its name at once. Blocks.
+/// Writes the `parts` of `service` to a file at `path`. The file is unlinked at once, so it disappears when it is
+/// closed. Blocks.
 fn store(
     service: &str,
     parts: Vec<BackupPart>,
@@ -240,7 +246,8 @@ impl Write for Budgeted<'_> {
         if Instant::now() > self.deadline {
             return Err(io::Error::other("its `backup_time` is over"));
         }
-        // The backup copies the parts, and as much again stays free for the log.
+        // Allow a third of the free space. The backup's copy of the parts takes another third, and the rest stays free
+        // for the log.
         if rivven_disk::space(self.dir).is_ok_and(|space| space.free.saturating_add(self.written) / 3 < size)
         {
             let dir = self.dir.display();

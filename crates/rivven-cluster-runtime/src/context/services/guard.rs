@@ -1,4 +1,5 @@
-//! [`Guarded`]: calls of one service that survive its panics, and end even if it blocks its thread.
+//! [`Guarded`]: calls one service in a way that survives its panics, and times out even if the service blocks its
+//! thread.
 
 use std::{
     any::Any,
@@ -23,10 +24,10 @@ use crate::{
     status::services::{ServiceFinding, ServiceReport, shorten},
 };
 
-/// Age from which on a status has the report renewed.
+/// Age of a report at which a status request starts a new report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which a report that is not finished counts as a failure. Until then the one before it is used.
+/// Time after which an unfinished report counts as a failure. Until then, the previous report is used.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Upper limits of a budget.
@@ -36,7 +37,8 @@ const MAX_BACKUP_TIME: Duration = Duration::from_secs(3_600);
 /// Maximum size in bytes of the service's own text in a failure or a warning.
 pub(super) const MAX_CAUSE_BYTES: usize = 500;
 
-/// Method of a service. Each has at most one thread, so one that hangs takes no more, and delays no other.
+/// Method of a service. Each method has at most one thread, so a hanging method neither takes more threads nor delays
+/// other methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Method {
     Report,
@@ -58,7 +60,7 @@ impl Method {
     }
 }
 
-/// Report within its limits.
+/// Report that is truncated to its size limits.
 #[derive(Clone, Default)]
 pub(super) struct Limited {
     pub(super) report: ServiceReport,
@@ -77,9 +79,10 @@ pub(super) struct Guarded {
     pub(super) name: String,
     pub(super) service: Arc<dyn Service>,
     pub(super) budget: ServiceBudget,
-    /// Whether the cluster's own log refers to its data, so that a backup without its parts is refused.
+    /// Whether the cluster's own log refers to the service's data. A backup without the parts of such a service is
+    /// refused.
     pub(super) is_required: bool,
-    /// A simulation has no threads.
+    /// Whether the node runs in a simulation, which has no threads.
     is_simulated: bool,
     runtime: Handle,
     threads: Mutex<BTreeMap<Method, Arc<Semaphore>>>,
@@ -129,7 +132,7 @@ impl Guarded {
         limited
     }
 
-    /// Renews the report, and waits up to `limit` for that.
+    /// Starts a new report, and waits up to `limit` for it to finish.
     pub(super) async fn await_report(self: &Arc<Self>, limit: Duration) {
         if !self.budget.never_blocks {
             self.renew_report(Duration::ZERO);
@@ -138,7 +141,8 @@ impl Guarded {
         }
     }
 
-    /// Runs `call`, which calls `method`.
+    /// Runs the future `call`, which calls `method` of the service. Returns an error message if it panics or exceeds
+    /// `limit`.
     pub(super) async fn call<T: Send + 'static>(
         &self,
         method: Method,
@@ -181,7 +185,7 @@ impl Guarded {
         returned.map_err(|panic| self.panicked(method, &*panic))
     }
 
-    /// Records the failure of the last call of `method` for the status, or that it has succeeded.
+    /// Records the result of the last call of `method` for the status. `None` means success.
     pub(super) fn note(&self, method: Method, failure: Option<&String>) {
         let mut failures = lock(&self.failures);
         match failure {
@@ -205,7 +209,7 @@ impl Guarded {
         Limited { report, omitted_rows }
     }
 
-    /// Begins a report on a thread, unless one runs or the last is younger than `max_age`.
+    /// Starts a report on a thread, unless a report is running or the last report is younger than `max_age`.
     fn renew_report(self: &Arc<Self>, max_age: Duration) {
         let mut last = lock(&self.last);
         if last.began.is_some_and(|began| began.elapsed() < max_age) {
@@ -237,7 +241,8 @@ impl Guarded {
         last.limited.clone()
     }
 
-    /// Starts a thread that nothing joins: one that hangs must keep neither the node nor the runtime from ending.
+    /// Starts a detached thread. It is never joined, so a hanging service cannot keep the node or the runtime from
+    /// shutting down.
     fn spawn(
         &self,
         method: Method,

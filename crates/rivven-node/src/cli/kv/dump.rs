@@ -1,4 +1,5 @@
-//! Keys as text: the JSON lines of `kv export`, and what `etcdctl get -w json` and `consul kv export` print. Pure.
+//! Text formats of keys: the JSON lines of `kv export`, and the output of `etcdctl get -w json` and `consul kv export`.
+//! Pure.
 
 use std::collections::BTreeMap;
 
@@ -32,13 +33,13 @@ impl Line {
     }
 }
 
-/// Object of any format. Only that of etcd has a header.
+/// JSON object in any of the formats, parsed only to detect the format. Only etcd's objects have a header.
 #[derive(Deserialize)]
 struct AnyObject {
     header: Option<IgnoredAny>,
 }
 
-/// etcd omits all fields that are empty or zero.
+/// Range response of etcd, which omits all fields that are empty or zero.
 #[derive(Deserialize)]
 struct EtcdRange {
     #[serde(rename = "header")]
@@ -68,9 +69,9 @@ struct ConsulKey {
 #[derive(Debug, Default)]
 pub(super) struct Dump {
     pub(super) keys: BTreeMap<String, Bytes>,
-    /// Number of keys that are left out because they had a lease. Nobody would renew or delete them.
+    /// Number of keys that are skipped because they had a lease. After an import, nobody would renew or delete them.
     pub(super) leased: u64,
-    /// Number of keys that lose the flags of Consul.
+    /// Number of keys whose Consul flags are dropped.
     pub(super) flagged: u64,
 }
 
@@ -142,7 +143,7 @@ impl Dump {
     }
 }
 
-/// JSON values that follow one another. An error names its line and column.
+/// Parses a sequence of JSON values. An error names its line and column.
 fn documents<'a, T: Deserialize<'a>>(text: &'a str) -> impl Iterator<Item = Result<T, String>> {
     let values = serde_json::Deserializer::from_str(text).into_iter();
     values.map(|value| value.map_err(|error| error.to_string()))

@@ -59,7 +59,7 @@ enum Existing {
 struct Change<'a> {
     key: &'a str,
     value: &'a Bytes,
-    /// Revision of that other value.
+    /// Revision of the key's current value in the cluster, or `None` for a new key.
     replaces: Option<u64>,
 }
 
@@ -147,7 +147,8 @@ async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure
     Ok(changes)
 }
 
-/// Writes each key only if it is as it was compared. So a repeated import continues, and no concurrent write is lost.
+/// Writes each key only if it is unchanged since the comparison. So a repeated import continues, and no concurrent
+/// write is lost.
 async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<(), Failure> {
     let mut different = changes.iter().filter(|change| change.replaces.is_some());
     if let (Existing::Fail, Some(first)) = (existing, different.next()) {

@@ -1,14 +1,14 @@
-//! Escapes for the texts of users, so that they neither control the terminal nor reorder the text around them.
+//! Escapes user-supplied text, so that it can neither control the terminal nor reorder the surrounding text.
 
 use std::fmt::Write as _;
 
-/// Whether a terminal acts on `char` instead of showing it: a control, a separator of lines, or an override of the
-/// direction of the text. The weak marks of direction are left alone, because ordinary Arabic and Hebrew has them.
+/// Whether a terminal acts on `char` instead of showing it: a control character, a line separator, or an override of
+/// the text direction. Weak direction marks count as printable, because ordinary Arabic and Hebrew text contains them.
 pub(crate) fn is_unprintable(char: char) -> bool {
     char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes a text of users, so that it fits on one line and cannot control the terminal.
+/// Escapes user-supplied text, so that it fits on one line and cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     printable_except(text, &[])
 }
@@ -39,8 +39,8 @@ fn printable_except(text: &str, kept: &[&str]) -> String {
     printable
 }
 
-/// The same JSON value without unprintable characters. JSON itself escapes only those below the space, and can have the
-/// others only inside strings.
+/// Escapes the unprintable characters in a JSON text, without changing its value. JSON encoders escape only the
+/// characters below the space. The other unprintable characters can occur only inside strings, where escapes are valid.
 pub(super) fn printable_json(json: String) -> String {
     let needs_escape = |char: char| char > '~' && is_unprintable(char);
     if !json.contains(needs_escape) {

@@ -14,13 +14,14 @@ use crate::cli::{
     output::Output,
 };
 
-/// Start of the name of a directory with the history before a reset.
+/// Name prefix of the directory to which a reset moves the node's history.
 const FORMER: &str = "former-";
 
-/// Files and directories that tie a data directory to its history, each with those that extend its name by a dot.
+/// Files and directories that tie a data directory to its history. Each entry also covers names that add a dot and a
+/// suffix to it.
 ///
-/// A node refuses to start with a log or a founding but no identity. The identity moves first and those two last, so
-/// no node starts after half a reset.
+/// The identity moves first, and the founding and the log move last. A node refuses to start with a log or a founding
+/// but no identity, so it cannot start after an interrupted reset.
 const HISTORY: [&str; 18] = [
     "identity.json",
     "identity.copy",
@@ -74,7 +75,8 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
         Err(TryLockError::WouldBlock) => return Err(refused(NodeDirError::Locked { path })),
         Err(TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // The new directory needs a block. The node restores its ballast when there is room.
+    // Release the ballast, because the new directory needs a free block. The node restores its ballast when there is
+    // room.
     disk::Ballast::of(data_dir).release(0);
     let former = data_dir.join(format!("{FORMER}{}", unix_ms()));
     move_all(&names, data_dir, &former).map_err(failed)?;
@@ -95,7 +97,7 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
     Ok(())
 }
 
-/// Those of `names` that belong to the history, in the order in which they move.
+/// The entries of `names` that belong to the history, in the order in which they are moved.
 fn history_among(names: &[String]) -> Vec<String> {
     let forms_of = |known: &'static str| {
         names.iter().filter(move |name| {

@@ -43,7 +43,7 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
         }
         Ok(())
     });
-    // Those before a failure are deleted.
+    // Print the deleted topics even after a failure, because the topics before the failure are gone.
     if !out.json(&BTreeMap::from([("deleted", &deleted)])) {
         for name in &deleted {
             out.line(format_args!("deleted {name}"));
@@ -56,7 +56,7 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
     let endpoint = endpoints::TOPIC_OFFSETS.at(percent_encoded(name));
     let content = change.ask(async |client| match client.call(endpoint).await {
         Ok(topic) => Ok(content(&topic)),
-        // The deletion reports this.
+        // Ask no question about an unknown topic. The deletion itself reports the error.
         Err(error) if error.code() == "unknown-topic" => Ok(None),
         Err(error) if error.code() == "unknown-path" => Ok(Some("may have records".to_owned())),
         Err(error) => Err(error),
@@ -72,7 +72,7 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
     Err(Failure::usage("not-confirmed", message))
 }
 
-/// Words about the records that would be lost; `None` if there are certainly none.
+/// Describes the records that a deletion would lose. Returns `None` if the topic certainly has no records.
 fn content(topic: &TopicOffsetsBody) -> Option<String> {
     let records = match topic.records {
         _ if !topic.is_stored => return None,

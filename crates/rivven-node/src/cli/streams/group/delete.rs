@@ -13,7 +13,7 @@ use crate::{
     client::percent_encoded,
 };
 
-/// Most names in a sentence.
+/// Most group names that one message lists.
 const MAX_NAMES: usize = 10;
 
 #[derive(Debug, Args)]
@@ -51,14 +51,14 @@ struct Outcome {
 }
 
 pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
-    // Nodes of earlier releases have only this route.
+    // Delete a single group through its own endpoint, because nodes of earlier releases lack the bulk endpoint.
     if let ([name], None, false) = (&args.names[..], &args.topic, args.plan) {
         let endpoint = endpoints::DELETE_GROUP.at(percent_encoded(name));
         let done = args.change.ask(async |client| client.call(endpoint).await)?;
         out.done(&done, format!("deleted group {name}"));
         return Ok(());
     }
-    // The plan finds a wrong name before anything is deleted.
+    // Request a plan first, so that a wrong name is found before anything is deleted.
     let mut outcome = args.request(args.choices(), true)?;
     if !args.plan {
         args.require_named_unused(&outcome)?;
@@ -88,8 +88,8 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 impl DeleteArgs {
-    /// A user who was asked has agreed to the groups of the `plan`, and not to others that match by now. `--confirm`
-    /// agrees to all that match, which takes far fewer requests.
+    /// Deletes the groups. After an interactive confirmation, deletes only the groups in `plan`, even if more groups
+    /// match by now. With `--confirm`, deletes all groups that match, which takes far fewer requests.
     fn carry_out(&self, plan: Outcome) -> Result<Outcome, Failure> {
         if self.confirm.is_some() {
             return self.request(self.choices(), false);

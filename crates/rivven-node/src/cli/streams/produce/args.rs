@@ -17,7 +17,7 @@ use crate::cli::{failure::Failure, kv::connection::ConnectArgs};
 /// Most lines that are read ahead.
 const MAX_LINES: usize = 64;
 
-/// Lines, parts or files of the input. An error is the last.
+/// Receives the lines, delimited parts or files of the input. No item follows an error.
 pub(super) type Texts = mpsc::Receiver<io::Result<Bytes>>;
 
 #[derive(Clone, Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) struct ProduceArgs {
 }
 
 impl ProduceArgs {
-    /// Finds a wrong name among the files before the first is stored.
+    /// Checks all input files, so that a wrong name is found before the first record is stored.
     pub(super) fn check_files(&self) -> Result<(), Failure> {
         self.files.iter().try_for_each(|path| {
             check_file(path).map_err(|error| {
@@ -92,7 +92,7 @@ impl ProduceArgs {
         content.is_empty() && self.files.is_empty()
     }
 
-    /// Name of text number `line`, which counts from 1.
+    /// Names the input item number `line`, counted from 1, for messages.
     pub(super) fn place_of(&self, line: u64) -> String {
         let file = usize::try_from(line - 1)
             .ok()
@@ -104,7 +104,7 @@ impl ProduceArgs {
         }
     }
 
-    /// Text of all options that decide on the record of a line and on its partition.
+    /// Fingerprint of all options that affect which record a line becomes, and its partition.
     pub(super) fn fingerprint(&self) -> String {
         serde_json::json!([
             self.topic,
@@ -144,7 +144,7 @@ impl ProduceArgs {
         Ok((self.partition.or(partition), record))
     }
 
-    /// Sends the text of each record, until the input ends or fails, or the command does.
+    /// Sends the text of each record, until the input ends or fails, or the receiver is dropped.
     fn read_input(&self, sender: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
         let texts: Box<dyn Iterator<Item = _>> = match self.files.is_empty() {
             true => Box::new(Lines::new(
@@ -174,7 +174,7 @@ fn delimiter(text: &str) -> Result<String, &'static str> {
     let unescaped = escapes.iter().fold(separator(text)?, |text, (escape, meant)| {
         text.replace(escape, meant)
     });
-    // An unknown escape would never match, and make one record of the whole input.
+    // Refuse unknown escapes. Such a delimiter would never match, so the whole input would become one record.
     match unescaped.contains('\\') {
         true => {
             Err("it knows only \\n, \\r, \\t and \\0; let the shell write other characters, as in $'\\x1e'")

@@ -11,13 +11,14 @@ use bytes::Bytes;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use rivven_log::MAX_RECORD_BYTES;
 
-/// Longest line. JSON needs up to six bytes for one.
+/// Longest line. JSON needs up to six bytes to encode one byte of a record.
 const MAX_LINE_BYTES: usize = 7 * MAX_RECORD_BYTES;
 
 /// Byte-order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
-/// Checks that [`read_file`] can take `path`. A pipe is not opened, because that would end its writer.
+/// Checks that [`read_file`] can read `path`. Does not open a pipe, because closing it again would terminate its
+/// writer.
 pub(super) fn check_file(path: &Path) -> io::Result<()> {
     let advised = |error: io::Error| io::Error::other(format!("{error}; name files that you can read"));
     match path.metadata().map_err(advised)? {
@@ -40,7 +41,7 @@ pub(super) fn read_file(path: &Path) -> io::Result<Bytes> {
     }
 }
 
-/// Lines of an input without their ends, or its parts between delimiters.
+/// Iterator over the lines of an input without their line ends, or over its parts between delimiters.
 pub(super) struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     delimiter: Option<Vec<u8>>,
@@ -49,7 +50,8 @@ pub(super) struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// Reads text as editors save it, unless `is_raw`.
+    /// Splits `input` into lines or parts. Unless `is_raw` is set, handles byte-order marks, UTF-16, and lines that end
+    /// with CR alone.
     pub(super) fn new(input: impl BufRead + 'a, delimiter: Option<&str>, is_raw: bool) -> io::Result<Self> {
         Ok(Self {
             input: if is_raw { Box::new(input) } else { decoded(input)? },
@@ -71,7 +73,7 @@ impl<'a> Lines<'a> {
                 return Ok(Some(line.into()));
             }
         }
-        // Lines may contain CR, so it ends them only in a text without any LF.
+        // A line may contain CR, so treat CR as the line end only in a text without any LF.
         let is_text = || {
             line.iter()
                 .all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace())
@@ -84,7 +86,7 @@ impl<'a> Lines<'a> {
         }
         match line.len() {
             0 => Ok(None),
-            // Editors and `echo` end the line after the last delimiter.
+            // Ignore a line end after the last delimiter, because editors and `echo` add one.
             _ if matches!(&line[..], b"\n" | b"\r\n") => Ok(None),
             MAX_LINE_BYTES.. => Err(too_long()),
             _ => Ok(Some(line.into())),
@@ -112,7 +114,8 @@ fn not_decodable(cause: &str) -> io::Error {
     ))
 }
 
-/// `input` without a byte-order mark, and in UTF-8 if the mark is that of UTF-16. Never waits beyond the first line.
+/// Removes a byte-order mark from `input`, and converts UTF-16 to UTF-8 if the mark asks for it. Never waits for input
+/// beyond the first line.
 fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let mut head = Vec::new();
     // A pipe may deliver the mark in parts.
@@ -123,7 +126,7 @@ fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>
             .len();
         input.consume(count);
         if count == 0 {
-            // A terminal reports its end only once.
+            // Do not read again, because a terminal reports the end of its input only once.
             head.drain(..Encoding::for_bom(&head).map_or(0, |(_, mark)| mark));
             return Ok(Box::new(Cursor::new(head)));
         }
@@ -147,7 +150,7 @@ fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>
     })))
 }
 
-/// Whether `head` begins with four characters of Latin text in UTF-16, and has the end of a line in it.
+/// Whether `head` begins with four Latin characters in UTF-16, and contains a line end.
 fn is_unmarked_utf16(head: &[u8]) -> bool {
     let (units, _) = head.as_chunks::<2>();
     [u16::from_le_bytes, u16::from_be_bytes]
@@ -163,7 +166,7 @@ fn is_unmarked_utf16(head: &[u8]) -> bool {
 /// Converts UTF-16 to UTF-8, and fails where a replacement character would be needed.
 struct Utf16<R> {
     input: R,
-    /// `None` after the end.
+    /// Decoder of the input, or `None` after the input has ended.
     decoder: Option<Decoder>,
     text: VecDeque<u8>,
 }

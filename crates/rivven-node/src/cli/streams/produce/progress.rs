@@ -30,12 +30,12 @@ pub(super) struct Progress {
     pub(super) end: Point,
     /// Batches of the round that are not known to be stored, by partition.
     pub(super) pending: BTreeMap<u32, Sequence>,
-    /// Time at which each of those that may be stored was first sent, in milliseconds since 1970.
+    /// For each pending batch that may already be stored: the time when it was first sent, in milliseconds since 1970.
     #[serde(default)]
     pub(super) first_sent_ms: BTreeMap<u32, u64>,
 }
 
-/// Content of the file, in JSON. Another way to spread records over partitions needs another variant.
+/// Content of the file, in JSON. A change to how records are spread over partitions needs a new variant.
 #[derive(Serialize, Deserialize)]
 enum Versioned {
     #[serde(rename = "rivven-produce-1")]
@@ -44,14 +44,14 @@ enum Versioned {
 
 pub(super) struct ProgressFile {
     path: PathBuf,
-    /// A file beside it, because each write replaces the file itself.
+    /// Lock on a separate file next to the progress file, because each write replaces the progress file.
     _lock: disk::File,
 }
 
 impl ProgressFile {
-    /// Keeps other runs away, which would store the same records under other numbers.
+    /// Locks the progress file. A concurrent run would store the same records again under other sequence numbers.
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
-        // A write would replace a device or a link with a file.
+        // Refuse devices and links, because a write would replace them with a regular file.
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
             return Err(failure(path, "is no regular file; name one, or a new one"));
         }
@@ -71,7 +71,8 @@ impl ProgressFile {
         }
     }
 
-    /// `None` for a new import. Its file may exist and be empty, as one from `mktemp` is.
+    /// Reads the progress, or returns `None` for a new import. An empty file, such as `mktemp` creates, counts as a new
+    /// import.
     pub(super) fn read(&self) -> Result<Option<Progress>, Failure> {
         let bytes = match disk::read(&self.path, MAX_BYTES) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -87,7 +88,7 @@ impl ProgressFile {
         }
     }
 
-    /// Returns once `progress` outlasts a power cut.
+    /// Writes `progress` durably, so that it survives a power cut.
     pub(super) fn write(&self, progress: &Progress) -> Result<(), Failure> {
         let json = serde_json::to_vec(&Versioned::First(progress.clone()));
         let json = json.map_err(|error| unusable(&self.path, error))?;

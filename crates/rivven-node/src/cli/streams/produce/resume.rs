@@ -1,6 +1,6 @@
 //! [`Resume`]: the records of an input that are stored, in a form that fits on a command line. Pure.
 //!
-//! Partitions succeed and fail independently, so some records after the first failed one may be stored.
+//! Partitions succeed and fail independently, so some records after the first failed record may be stored.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -15,7 +15,8 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Beginning of an input. The checksum includes the `topic`, because no other has the records.
+    /// Beginning of an input. The checksum includes `topic`, so that a token cannot be used with another topic, which
+    /// lacks the records.
     pub(super) fn first(topic: &str) -> Self {
         Self {
             records: 0,
@@ -45,7 +46,7 @@ impl Resume {
         index < self.gap.records || self.later.contains(&index)
     }
 
-    /// Whether an input that has reached `point` is known to be another one.
+    /// Whether the checksum at `point` proves that this input differs from the input of the failed run.
     pub(super) fn contradicts(&self, point: Point) -> bool {
         point.records == self.gap.records && point != self.gap
     }
@@ -59,8 +60,10 @@ impl Resume {
     }
 }
 
-/// The number of records before the gap, a dot, and in base64 their checksum, a bit for each record from the gap on, and
-/// a checksum of the token. Without the last, a token that was copied in part would store records twice.
+/// Formats the token: the number of records before the gap, a dot, and three fields in base64.
+///
+/// The fields are the checksum of those records, a bit for each record from the gap on, and a checksum of the first two
+/// fields. Without that last checksum, a partly copied token would store records twice.
 impl fmt::Display for Resume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = self.gap.checksum.to_le_bytes().to_vec();

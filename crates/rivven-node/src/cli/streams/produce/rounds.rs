@@ -1,8 +1,8 @@
 //! `produce --progress`: an import that stores each record once, however often it is interrupted.
 //!
-//! The input is sent in *rounds*, with one numbered batch for each partition. The bounds of a round and its numbers are
-//! in the file before it is sent, and its batches follow from these and the input alone. So the next run sends the very
-//! same batches, and a partition that has one already only confirms it.
+//! The input is sent in *rounds*, with one numbered batch for each partition. Before a round is sent, its bounds and
+//! sequence numbers are written to the progress file. The round's batches depend only on that file and the input. So
+//! the next run sends identical batches, and a partition that already has a batch only confirms it.
 
 use std::{
     collections::BTreeMap,
@@ -27,17 +27,18 @@ use crate::cli::{
     output::{Output, counted},
 };
 
-/// Time for which a round takes further records after its first.
+/// Time for which a round collects further records after its first record.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// Bytes of a round after which records without a key go to the next partition.
+/// Within a round, records without a key move on to the next partition after this many bytes.
 const STICKY_BYTES: usize = 16 << 10;
 
-/// Most bytes that a record takes in a batch besides its content, and the same for a header.
+/// Most bytes that a record takes in a batch, in addition to its content.
 const RECORD_OVERHEAD: usize = 24;
+/// Most bytes that a header takes in a batch, in addition to its name and value.
 const HEADER_OVERHEAD: usize = 6;
 
-/// Returns the number of records that the partitions have confirmed to this run.
+/// Runs the import. Returns the number of records that the partitions have confirmed to this run.
 pub(super) async fn produce(
     producer: &Producer,
     args: &ProduceArgs,
@@ -61,7 +62,7 @@ pub(super) async fn produce(
     }
     while let Some(first) = import.next_text().await? {
         let mut round = import.new_round().await?;
-        // The records before a bad line are stored.
+        // If a line is invalid, store the records before it first, and report the error afterwards.
         let filled = import.fill(&mut round, first).await;
         import.store(round).await?;
         filled?;
@@ -77,7 +78,7 @@ struct Import<'a> {
     texts: Texts,
     /// Text for which the last round had no room.
     put_back: Option<Bytes>,
-    /// Number of the last line that was read, empty ones included.
+    /// Number of the last line that was read, counting empty lines.
     line: u64,
     /// Point after the last record that is in a round.
     point: Point,
@@ -148,7 +149,7 @@ impl Import<'_> {
         }))
     }
 
-    /// Adds the record of the `first` text, and those that follow soon.
+    /// Adds the record of the text `first` to `round`, and the records that follow within [`LINGER`].
     async fn fill(&mut self, round: &mut Round, first: Bytes) -> Result<(), Failure> {
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
@@ -185,7 +186,8 @@ impl Import<'_> {
         let refused = errors
             .values()
             .filter(|error| error.outcome() == Outcome::NotDone);
-        // No record of the round is stored, so the user may change its lines, as to shorten one that is too long.
+        // No record of the round is stored, so forget the round. The user may then edit its lines, for example to
+        // shorten an overlong line.
         if refused.count() == round.batches.len() {
             round.progress.end = round.progress.start;
             round.progress.pending.clear();
@@ -211,7 +213,8 @@ impl Import<'_> {
             .first_sent_ms
             .retain(|partition, _| errors.contains_key(partition));
         for (partition, error) in &errors {
-            // The batch is certainly not stored. It gets a new producer, because its partition may forget the old one.
+            // The batch is certainly not stored. Give it a new producer id, because the partition may forget the old
+            // id.
             if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
                 progress.pending.insert(*partition, new_producer()?);
                 progress.first_sent_ms.remove(partition);
@@ -221,7 +224,8 @@ impl Import<'_> {
         Ok(errors)
     }
 
-    /// Returns the errors of the batches that stay pending. `earlier_ms` has the times of attempts without an answer.
+    /// Appends the pending batches, and returns the errors of the batches that stay pending. `earlier_ms` has the times
+    /// of earlier attempts that got no answer.
     async fn append(
         &mut self,
         round: &mut Round,
@@ -284,7 +288,7 @@ impl Import<'_> {
     fn require_stored(&self, round: &Round, errors: BTreeMap<u32, LogError>) -> Result<(), Failure> {
         let failure = match errors.into_values().next() {
             None => return Ok(()),
-            // Its own text advises to accept duplicates.
+            // Replace the message of this error, because it advises the user to accept duplicates.
             Some(LogError::Unknown { cause }) => Failure::runtime("unknown-outcome", cause),
             Some(error) => error.into(),
         };
@@ -314,7 +318,8 @@ impl Round {
         }
     }
 
-    /// The choice of the partition is part of the format of the file: a later run must make the same.
+    /// Adds a record to the round. The choice of its partition is part of the progress file's format, because a later
+    /// run must choose the same partition.
     fn add(&mut self, line: u64, chosen: Option<u32>, record: NewRecord) {
         let Progress {
             partitions, start, ..
@@ -333,7 +338,7 @@ impl Round {
     }
 }
 
-/// Upper bound of the size in a batch.
+/// Upper bound of a record's size in a batch.
 fn size(record: &NewRecord) -> usize {
     let headers = record
         .headers
@@ -342,7 +347,7 @@ fn size(record: &NewRecord) -> usize {
     RECORD_OVERHEAD + record.value.len() + record.key.as_ref().map_or(0, Bytes::len) + headers.sum::<usize>()
 }
 
-/// Whether the partition has forgotten the producer, or has lost batches of it.
+/// Whether the partition has forgotten the producer, or has lost some of the producer's batches.
 const fn is_forgotten(error: &LogError) -> bool {
     matches!(
         error,
@@ -350,7 +355,8 @@ const fn is_forgotten(error: &LogError) -> bool {
     )
 }
 
-/// The id is neither 0 nor that of a handle, which a partition forgets after two days even if it has its records.
+/// Sequence of a new producer with a random id. The id is never 0, and never in the range of client handles. A
+/// partition forgets a handle after two days, even if it still has the handle's records.
 fn new_producer() -> io::Result<Sequence> {
     let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
     Ok(Sequence {

@@ -26,8 +26,9 @@ use crate::{
     client::AdminClient,
 };
 
-/// Time between two updates of the progress on a terminal, and between two lines of it in a log.
+/// Time between two progress updates on a terminal.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two progress lines when standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether `path` stands for standard input or output.
@@ -35,7 +36,7 @@ pub(super) fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// Whether `path` has one backup, rather than being a directory of them.
+/// Whether `path` is a stream with a single backup, and not a directory of backups.
 pub(super) fn is_stream(path: &Path) -> bool {
     is_standard(path) || path.exists() && !path.is_dir()
 }
@@ -54,7 +55,7 @@ pub(super) fn open(path: &Path, selection: &Selection) -> Result<Archive, Archiv
     Archive::read(Box::new(file), path, selection)
 }
 
-/// Connections to the cluster: one for its topics, and one for their records.
+/// Connections to the cluster: an admin client for the topics, and a client for their records.
 pub(super) struct Session {
     pub(super) admin: AdminClient,
     pub(super) client: Client,
@@ -136,12 +137,12 @@ pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) ->
     (result, progress)
 }
 
-/// Prints a line that is no part of the result.
+/// Prints a line to standard error, apart from the command's result.
 pub(super) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(text));
 }
 
-/// Prints all of `errors` but the last, and fails with that.
+/// Prints all `errors` but the last, and returns the last error with `advice`. Succeeds if there are no errors.
 pub(super) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Result<(), Failure> {
     let Some(last) = errors.pop() else {
         return Ok(());

@@ -14,7 +14,7 @@ use crate::cli::{
 
 #[derive(Serialize)]
 struct ListedBackup {
-    /// `None` for a stream.
+    /// Number of the backup in its directory, or `None` for a stream.
     number: Option<u64>,
     is_other_history: bool,
     topics: Vec<TopicRow>,

@@ -72,7 +72,7 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     if args.backup.is_none() {
         name_earlier_records(&archive)?;
     }
-    // A refusal should not wait for the verification of a large backup.
+    // Plan before verifying, so that a refusal does not have to wait for the verification of a large backup.
     let targets = Session::run(&args.connection, async |session| {
         let targets = plan(session, &archive, args).await?;
         if args.plan {
@@ -109,7 +109,8 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A backup from after an accident lacks the very records that are wanted.
+/// Warns if an earlier backup has records that the chosen backup lacks, as happens when the chosen backup was taken
+/// after an accident. Fails if the chosen backup has no records of that topic at all.
 fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
     let earlier = archive.earlier_records();
     for topic in archive.topics() {

@@ -1,7 +1,7 @@
-//! [`Target`]: the topic that a saved one is restored into.
+//! [`Target`]: the topic into which a saved topic is restored.
 //!
-//! A topic is closed to clients while it has [`RESTORING_SETTING`]. The value names the backup, so that only the same
-//! restore continues it: `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
+//! A topic is closed to clients while it has [`RESTORING_SETTING`]. The setting's value identifies the backup, so that
+//! only the same restore can continue the topic: `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -20,7 +20,8 @@ use crate::{
 /// Level of the feature `rivven` that a restore needs.
 const LEVEL: u32 = 8;
 
-/// Setting that refers to damaged files of the saved cluster. The backup has placeholders for their records.
+/// Setting that a restore removes, because it refers to damaged files of the saved cluster. The backup has placeholders
+/// for the lost records.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Debug, Args)]
@@ -65,7 +66,7 @@ pub(super) struct Planner<'a> {
     args: &'a TargetArgs,
     until_ms: Option<u64>,
     existing: BTreeMap<String, TopicInfo>,
-    /// Whether this is the saved cluster, or was restored from it. Equal ids then mean the same topic.
+    /// Whether this cluster is the saved cluster, or was restored from it. If so, equal topic ids mean the same topic.
     is_same_history: bool,
 }
 
@@ -239,7 +240,8 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
     Failure::runtime("topic-exists", message)
 }
 
-/// Number of partitions with saved epochs in the unfinished restore `value`, if that is of the same `backup`.
+/// Parses the setting `value` of an unfinished restore, and returns its number of partitions with saved epochs. Fails
+/// if that restore used another `backup`.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
@@ -285,7 +287,8 @@ fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     later.last().map_or(0, |(partition, _)| partition.partition + 1)
 }
 
-/// Running replica of a partition, provided that none has a record. The first one is the preferred leader.
+/// Chooses a running replica of an empty partition: its leader, or else the first replica that answers, because the
+/// first replica is the preferred leader. Fails if any replica has records.
 async fn empty_replica(session: &mut Session, partition: &PartitionBody) -> Result<NodeId, Failure> {
     let topic = &partition.topic;
     let number = partition.partition;
