@@ -63,10 +63,12 @@ pub(super) enum Presence {
 }
 
 impl Presence {
-    /// The controller counts as away once no follower answers, and as back once more than half of the voters do.
+    /// The controller counts as away once no follower answers, and as back once most followers do. A single voter has no
+    /// follower, and is never away.
     pub(super) const fn of_controller(was_away: bool, answering_followers: usize, voters: usize) -> Self {
-        let too_few = if was_away { voters / 2 } else { 0 };
-        if answering_followers <= too_few {
+        let followers = voters.saturating_sub(1);
+        let too_few = if was_away { followers / 2 } else { 0 };
+        if followers > 0 && answering_followers <= too_few {
             Self::Away { is_own_fault: true }
         } else {
             Self::Present

@@ -106,6 +106,24 @@ fn short_outages_add_up_and_rare_or_tiny_ones_do_not() {
 }
 
 #[test]
+fn the_controller_is_back_once_its_followers_answer_however_few_they_are() {
+    for count in 1..=5 {
+        let voters: BTreeSet<NodeId> = (1..=count).collect();
+        let begun = Instant::now();
+        let mut ranking = Ranking::new(1, begun);
+        let mut ranks = BTreeMap::new();
+        // No follower answers in the first second.
+        for ms in (100..=5_000).step_by(100) {
+            let node = |id| if id == 1 { Well } else { Flaps(1_000, 60_000) };
+            let seen = voters.iter().map(|id| (*id, node(*id).seen(ms))).collect();
+            let now = begun + Duration::from_millis(ms);
+            ranks = ranking.observe(now, Limits::new(1_250, 1_250), &voters, &seen);
+        }
+        assert!(ranks[&1].sets_pace, "{count} voters");
+    }
+}
+
+#[test]
 fn outages_of_all_followers_at_once_count_against_the_controller() {
     let flaps = Flaps(500, 1_400);
     assert_eq!(
