@@ -256,4 +256,33 @@ mod tests {
             blocks = thread::scope(|scope| scope.spawn(|| churn(seed, blocks)).join().unwrap());
         }
     }
+
+    #[test]
+    fn the_end_of_a_thread_frees_its_blocks() {
+        static KEY: OnceLock<c_uint> = OnceLock::new();
+        static BYTES_AT_END: OnceLock<usize> = OnceLock::new();
+        // Destructors run in any order. This one registers itself again, so that its second call follows all others.
+        extern "C" fn observe(value: *mut c_void) {
+            if value.addr() == 1 {
+                // SAFETY: The key exists, and its value is never read through.
+                unsafe { pthread_setspecific(*KEY.get().unwrap(), ptr::without_provenance(2)) };
+            } else {
+                BYTES_AT_END.get_or_init(|| CACHE.with(|cache| cache.bytes.get()));
+            }
+        }
+        let mut key = 0;
+        // SAFETY: The pointer is valid for the call.
+        assert_eq!(unsafe { pthread_key_create(&raw mut key, observe) }, 0);
+        KEY.set(key).unwrap();
+
+        let keep_a_block = move || {
+            // SAFETY: As in `observe`.
+            unsafe { pthread_setspecific(key, ptr::without_provenance(1)) };
+            drop(std::hint::black_box(vec![1_u8; 1_000]));
+            CACHE.with(|cache| cache.bytes.get())
+        };
+        let kept = thread::scope(|scope| scope.spawn(keep_a_block).join().unwrap());
+        assert!(kept >= 1_000);
+        assert_eq!(BYTES_AT_END.get(), Some(&0));
+    }
 }

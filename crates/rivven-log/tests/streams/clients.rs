@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rivven_cluster::{
-    Client, ClientConfig, Outcome, TopicId, TopicSpec,
+    Client, ClientConfig, Outcome, Position, TopicId, TopicSpec,
     identity::{self, KeyGrant, KeyGrants, Label, Roles, SanTemplate},
     transport::{CallCtx, methods},
 };
-use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Sequence};
+use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Reader, Sequence};
 use tokio::time::{sleep, timeout};
 
 use crate::rig::{Rig, TIMEOUT, append, check, record, until};
@@ -245,4 +245,58 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
     let again = rig.create(&[]).await;
     assert_eq!(code(log.append("x").await), "unknown-topic");
     check(&again, 0..0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grants_hold_in_calls_for_many_partitions_and_for_deletions() {
+    let rig = Rig::plain(1).await;
+    for topic in ["own", "other"] {
+        let spec = TopicSpec::new(32).replication_factor(1);
+        rig.any().partitions().create_topic(topic, spec).await.unwrap();
+    }
+    let unrestricted = LogClient::from(rig.any()).with_timeout(TIMEOUT);
+    let hidden = unrestricted.partitions("other").await.unwrap();
+    for log in &hidden {
+        log.append("secret").await.unwrap();
+    }
+    let grants = KeyGrants::new(vec![KeyGrant {
+        prefix: "rivven/topics/own/".into(),
+        may_write: true,
+    }]);
+    let certs = rig.dir.path().join("certs");
+    let guest = Label::new("guest").unwrap();
+    identity::issue_client(&certs, guest, &SanTemplate::default(), grants.unwrap()).unwrap();
+    let mut config = ClientConfig::dev(rig.dir.path()).unwrap();
+    config.tls_dir = certs.join("client-guest");
+    let guest = LogClient::from(&Client::connect(config).await.unwrap()).with_timeout(TIMEOUT);
+    let own = guest.partitions("own").await.unwrap();
+    let other = guest.partitions("other").await.unwrap();
+
+    // So many appends share calls, in which the two topics alternate.
+    let pairs = own.iter().zip(&other);
+    let appends = pairs.map(|(own, other)| async { tokio::join!(own.append("x"), other.append("x")) });
+    for (granted, refused) in join_all(appends).await {
+        assert_eq!(granted.unwrap(), 0);
+        assert_eq!(code(refused), "topic-not-granted");
+    }
+
+    let mut reader = Reader::default();
+    for log in own.iter().chain(&other) {
+        reader.insert(log, Position::EMPTY);
+    }
+    for _ in 0..own.len() + other.len() {
+        let ((topic, _), fetched) = timeout(TIMEOUT, reader.next()).await.unwrap();
+        if topic == own[0].topic_id() {
+            assert_eq!(fetched.unwrap().records[0].value, "x");
+        } else {
+            assert_eq!(code(fetched), "topic-not-granted");
+        }
+    }
+
+    // The right to append does not include the right to delete.
+    assert_eq!(code(own[0].delete_before(1).await), "topic-not-granted");
+    assert_eq!(own[0].offsets().await.unwrap(), 0..1);
+    for log in &hidden {
+        assert_eq!(log.offsets().await.unwrap(), 0..1);
+    }
 }

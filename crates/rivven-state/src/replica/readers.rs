@@ -76,3 +76,26 @@ fn drain(shared: &Mutex<Line>) {
     }
     line.threads -= 1;
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Handle;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_query_is_refused_while_the_limit_waits_and_taken_again_afterwards() {
+        let tasks = TaskGroup::new(Handle::current());
+        let readers = Readers::default();
+        // As if every thread were busy with a slow query.
+        lock(&readers.0).threads = THREADS;
+        let waiting: Option<Vec<_>> = (0..MAX_WAITING).map(|_| readers.run(&tasks, || ())).collect();
+        assert!(readers.run(&tasks, || ()).is_none());
+
+        readers.hurry(&tasks);
+        for answer in waiting.unwrap() {
+            answer.await.unwrap();
+        }
+        assert!(readers.run(&tasks, || ()).is_some());
+    }
+}

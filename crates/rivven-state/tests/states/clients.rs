@@ -5,8 +5,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::future::select_all;
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig};
+use futures_util::{StreamExt as _, future::select_all, stream::FuturesUnordered};
+use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Outcome};
 use rivven_state::{Context, JsonHandle, Replicated, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -222,4 +222,31 @@ async fn equal_timers_fire_without_pauses_and_one_that_cannot_fire_is_reported()
     };
     timeout(LIMIT, report).await.unwrap();
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handle_refuses_commands_beyond_its_memory_and_takes_them_again_later() {
+    let rig = Rig::start().await;
+    rig.of_node.propose(note(1)).await.unwrap();
+    let mut proposals: FuturesUnordered<_> = (0..200).map(|_| rig.of_node.propose(note(1_000_000))).collect();
+    let refusal = loop {
+        if let Err(error) = proposals.next().await.unwrap() {
+            break error;
+        }
+    };
+    assert_eq!(
+        (refusal.code(), refusal.outcome()),
+        ("overloaded", Outcome::NotDone)
+    );
+    assert!(refusal.to_string().contains("64 MiB"), "{refusal}");
+
+    // The handle discards the commands whose callers have left.
+    drop(proposals);
+    let is_taken = async {
+        while rig.of_node.propose(note(0)).await.is_err() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, is_taken).await.unwrap();
+    rig.node.shutdown().await;
 }

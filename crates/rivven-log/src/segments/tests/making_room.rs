@@ -181,3 +181,18 @@ fn a_lower_limit_of_memory_empties_the_journal_of_a_running_store() {
     assert_eq!(journal_files(&disk), 0);
     assert_eq!(content(&*log).unwrap().1, [sized(0, 1_000)]);
 }
+
+#[test]
+fn appends_go_to_the_segments_while_the_memory_of_the_journal_is_full() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    store.limit_memory(5_000);
+    let mut log = store.open(REPLICA).unwrap();
+    for offset in 0..50 {
+        log.append_shared(&[sized(offset, 1_000)]).unwrap();
+        log.sync().unwrap();
+        let in_memory = store.journal.batches(REPLICA).len();
+        assert!(in_memory <= 5, "{in_memory} batches");
+    }
+    assert_eq!(content(&*log).unwrap().1.len(), 50);
+}
