@@ -204,8 +204,8 @@ pub enum IdentityError {
         /// Node id in the new certificate.
         found: NodeId,
     },
-    /// A file to be written exists. Nothing was written; choose an empty directory.
-    #[error("{} exists already and is never overwritten; choose an empty directory", path.display())]
+    /// A file to be written exists. Nothing was written.
+    #[error("{} exists already and is never overwritten; go on with it if it is of your cluster, or else choose an empty directory", path.display())]
     Exists {
         /// Path of the file.
         path: PathBuf,
