@@ -9,6 +9,8 @@
 
 mod group;
 mod member;
+#[cfg(test)]
+mod rewind;
 mod timers;
 mod usage;
 
@@ -51,6 +53,7 @@ const MAX_WRITE_BYTES: usize = 1 << 20;
 /// The driver may use the result of [`Self::handle_request`] only after it has confirmed that no later coordinator has
 /// begun.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(crate) struct Coordinator {
     groups: BTreeMap<String, Group>,
     /// Groups that may have something to write, in the order in which they are served. Each has [`Group::is_queued`]

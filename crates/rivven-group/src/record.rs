@@ -37,6 +37,7 @@ const EPOCHS: u64 = i32::MAX as u64;
 ///
 /// A fencing token is the stamp of a grant. An epoch is the short form of a stamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Record {
     /// Process that has the name. `None` while its share waits for a successor.
     pub(crate) id: Option<String>,

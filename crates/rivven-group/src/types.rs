@@ -64,6 +64,7 @@ pub(crate) type Grants = BTreeMap<PartitionId, u64>;
 
 /// Partitions that a member asks for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) enum Sources {
     Shards(u32),
     /// Topic names, sorted and separated by commas. The assignor compares the subscriptions of all members, and strings
@@ -113,6 +114,7 @@ pub(crate) fn check_topics<'a>(names: impl Iterator<Item = &'a str>) -> Result<(
 
 /// Partitions that a member wants a share of, and its timeouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct Subscription {
     pub(crate) sources: Sources,
     pub(crate) session: Option<Duration>,
@@ -202,6 +204,7 @@ pub(crate) fn check_group_name(name: &str) -> Result<(), GroupError> {
 
 /// Identity of a member that a protocol front speaks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub struct MemberId {
     pub(crate) name: String,
     pub(crate) id: String,
@@ -240,6 +243,7 @@ impl MemberId {
 /// Partitions that a member may work on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(test, derive(Hash))]
 pub struct Assignment {
     /// Version of the assignment, from 1 to `i32::MAX`. It wraps around, so compare it for equality only.
     pub epoch: u32,

@@ -51,6 +51,7 @@ fn not_granted(request: &Request, sender: &Principal) -> Result<Reply, Rejection
 pub(crate) const NO_COORDINATOR: &str = "no-coordinator";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Request {
     pub(crate) group: String,
     pub(crate) member: MemberId,
@@ -71,6 +72,7 @@ pub(crate) struct Request {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) enum Step {
     /// Begins a session. The member owns nothing.
     Join {
@@ -131,6 +133,7 @@ impl Reply {
 /// Answer of the coordinator. Only `Unchanged` and `Assigned` extend the session, counted from the time at which the
 /// request was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) enum Answer {
     Unchanged,
     Assigned(Assignment),

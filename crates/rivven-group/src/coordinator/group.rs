@@ -21,6 +21,7 @@ use crate::{
 type Changes = BTreeMap<String, Vec<PartitionId>>;
 
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Group {
     pub(super) members: BTreeMap<String, Member>,
     pub(super) usage: Usage,

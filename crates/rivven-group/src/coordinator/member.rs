@@ -13,6 +13,7 @@ use crate::{
 };
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Member {
     pub(super) record: Record,
     /// Partitions that the member should own, sorted.
@@ -174,7 +175,11 @@ impl Member {
                 && record.token(partition).is_none()
                 && is_free(owned)
             {
-                record.assigned.insert(*partition, stamp);
+                let token = match is_planted("group-token-of-last-stamp") {
+                    true => record.stamp,
+                    false => stamp,
+                };
+                record.assigned.insert(*partition, token);
                 is_changed = true;
             }
         }

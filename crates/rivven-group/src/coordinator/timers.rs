@@ -16,6 +16,7 @@ const LEAST_PART: u32 = 4;
 
 /// Timers of all members, stopped at the end of a coordinator.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(crate) struct Timers {
     /// Fencing token of the coordinator that ended.
     token: u64,
@@ -23,6 +24,7 @@ pub(crate) struct Timers {
 }
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 struct TimeLeft {
     group: String,
     name: String,

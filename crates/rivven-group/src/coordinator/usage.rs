@@ -6,6 +6,7 @@ use crate::record::{Record, quota_bytes};
 
 /// Bytes by client.
 #[derive(Debug, Default)]
+#[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Usage(BTreeMap<String, u64>);
 
 /// Quota bytes that are still available to a client's members.

@@ -3,6 +3,7 @@
 //! A failure names its seed; `check(seed)` repeats it.
 
 mod coordinators;
+mod exhaustive;
 mod workers;
 
 use std::{collections::BTreeMap, time::Duration};

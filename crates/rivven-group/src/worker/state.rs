@@ -1,5 +1,8 @@
 //! [`WorkerState`]: the session and the partitions of a worker. Pure.
 
+#[cfg(test)]
+mod rewind;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -31,6 +34,7 @@ const OFFER_PAUSE: Duration = Duration::from_secs(1);
 
 /// State of a worker. The driver keeps at most one request in flight, and discards answers to earlier requests.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
 pub(crate) struct WorkerState {
     group: String,
     member: MemberId,
@@ -64,6 +68,7 @@ pub(crate) struct WorkerState {
 }
 
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone, Hash))]
 enum Phase {
     Joining {
         replaces: Option<String>,

@@ -1,0 +1,26 @@
+//! Relative time for the exhaustive check, in which `now` is constant and the deadlines move.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Coordinator;
+
+impl Coordinator {
+    /// Moves all deadlines back, as if `elapsed` had passed.
+    ///
+    /// Deadlines that are over or unused become `now`, so that states which behave alike are equal.
+    pub(crate) fn rewind(&mut self, now: Instant, elapsed: Duration) {
+        let rewound = |deadline: Instant| (deadline - elapsed).max(now);
+        self.next_expiry = self.next_expiry.map(rewound);
+        for group in self.groups.values_mut() {
+            for member in group.members.values_mut() {
+                member.expires = rewound(member.expires);
+                member.revoke_by = match member.record.revoking.is_empty() {
+                    true => now,
+                    false => rewound(member.revoke_by),
+                };
+            }
+        }
+    }
+}
