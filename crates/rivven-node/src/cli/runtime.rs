@@ -1,6 +1,8 @@
 //! Runtime of a command.
 
-use std::time::Duration;
+use std::{io, time::Duration};
+
+use futures_util::future::LocalBoxFuture;
 
 use super::failure::Failure;
 
@@ -13,12 +15,19 @@ const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// Runs `task` on a runtime of its own, and cancels the tasks that remain.
 pub(crate) fn block_on<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut result = None;
+    run(Box::pin(async { result = Some(task.await) }))?;
+    result.unwrap_or_else(|| unreachable!("the task has ended"))
+}
+
+/// Takes the futures of all commands as one type, so that the program has one copy of the runtime's code.
+fn run(task: LocalBoxFuture<'_, ()>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("rivven-node")
         .thread_keep_alive(THREAD_KEEP_ALIVE)
         .build()?;
-    let result = runtime.block_on(task);
+    runtime.block_on(task);
     runtime.shutdown_timeout(GRACE);
-    result
+    Ok(())
 }
