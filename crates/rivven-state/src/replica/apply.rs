@@ -215,13 +215,11 @@ impl Applier {
                 self.update_record()?;
                 self.store_types().await;
             }
-            if let Outvoted {
-                data_number,
-                majority,
-            } = &*outvoted.borrow_and_update()
-                && *data_number == self.data_number
             {
-                return Err(Interruption::Outvoted(majority.clone()));
+                let verdict = outvoted.borrow_and_update();
+                if verdict.data_number == self.data_number {
+                    return Err(Interruption::Outvoted(verdict.majority.clone()));
+                }
             }
             let next = queue.next(self.record.generation, index, self.run_length(index));
             let is_searching = index < self.careful_until || self.failed.is_some();
