@@ -9,6 +9,7 @@ mod cluster_test;
 mod cross;
 mod dist;
 mod drills;
+mod files;
 mod fuzz;
 mod http_api;
 mod install;
@@ -108,7 +109,7 @@ enum Command {
 #[derive(Debug, Subcommand)]
 enum Bench {
     /// Calls, bulk transfer and handshakes between two processes on loopback, against raw TCP and quinn.
-    Rpc(bench::Args),
+    Rpc(bench::RpcArgs),
     /// Three Raft nodes under external load, against three processes that only sync and send.
     Raft(bench::RaftArgs),
     /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.

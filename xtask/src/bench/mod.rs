@@ -14,6 +14,7 @@ mod raft;
 mod report;
 mod ring;
 mod rpc;
+mod runtime;
 mod scale;
 mod state;
 mod store;
@@ -32,37 +33,15 @@ pub(crate) use log::{Args as LogArgs, NodeArgs as LogNodeArgs};
 pub(crate) use peer::PeerArgs;
 pub(crate) use raft::{Args as RaftArgs, FloorArgs, NodeArgs};
 pub(crate) use report::CommonArgs;
+pub(crate) use rpc::Args as RpcArgs;
 pub(crate) use scale::Args as ScaleArgs;
 pub(crate) use state::Args as StateArgs;
 pub(crate) use store::Args as StoreArgs;
-pub(crate) use swim::Args as SwimArgs;
-
-/// Duration of the measurements, and output.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    common: CommonArgs,
-    /// Run only this part.
-    #[arg(long, value_name = "PART")]
-    only: Option<Part>,
-}
-
-/// Part of the measurements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Part {
-    Memory,
-    Calls,
-    Bulk,
-    Control,
-    Streams,
-    Handshakes,
-    Datagrams,
-    Restarts,
-}
+pub(crate) use swim::args::Args as SwimArgs;
 
 /// Runs `cargo xtask bench rpc`.
-pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
-    optimized(root, || runtime()?.block_on(rpc::main(args)))
+pub(crate) fn main(root: &Path, args: &RpcArgs) -> Result<bool> {
+    optimized(root, || runtime::with_one_worker()?.block_on(rpc::main(args)))
 }
 
 /// Runs `cargo xtask bench store`.
@@ -87,12 +66,12 @@ pub(crate) fn plan(root: &Path, args: &CommonArgs) -> Result<bool> {
 
 /// Runs `cargo xtask bench group`.
 pub(crate) fn group(root: &Path, args: &CommonArgs) -> Result<bool> {
-    optimized(root, || runtime()?.block_on(group::main(args)))
+    optimized(root, || runtime::with_one_worker()?.block_on(group::main(args)))
 }
 
 /// Runs `cargo xtask bench raft`.
 pub(crate) fn raft(root: &Path, args: &RaftArgs) -> Result<bool> {
-    optimized(root, || runtime()?.block_on(raft::main(args)))
+    optimized(root, || runtime::with_one_worker()?.block_on(raft::main(args)))
 }
 
 /// Runs `cargo xtask bench scale`.
@@ -102,7 +81,9 @@ pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
 
 /// Runs `cargo xtask bench state`.
 pub(crate) fn state(root: &Path, args: &StateArgs) -> Result<bool> {
-    optimized(root, || runtime()?.block_on(state::main(root, args)))
+    optimized(root, || {
+        runtime::with_one_worker()?.block_on(state::main(root, args))
+    })
 }
 
 /// Runs `cargo xtask bench log`.
@@ -112,7 +93,9 @@ pub(crate) fn log(root: &Path, args: &LogArgs) -> Result<bool> {
 
 /// Runs `cargo xtask bench backup`. It only starts other programs, so it needs no optimised build of this one.
 pub(crate) fn backup(root: &Path, args: &backup::Args) -> Result<bool> {
-    runtime()?.block_on(backup::main(root, args)).map(|()| true)
+    runtime::with_one_worker()?
+        .block_on(backup::main(root, args))
+        .map(|()| true)
 }
 
 /// Runs a node of the benchmark of `rivven-log`.
@@ -149,15 +132,6 @@ fn optimized(root: &Path, measure: impl FnOnce() -> Result<()>) -> Result<bool> 
 
 /// Runs the answering process of a benchmark.
 pub(crate) fn peer(args: &PeerArgs) -> Result<bool> {
-    runtime()?.block_on(peer::main(args))?;
+    runtime::with_one_worker()?.block_on(peer::main(args))?;
     Ok(true)
-}
-
-/// Runtime with one worker, because a machine with two cores also runs the other process.
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .context("cannot start a runtime")
 }

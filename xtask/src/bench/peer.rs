@@ -6,10 +6,15 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use rivven_transport::{QuicKeys, QuicTransport, TaskGroup, identity::NodeIdentity};
+use bytes::Bytes;
+use rivven_transport::{QuicKeys, QuicTransport, Router, TaskGroup, identity::NodeIdentity};
 use tokio::{io::AsyncReadExt as _, net::TcpListener};
 
-use super::{process::Process, stream_per_request, tcp, wire};
+use super::{
+    process::Process,
+    stream_per_request, tcp, transfer,
+    wire::{self, Blob, Call, Chunk, Ping, RESPONSE, Usage, Used},
+};
 
 /// Identity and addresses of the answering process.
 #[derive(Clone, Debug, clap::Args)]
@@ -36,7 +41,7 @@ pub(super) async fn main(args: &PeerArgs) -> Result<()> {
     let transport = QuicTransport::builder(identity, local)
         .bind(SocketAddr::from((Ipv4Addr::LOCALHOST, args.port)))
         .keys(QuicKeys::load_or_create(&args.keys)?)
-        .router(wire::router())
+        .router(router())
         .start()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let raw = listener.local_addr()?;
@@ -47,6 +52,18 @@ pub(super) async fn main(args: &PeerArgs) -> Result<()> {
     let mut end = Vec::new();
     tokio::io::stdin().read_to_end(&mut end).await?;
     Ok(())
+}
+
+/// Methods of the answering process.
+fn router() -> Router {
+    let router = Router::new();
+    let answer = |_, _| async { Ok(Blob(Bytes::from_static(&[0; RESPONSE]))) };
+    router.register::<Call, _, _>(answer);
+    router.register::<Ping, _, _>(answer);
+    router.register::<Chunk, _, _>(answer);
+    transfer::register(&router);
+    router.register::<Usage, _, _>(|_, ()| async { Ok(Used::now()) });
+    router
 }
 
 /// Running answering process, killed on drop.

@@ -5,10 +5,8 @@ mod keys;
 
 use anyhow::Result;
 
+use self::cases::VIRTUAL_NODES;
 use super::report::{CommonArgs, Report};
-
-/// Number of virtual nodes per node, in every ring.
-const VIRTUAL_NODES: u32 = 128;
 
 /// Numbers of nodes of the measured rings.
 const NODES: [usize; 3] = [10, 100, 1_000];

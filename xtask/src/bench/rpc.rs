@@ -12,16 +12,38 @@ use rivven_transport::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Args, Part,
     load::{self, LoadResults},
     peer::Peer,
-    report::Report,
+    report::{CommonArgs, Report},
     stream_per_request, tcp, transfer, usage,
     wire::{self, Blob, Call, Chunk, PEER, Ping, Used},
 };
 
 /// Number of idle connections whose memory is measured.
 const IDLE_CONNECTIONS: u64 = 64;
+
+/// Duration of the measurements, and output.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Run only this part.
+    #[arg(long, value_name = "PART")]
+    only: Option<Part>,
+}
+
+/// Part of the measurements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    Memory,
+    Calls,
+    Bulk,
+    Control,
+    Streams,
+    Handshakes,
+    Datagrams,
+    Restarts,
+}
 
 /// Durations and repetitions of the measurements.
 struct Effort {

@@ -1,52 +1,18 @@
 //! `cargo xtask bench swim`: failure detection and gossip in a simulated network, compared with foca in the same
 //! network.
 
+pub(super) mod args;
 mod crashes;
 mod disturbances;
 mod foca_member;
+mod implementations;
 mod protocol;
 mod steady;
 
 use anyhow::Result;
-use rivven_swim::sim::SimMember;
 
-use self::foca_member::FocaMember;
-use super::{
-    report::{CommonArgs, Report},
-    usage,
-};
-
-/// Selection of the measurements, and output.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    common: CommonArgs,
-    /// Run only this part.
-    #[arg(long, value_name = "PART")]
-    only: Option<Part>,
-    /// Seed of all simulations.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-}
-
-/// Part of the measurements.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Part {
-    /// Crash of a member: times until it is suspected, declared dead, and known to be dead by all.
-    Crashes,
-    /// Normal operation with packet loss: load, false suspicions, evictions, CPU time.
-    Steady,
-    /// Join of a single member, and simultaneous start of a large cluster.
-    Join,
-    /// End of a network partition of two minutes.
-    Merge,
-    /// Members whose network is blocked repeatedly, as in Lifeguard's evaluation.
-    Blocked,
-    /// Members that lose most packets, or receive nothing in every second period of 20 s, as in Rapid's evaluation.
-    Lossy,
-    /// Cluster of ten thousand members.
-    Scale,
-}
+use self::args::{Args, Part};
+use super::{report::Report, usage};
 
 /// Runs the selected measurements.
 pub(super) fn main(args: &Args) -> Result<()> {
@@ -85,9 +51,3 @@ pub(super) fn main(args: &Args) -> Result<()> {
     }
     report.write(&args.common)
 }
-
-/// Implementation under test.
-type Ours = SimMember;
-
-/// Reference implementation.
-type Theirs = FocaMember;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use rivven_transport::{
-    BootEpoch, Class, InstanceId, LocalIdentity, Method, Router, Transport, identity::NodeIdentity,
+    BootEpoch, Class, InstanceId, LocalIdentity, Method, Transport, identity::NodeIdentity,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -86,18 +86,6 @@ method!(
     /// Resources that the answering process has used so far.
     Usage, 0x8003, "bench-usage", Control, 16, () => Used
 );
-
-/// Methods of the answering process.
-pub(super) fn router() -> Router {
-    let router = Router::new();
-    let answer = |_, _| async { Ok(Blob(Bytes::from_static(&[0; RESPONSE]))) };
-    router.register::<Call, _, _>(answer);
-    router.register::<Ping, _, _>(answer);
-    router.register::<Chunk, _, _>(answer);
-    super::transfer::register(&router);
-    router.register::<Usage, _, _>(|_, ()| async { Ok(Used::now()) });
-    router
-}
 
 /// Identity of a node of the benchmark.
 pub(super) fn local(identity: &NodeIdentity, boot_epoch: u64) -> LocalIdentity {

@@ -16,7 +16,6 @@ use rivven_node::{
 };
 
 use super::{
-    Args,
     facts::Facts,
     hosts::{Host, Network},
 };
@@ -34,6 +33,14 @@ pub(super) const PARTITIONS: u32 = 12;
 /// Waits until the cluster has acknowledged [`WRITES_AFTER`] further writes.
 pub(super) async fn writes_go_on(load: &Load) -> anyhow::Result<()> {
     load.wait_acknowledged(WRITES_AFTER, STEP_LIMIT).await
+}
+
+/// Options of the command line that scenarios read. Each becomes the field of [`Context`] with the same name.
+pub(super) struct Options {
+    pub(super) rounds: u32,
+    pub(super) duration: Option<Duration>,
+    pub(super) mistakes: Vec<String>,
+    pub(super) keeps_files: bool,
 }
 
 /// State of a running scenario.
@@ -61,7 +68,7 @@ impl<'a> Context<'a> {
     pub(super) fn new(
         (harness, network): (Harness, Option<Network>),
         (root, binary): (&'a Path, &Path),
-        args: &Args,
+        options: Options,
         seed: u64,
         facts: &'a mut Facts,
     ) -> Self {
@@ -70,11 +77,11 @@ impl<'a> Context<'a> {
             network,
             binary: binary.to_owned(),
             root,
-            rounds: args.rounds,
+            rounds: options.rounds,
             facts,
-            duration: args.duration.map(Duration::from_secs),
-            mistakes: args.mistakes.clone(),
-            keeps_files: args.keep,
+            duration: options.duration,
+            mistakes: options.mistakes,
+            keeps_files: options.keeps_files,
             seed,
             random: SplitMix64(seed),
         }

@@ -17,6 +17,7 @@ mod kill_leader;
 mod members;
 mod monitoring;
 mod nemesis;
+mod output;
 mod pods;
 mod restart;
 mod scenario;
@@ -28,6 +29,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     io::Write as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -39,9 +41,10 @@ use tokio::{
 };
 
 use self::{
-    context::Context,
+    context::{Context, Options},
     facts::Facts,
     hosts::{Capability, Network},
+    output::say,
     scenario::Scenario,
 };
 use crate::program;
@@ -90,6 +93,17 @@ pub(crate) struct Args {
     /// Keep the directories with logs and data.
     #[arg(long)]
     keep: bool,
+}
+
+impl Args {
+    fn scenario_options(&self) -> Options {
+        Options {
+            rounds: self.rounds,
+            duration: self.duration.map(Duration::from_secs),
+            mistakes: self.mistakes.clone(),
+            keeps_files: self.keep,
+        }
+    }
 }
 
 /// Runs the scenarios of `args`. Returns `false` if one failed.
@@ -217,7 +231,8 @@ async fn run(
     let (failure, logs) = match prepared {
         Err(error) => (Some(error), String::new()),
         Ok((harness, network)) => {
-            let mut context = Context::new((harness, network), (root, binary), args, seed, &mut facts);
+            let options = args.scenario_options();
+            let mut context = Context::new((harness, network), (root, binary), options, seed, &mut facts);
             let failure = scenario.run(&mut context).await.err();
             let logs = failure.as_ref().map(|_| context.harness.log_tails());
             let kept = if args.keep { context.keep() } else { Ok(()) };
@@ -278,9 +293,4 @@ impl Report {
             "facts": self.facts.to_json(),
         })
     }
-}
-
-/// Writes a line to standard output, and ignores errors.
-fn say(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stdout(), "{text}");
 }

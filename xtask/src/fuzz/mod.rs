@@ -17,7 +17,7 @@ use anyhow::Result;
 use tokio::time::Instant;
 
 use mutate::Mutator;
-use targets::{Target, TargetName};
+use targets::{TargetName, interface::Target};
 
 /// Target and duration of the fuzzing.
 #[derive(Clone, Debug, clap::Args)]

@@ -6,24 +6,16 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use rivven_cluster::ClusterConfig;
 use rivven_swim::{Identity, Settings, StreamEvent, Swim, SwimConfig, Time, Transmit};
-use rivven_transport::{
-    BootEpoch, CallCtx, Caller, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, PeerIdentity, Router,
-};
+use rivven_transport::{BootEpoch, CallCtx, Caller, InstanceId, MemoryNetwork, PeerIdentity, Router};
 use tokio::runtime::Runtime;
 
+use self::{identity::local, interface::Target};
 use super::recording::raft_bodies;
 
 mod gossip;
+mod identity;
+pub(super) mod interface;
 mod wire;
-
-/// Code that reads untrusted bytes.
-pub(super) trait Target {
-    /// Valid inputs, which are mutated.
-    fn corpus(&self) -> Vec<Vec<u8>>;
-
-    /// Reads one input. Returns `false` if a property is violated; a panic is always a failure.
-    fn feed(&mut self, input: &[u8]) -> bool;
-}
 
 /// Name of a target on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -81,17 +73,6 @@ impl TargetName {
             Self::Ring => Box::new(gossip::Ring::new()),
             Self::Transfer => Box::new(wire::Transfer),
         })
-    }
-}
-
-const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
-
-fn local(node: u64) -> LocalIdentity {
-    LocalIdentity {
-        cluster: CLUSTER,
-        node,
-        instance: InstanceId::from_bytes([2; 16]),
-        boot_epoch: BootEpoch(5),
     }
 }
 

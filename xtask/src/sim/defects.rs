@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{NOT_OVER, Sweep};
+use super::sweep::{NOT_OVER, Sweep};
 use crate::program;
 
 /// Defects, and the scenario that finds them soonest. The code calls `rivven_types::internal::is_planted` with their names.

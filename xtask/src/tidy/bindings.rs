@@ -3,8 +3,8 @@
 //! Two forms need the tuple, and are accepted: a match (`if let`, `while let`, `let … else`), and a swap, in which
 //! every value reads a name that another part of the pattern binds.
 
-use super::{Files, Finding};
-use crate::released_api;
+use super::finding::Finding;
+use crate::{files::Files, released_api};
 
 /// Checks every Rust file that is not generated, and the snippets of the manual.
 pub(super) fn check(files: &Files) -> Vec<Finding> {

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, path::Path};
 use anyhow::{Context as _, Result};
 
 use super::{
-    Files, Finding,
+    finding::Finding,
     modules::{self, Source, scan::scan},
 };
+use crate::files::Files;
 
 /// Page with a row for each ceiling.
 const DOCUMENT: &str = "docs/architecture.md";

@@ -2,7 +2,7 @@
 
 use cargo_metadata::Package;
 
-use super::Finding;
+use super::finding::Finding;
 
 /// Crate that may select providers, and only under its own features.
 const OWNER: &str = "rivven-crypto";

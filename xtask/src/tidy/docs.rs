@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Files, Finding, sources::skipped_fences};
+use super::{finding::Finding, sources::skipped_fences};
+use crate::files::Files;
 
 /// Checks every Markdown file.
 pub(super) fn check(root: &Path, files: &Files) -> Vec<Finding> {

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
-use super::{Finding, crypto};
+use super::{crypto, finding::Finding};
 
 const DOCUMENT: &str = "docs/architecture.md";
 /// Packages that may depend on every crate.

@@ -4,7 +4,8 @@ use std::{collections::BTreeSet, path::Path};
 
 use anyhow::{Context as _, Result};
 
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 const DOCUMENT: &str = "docs/operating/limits.md";
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 /// Start of a test module. Methods of tests are never registered together with others.
 const TESTS: &str = "#[cfg(test)]\nmod tests {";

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, path::Path};
 use anyhow::{Context as _, Result};
 use rivven_admin::reported_metrics;
 
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 const DOCUMENT: &str = "docs/operating/metrics.md";
 

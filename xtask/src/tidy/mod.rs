@@ -6,6 +6,7 @@ mod coupling;
 mod crypto;
 mod docs;
 mod edges;
+mod finding;
 mod limits;
 mod methods;
 mod metrics;
@@ -16,9 +17,12 @@ mod sources;
 mod tiers;
 mod timers;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Result;
+
+use self::finding::Finding;
+use crate::files::Files;
 
 /// Allowed names at the top level of the repository, in addition to dotfiles.
 const TOP_LEVEL: [&str; 8] = [
@@ -34,31 +38,6 @@ const TOP_LEVEL: [&str; 8] = [
 
 /// Build output, which git ignores.
 const BUILD_OUTPUT: &str = "target";
-
-/// Violation of a convention, or a warning before one.
-#[derive(Debug)]
-pub(crate) struct Finding {
-    /// True if the finding fails the run.
-    pub(crate) fatal: bool,
-    /// Location, violation and remedy.
-    pub(crate) text: String,
-}
-
-impl Finding {
-    fn fatal(text: impl Into<String>) -> Self {
-        Self {
-            fatal: true,
-            text: text.into(),
-        }
-    }
-
-    fn warning(text: impl Into<String>) -> Self {
-        Self {
-            fatal: false,
-            text: text.into(),
-        }
-    }
-}
 
 /// Runs all checks in the workspace at `root`.
 pub(crate) fn check(root: &Path) -> Result<Vec<Finding>> {
@@ -108,45 +87,6 @@ fn top_level(root: &Path) -> Result<Vec<Finding>> {
         }
     }
     Ok(findings)
-}
-
-/// Text files of the repository, with paths relative to its root.
-pub(crate) struct Files {
-    pub(crate) rust: Vec<(PathBuf, String)>,
-    markdown: Vec<(PathBuf, String)>,
-}
-
-impl Files {
-    pub(crate) fn of(root: &Path) -> Result<Self> {
-        let mut files = Self {
-            rust: Vec::new(),
-            markdown: Vec::new(),
-        };
-        files.read(root, &root.join("README.md"))?;
-        for folder in ["crates", "docs", "tests", "xtask"] {
-            files.read(root, &root.join(folder))?;
-        }
-        files.rust.sort();
-        files.markdown.sort();
-        Ok(files)
-    }
-
-    fn read(&mut self, root: &Path, path: &Path) -> Result<()> {
-        if path.is_dir() {
-            for entry in std::fs::read_dir(path)? {
-                self.read(root, &entry?.path())?;
-            }
-            return Ok(());
-        }
-        let list = match path.extension().and_then(|extension| extension.to_str()) {
-            Some("rs") => &mut self.rust,
-            Some("md") => &mut self.markdown,
-            _ => return Ok(()),
-        };
-        let relative = path.strip_prefix(root).unwrap_or(path).to_owned();
-        list.push((relative, std::fs::read_to_string(path)?));
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use std::{
 };
 
 use self::scan::{Module, Use, scan};
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 /// Maximum number of re-exports that lead to one name.
 const MAX_REEXPORTS: usize = 8;

@@ -5,7 +5,8 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use rivven_cluster::{HealthState, ProblemKind};
 
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 const DOCUMENT: &str = "docs/errors.md";
 

@@ -8,7 +8,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{Files, Finding, modules};
+use super::{finding::Finding, modules};
+use crate::files::Files;
 
 /// Crate that only wires and re-exports.
 const UMBRELLA: &str = "rivven-cluster";

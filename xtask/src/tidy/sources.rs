@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::{Files, Finding};
-use crate::released_api;
+use super::finding::Finding;
+use crate::{files::Files, released_api};
 
 /// Length in lines above which a file causes a warning.
 const WARN_LINES: usize = 500;

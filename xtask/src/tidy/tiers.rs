@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path, process::Command};
 use anyhow::{Result, ensure};
 use cargo_metadata::{MetadataCommand, Target};
 
-use super::Finding;
+use super::finding::Finding;
 use crate::ci::steps::is_in_second_tier;
 
 pub(super) fn check(root: &Path) -> Result<Vec<Finding>> {

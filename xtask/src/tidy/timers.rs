@@ -3,7 +3,8 @@
 //! By default, an `interval` of tokio fires once for every period that has passed. A process that was paused for days
 //! would do millions of rounds at once.
 
-use super::{Files, Finding};
+use super::finding::Finding;
+use crate::files::Files;
 
 pub(super) fn check(files: &Files) -> Vec<Finding> {
     let product = files.rust.iter().filter(|(path, _)| path.starts_with("crates"));

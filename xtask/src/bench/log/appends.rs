@@ -11,14 +11,14 @@ use anyhow::{Context as _, Result};
 use futures_util::future::try_join_all;
 
 use super::{
-    RECORD, Setup, files,
+    files,
     jetstream::{self, JetStream, Mode},
-    median,
     nodes::Nodes,
+    setup::{RECORD, Setup},
 };
 use crate::bench::{
     cost::Cost,
-    load::{self, LoadResults},
+    load::{self, LoadResults, median},
     report::Report,
 };
 

@@ -3,7 +3,10 @@
 use anyhow::Result;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{RECORD, RECORD_BYTES, Setup, nodes::Nodes};
+use super::{
+    nodes::Nodes,
+    setup::{RECORD, RECORD_BYTES, Setup},
+};
 use crate::bench::report::Report;
 
 const RECORDS_IN_FLIGHT: usize = 4_096;

@@ -5,7 +5,7 @@ use std::{fs::File, io::Write as _, path::Path, sync::Arc, time::Duration};
 use anyhow::Result;
 use rivven_transport::TaskGroup;
 
-use super::RECORD_BYTES;
+use super::setup::RECORD_BYTES;
 use crate::bench::load::{self, LoadResults};
 
 /// Writes and syncs `records` at a time to three new files in `dir`, side by side.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{Setup, nodes::Nodes};
+use super::{nodes::Nodes, setup::Setup};
 use crate::bench::report::Report;
 
 const PARTITIONS: u32 = 3;

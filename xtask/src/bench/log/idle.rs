@@ -5,7 +5,11 @@ use rivven_cluster::NodeId;
 use rivven_log::PartitionLog;
 use tokio::time::{Instant, sleep};
 
-use super::{RECORD, Setup, ms_since, nodes::Nodes};
+use super::{
+    nodes::Nodes,
+    setup::{RECORD, Setup},
+    timing::ms_since,
+};
 use crate::bench::{cost::Cost, report::Report};
 
 /// Node that is killed. It leads Raft, and a third of the partitions.

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{RECORD, eventually, node::TOPIC};
+use super::{node::TOPIC, setup::RECORD, timing::eventually};
 use crate::bench::{
     load::{LoadResults, WARM_UP},
     peer_tls::{self, PeerTls},

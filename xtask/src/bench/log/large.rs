@@ -6,8 +6,17 @@ use anyhow::{Result, ensure};
 use rivven_log::PartitionLog;
 use tokio::time::{Instant, timeout};
 
-use super::{RECORD, RECORD_BYTES, Setup, median, ms_since, node::TOPIC, nodes::Nodes};
-use crate::bench::{cost::Cost, load::LoadResults, report::Report};
+use super::{
+    node::TOPIC,
+    nodes::Nodes,
+    setup::{RECORD, RECORD_BYTES, Setup},
+    timing::ms_since,
+};
+use crate::bench::{
+    cost::Cost,
+    load::{LoadResults, median},
+    report::Report,
+};
 
 /// Number of records in each append that fills the partition.
 const FILL_RECORDS: u64 = 1_000;

@@ -9,7 +9,9 @@ mod jetstream;
 mod large;
 mod node;
 mod nodes;
+mod setup;
 mod spread;
+mod timing;
 
 use std::{
     fs,
@@ -17,27 +19,17 @@ use std::{
     time::Duration,
 };
 
-use super::load::median;
 use anyhow::{Context as _, Result, anyhow, ensure};
-use bytes::Bytes;
 use clap::ValueEnum as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 pub(crate) use self::node::{NodeArgs, main as node};
+use self::setup::{FULL, QUICK, RECORD_BYTES, Setup};
 use super::{
-    burst::Bursts,
     report::{CommonArgs, Report},
     usage,
 };
 use crate::{cluster_test::hosts, program::in_path};
-
-/// Size of every record.
-const RECORD_BYTES: usize = 1_000;
-
-const RECORD: Bytes = Bytes::from_static(&[7; RECORD_BYTES]);
-
-/// Time limit of each step.
-const STEP_LIMIT: Duration = Duration::from_secs(300);
 
 /// Time limit of each row.
 const ROW_LIMIT: Duration = Duration::from_secs(1_200);
@@ -78,52 +70,6 @@ enum Row {
     FullLink,
 }
 
-/// Settings of a whole run.
-struct Setup {
-    carrier: rivven_transport::Carrier,
-    dir: PathBuf,
-    nats: Option<PathBuf>,
-    /// Whether the run has a network namespace of its own.
-    is_isolated: bool,
-    sizes: Sizes,
-}
-
-struct Sizes {
-    /// Number of repetitions whose median is reported.
-    rounds: usize,
-    /// Duration of a measurement under load.
-    load: Duration,
-    /// Duration of a measurement in which nothing happens.
-    idle: Duration,
-    upkeep_interval: Duration,
-    /// Number of records in the large partition.
-    records: u64,
-    /// Number of idle partitions.
-    partitions: u32,
-    bursts: Bursts,
-}
-
-const FULL: Sizes = Sizes {
-    rounds: 3,
-    load: Duration::from_secs(2),
-    idle: Duration::from_secs(20),
-    // The default of the nodes.
-    upkeep_interval: Duration::from_secs(10),
-    records: 1_000_000,
-    partitions: 10_000,
-    bursts: Bursts::FULL,
-};
-
-const QUICK: Sizes = Sizes {
-    rounds: 1,
-    load: Duration::from_millis(200),
-    idle: Duration::from_secs(1),
-    upkeep_interval: Duration::from_millis(500),
-    records: 10_000,
-    partitions: 30,
-    bursts: Bursts::QUICK,
-};
-
 /// Runs the selected rows. Fails at the end if one has failed.
 pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     let dir = args.dir.clone().unwrap_or_else(|| root.join("target"));
@@ -154,7 +100,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         is_isolated: isolated.is_ok(),
         sizes: if args.common.quick { QUICK } else { FULL },
     };
-    let runtime = super::runtime()?;
+    let runtime = super::runtime::with_one_worker()?;
     let mut report = Report::new("log");
     let mut failed = 0;
     let is_selected = |row: &&Row| args.only.is_empty() || args.only.contains(row);
@@ -184,21 +130,4 @@ impl Row {
         let ended = timeout(ROW_LIMIT, measured).await;
         ended.unwrap_or_else(|_| Err(anyhow!("not finished after {ROW_LIMIT:?}")))
     }
-}
-
-/// Repeats `attempt` until it succeeds. After [`STEP_LIMIT`] it returns the last error.
-async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if began.elapsed() < STEP_LIMIT => {}
-            result => return result,
-        }
-        // Long waits ask rarely, because the answers cost CPU time too.
-        sleep(Duration::from_millis(10).max(began.elapsed() / 20)).await;
-    }
-}
-
-fn ms_since(start: Instant) -> f64 {
-    start.elapsed().as_secs_f64() * 1e3
 }

@@ -9,8 +9,9 @@ use rivven_transport::{CallCtx, Method};
 use tempfile::TempDir;
 
 use super::{
-    STEP_LIMIT, Setup, eventually,
     node::{AskStats, Create, Stats, TOPIC, TakeOver},
+    setup::Setup,
+    timing::{STEP_LIMIT, eventually},
 };
 use crate::bench::{process::Process, usage};
 

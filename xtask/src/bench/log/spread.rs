@@ -10,8 +10,15 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use super::{RECORD, Setup, median, nodes::Nodes};
-use crate::bench::{cost::Cost, load, report::Report};
+use super::{
+    nodes::Nodes,
+    setup::{RECORD, Setup},
+};
+use crate::bench::{
+    cost::Cost,
+    load::{self, median},
+    report::Report,
+};
 
 /// Number of appends in flight.
 const IN_FLIGHT: usize = 4_096;

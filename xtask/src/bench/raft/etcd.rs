@@ -13,8 +13,8 @@ use rivven_transport::{ByteStream, TaskGroup};
 use tokio::net::TcpStream;
 
 use super::{
-    VALUE_BYTES,
     reference::{Reference, System, free_ports},
+    writes::VALUE_BYTES,
 };
 use crate::bench::{
     peer_tls::{self, PeerTls},

@@ -3,9 +3,11 @@
 pub(super) mod etcd;
 mod floor;
 mod group;
+pub(super) mod installed;
 pub(super) mod node;
 pub(super) mod reference;
 mod slow;
+pub(super) mod writes;
 pub(super) mod zookeeper;
 
 use std::{path::PathBuf, time::Duration};
@@ -22,18 +24,13 @@ pub(crate) use self::{
 use self::{
     group::{Group, Shape, Usage},
     reference::Reference,
+    writes::{Counter, VALUE_BYTES, key},
 };
 use super::{
     load::{self, LoadResults, WARM_UP},
     report::{CommonArgs, Report},
     usage,
 };
-
-/// Size of each value, in bytes.
-pub(super) const VALUE_BYTES: usize = 256;
-
-/// Number of keys, which are written in turn.
-pub(super) const KEYS: u64 = 10_000;
 
 /// Interval of new writes while there is no leader.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
@@ -161,11 +158,6 @@ pub(crate) async fn main(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Key of write number `n`.
-pub(super) fn key(n: u64) -> String {
-    format!("key-{:05}", n % KEYS)
-}
-
 /// Command of write number `n`.
 fn put(n: u64) -> KvCommand {
     KvCommand::put(key(n), vec![7; VALUE_BYTES])
@@ -176,20 +168,6 @@ type Beside = [(&'static str, LoadResults)];
 
 /// Selects one result of a load.
 type Figure = fn(&LoadResults) -> f64;
-
-/// Shared counter, which numbers the writes of all tasks.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Counter(std::sync::Arc<std::sync::atomic::AtomicU64>);
-
-impl Counter {
-    pub(super) fn next(&self) -> u64 {
-        self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed)
-    }
-
-    pub(super) fn get(&self) -> u64 {
-        self.0.load(std::sync::atomic::Ordering::Relaxed)
-    }
-}
 
 impl Bench {
     async fn puts(&mut self, references: &[Reference]) -> Result<()> {

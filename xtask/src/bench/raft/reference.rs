@@ -3,14 +3,12 @@
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    path::{Path, PathBuf},
-    process::Command,
+    path::PathBuf,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use clap::builder::RangedU64ValueParser;
 use rivven_transport::{ByteStream, TaskGroup};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -18,33 +16,16 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{VALUE_BYTES, etcd, zookeeper};
+use super::writes::VALUE_BYTES;
 use crate::bench::{
     load::{self, LoadResults},
     peer_tls::{self, PeerTls},
     process::Process,
     tcp,
 };
-use crate::program::in_path;
 
 /// Time limit for the election of a leader after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Selection of the references.
-#[derive(Clone, Debug, clap::Args)]
-pub(in crate::bench) struct ReferenceArgs {
-    /// Program of etcd. Default: that of Debian's unstable suite if `apt-get` can fetch it, else `etcd` in PATH.
-    #[arg(long, value_name = "PATH")]
-    etcd: Option<PathBuf>,
-    /// Directory with the jar files of ZooKeeper. Default: likewise, else that of `zkServer.sh` in PATH, or of Debian's
-    /// installed package.
-    #[arg(long, value_name = "DIR")]
-    zookeeper: Option<PathBuf>,
-    /// Number of connections that the clients of each system share. More than one
-    /// favours ZooKeeper, which reads one request of each at a time.
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
-    pub(in crate::bench) connections: usize,
-}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::bench) enum System {
@@ -68,84 +49,8 @@ pub(in crate::bench) struct Reference {
     pub(super) plain_ports: BTreeMap<u16, u16>,
 }
 
-/// etcd or ZooKeeper, as installed on this machine.
-#[derive(Debug)]
-pub(in crate::bench) struct Installed {
-    pub(in crate::bench) system: System,
-    /// Program of etcd, or directory of ZooKeeper.
-    pub(in crate::bench) path: PathBuf,
-    pub(in crate::bench) has_tls: bool,
-}
-
-impl ReferenceArgs {
-    /// Fills in the newest etcd and ZooKeeper, which are fetched into `target` once. Without them, installed ones count.
-    pub(in crate::bench) fn with_newest(mut self, target: &Path) -> Self {
-        let dir = target.join("newest-peers");
-        if !dir.is_dir() && (self.etcd.is_none() || self.zookeeper.is_none()) {
-            let mut fetch = Command::new("sh");
-            let fetched = fetch
-                .args(["-c", include_str!("newest.sh"), "newest.sh"])
-                .arg(&dir)
-                .output();
-            if !dir.is_dir() {
-                let cause = fetched.map_or_else(
-                    |error| error.to_string(),
-                    |output| String::from_utf8_lossy(&output.stderr).into(),
-                );
-                println!(
-                    "the newest etcd and ZooKeeper cannot be fetched: {}",
-                    cause.trim()
-                );
-                return self;
-            }
-        }
-        self.etcd.get_or_insert(dir.join("etcd"));
-        self.zookeeper = self
-            .zookeeper
-            .or_else(|| zookeeper::installed().map(|_| dir.join("zookeeper")));
-        self
-    }
-
-    /// Finds etcd and ZooKeeper, and prints which of them is missing.
-    pub(in crate::bench) fn installed(&self) -> Vec<Installed> {
-        let mut found = Vec::new();
-        match self.etcd.clone().or_else(|| in_path("etcd")) {
-            Some(program) => found.push((System::Etcd, program)),
-            None => println!("etcd: not measured; install it, or name its program with --etcd"),
-        }
-        match self.zookeeper.clone().or_else(zookeeper::installed) {
-            Some(jars) => found.push((System::ZooKeeper, jars)),
-            None => println!("ZooKeeper: not measured; install it, or name its directory with --zookeeper"),
-        }
-        let both = |(system, path): (System, PathBuf)| {
-            [false, true].map(|has_tls| Installed {
-                system,
-                path: path.clone(),
-                has_tls,
-            })
-        };
-        found.into_iter().flat_map(both).collect()
-    }
-}
-
-impl Installed {
-    pub(in crate::bench) const fn name(&self) -> &'static str {
-        self.system.name(self.has_tls)
-    }
-
-    /// Starts three members with files in `dir`.
-    pub(in crate::bench) async fn start(&self, dir: &Path) -> Result<Reference> {
-        if self.system == System::Etcd {
-            return etcd::start(dir, &self.path, self.has_tls);
-        }
-        let started = zookeeper::start(dir, &self.path, self.has_tls)?;
-        started.create_keys().await?;
-        Ok(started)
-    }
-}
-
 impl System {
-    const fn name(self, has_tls: bool) -> &'static str {
+    pub(super) const fn name(self, has_tls: bool) -> &'static str {
         match (self, has_tls) {
             (Self::Floor, _) => "floor",
             (Self::Etcd, false) => "etcd",
@@ -175,19 +80,6 @@ impl Reference {
         let loaded = loaded.with_context(|| format!("{} does not answer", self.name()))??;
         let cpu = self.cpu().saturating_sub(before);
         Ok(loaded.with_cost(u64::try_from(cpu.as_nanos())?, 0))
-    }
-
-    /// ZooKeeper writes only to keys that exist.
-    async fn create_keys(&self) -> Result<()> {
-        let tasks = TaskGroup::current();
-        let leader = self.leader().await?;
-        let session = async || zookeeper::Client::with(self.connect(leader).await?, &tasks).await;
-        // Before version 3.8.1, ZooKeeper can miss the commit of a write, and answers it only after the next write of
-        // another client.
-        tasks.spawn(session().await?.write_at_intervals());
-        session().await?.create_keys().await?;
-        tasks.abort();
-        Ok(())
     }
 
     pub(in crate::bench) async fn connect(&self, member: SocketAddr) -> Result<Box<dyn ByteStream>> {

@@ -7,9 +7,10 @@ use anyhow::Result;
 use tokio::time::Instant;
 
 use super::{
-    Bench, VALUE_BYTES,
+    Bench,
     group::{Group, NODES, Shape},
     put_load,
+    writes::VALUE_BYTES,
 };
 
 /// Factor by which syncs are slower.

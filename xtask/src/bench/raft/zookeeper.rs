@@ -14,8 +14,8 @@ use rivven_transport::{ByteStream, TaskGroup};
 use tokio::time::sleep;
 
 use super::{
-    KEYS, VALUE_BYTES,
     reference::{Reference, System, free_ports},
+    writes::{self, KEYS, VALUE_BYTES},
 };
 use crate::bench::{peer_tls::PeerTls, process::Process, tcp};
 use crate::program::in_path;
@@ -135,7 +135,7 @@ impl Client {
     /// Creates all keys.
     pub(super) async fn create_keys(&self) -> Result<()> {
         let create = |n| async move {
-            let mut request = request(CREATE, &super::key(n))?;
+            let mut request = request(CREATE, &writes::key(n))?;
             // One access rule: all permissions for anyone. No flags: a persistent key.
             request.put_i32(1);
             request.put_i32(31);
@@ -151,7 +151,7 @@ impl Client {
 
     /// Writes until the connection ends.
     pub(super) async fn write_at_intervals(self) -> Result<()> {
-        let write = set_data(&super::key(0))?;
+        let write = set_data(&writes::key(0))?;
         loop {
             self.call(&write).await?;
             sleep(INTERVAL).await;

@@ -13,11 +13,11 @@ use anyhow::Result;
 use consistent_hash_ring::RingBuilder;
 use rivven_hashring::{HashRing, Ring, RingNode, TopicKey};
 
-use super::{
-    VIRTUAL_NODES,
-    keys::{COUNT, Keys, millis, per_key},
-};
+use super::keys::{COUNT, Keys, millis, per_key};
 use crate::bench::report::Report;
+
+/// Number of virtual nodes per node, in every ring.
+pub(super) const VIRTUAL_NODES: u32 = 128;
 
 /// Names of the two reference crates in the report.
 const HASHRING: &str = "hashring";

@@ -10,8 +10,8 @@ use rivven_transport::TaskGroup;
 
 use super::trial::Task;
 use crate::bench::raft::{
-    Counter, VALUE_BYTES,
     etcd::{self, Message},
+    writes::{Counter, VALUE_BYTES},
 };
 
 pub(super) const VALUE: Bytes = Bytes::from_static(&[7; VALUE_BYTES]);

@@ -23,10 +23,13 @@ use tokio::time::timeout;
 
 use self::{
     requests::{Comparison, Pace, Requests, Shape},
-    trial::{Figures, Setup, Trial},
+    trial::{Figures, Setup, Trial, report_beside},
 };
 use super::{
-    raft::reference::{Installed, ReferenceArgs, System},
+    raft::{
+        installed::{Installed, ReferenceArgs},
+        reference::System,
+    },
     report::{CommonArgs, Report},
     usage,
 };
@@ -251,7 +254,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
         report: Report::new("scale"),
         failed: 0,
     };
-    let runtime = super::runtime()?;
+    let runtime = super::runtime::with_one_worker()?;
     let rows = if args.only.is_empty() {
         Row::value_variants()
     } else {
@@ -346,17 +349,6 @@ impl Bench {
         report_beside(&mut self.report, case, &ours, &beside);
         first.get_or_insert(ours);
         ended
-    }
-}
-
-/// Reports each of `ours` beside the same metric of the others.
-fn report_beside(report: &mut Report, case: &str, ours: &Figures, others: &[(&'static str, Figures)]) {
-    for (metric, value) in ours {
-        let same = others.iter().filter_map(|(name, figures)| {
-            let (_, (value, _)) = figures.iter().find(|(other, _)| other == metric)?;
-            Some((*name, *value))
-        });
-        report.add(case, metric, *value, &same.collect::<Vec<_>>());
     }
 }
 

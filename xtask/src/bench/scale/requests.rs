@@ -12,11 +12,11 @@ use self::session::Sessions;
 use super::{
     nodes::{FOUNDERS, Nodes},
     servers::Servers,
-    trial::{Figures, Setup, Trial},
+    trial::{Figures, Setup, Trial, report_beside},
 };
 use crate::bench::{
     load::{self, LoadResults, WARM_UP},
-    raft::reference::{Installed, System},
+    raft::{installed::Installed, reference::System},
     report::Report,
 };
 
@@ -124,7 +124,7 @@ impl Comparison {
                 Err(error) => report.add_failure(format!("{case}, {}", entrant.name), &error),
             }
         }
-        super::report_beside(report, case, &medians(&ours), &beside);
+        report_beside(report, case, &medians(&ours), &beside);
         Ok(())
     }
 }

@@ -6,13 +6,29 @@ use anyhow::{Context as _, Result};
 use rivven_transport::TaskGroup;
 use tokio::task::JoinHandle;
 
-use crate::bench::{cost::Cost, raft::reference::Installed, usage};
+use crate::bench::{cost::Cost, raft::installed::Installed, report::Report, usage};
 
 /// Time limit of each step.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Results by metric, each with its unit.
 pub(super) type Figures = Vec<(&'static str, (f64, &'static str))>;
+
+/// Reports each of `ours` beside the same metric of the others.
+pub(super) fn report_beside(
+    report: &mut Report,
+    case: &str,
+    ours: &Figures,
+    others: &[(&'static str, Figures)],
+) {
+    for (metric, value) in ours {
+        let same = others.iter().filter_map(|(name, figures)| {
+            let (_, (value, _)) = figures.iter().find(|(other, _)| other == metric)?;
+            Some((*name, *value))
+        });
+        report.add(case, metric, *value, &same.collect::<Vec<_>>());
+    }
+}
 
 /// Task that can fail.
 pub(super) type Task = JoinHandle<Option<Result<()>>>;

@@ -20,7 +20,10 @@ use super::{
 use crate::{
     bench::{
         load,
-        raft::{Counter, VALUE_BYTES, etcd, key},
+        raft::{
+            etcd,
+            writes::{Counter, VALUE_BYTES, key},
+        },
     },
     cluster_test::{
         Etcd,

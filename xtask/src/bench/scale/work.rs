@@ -15,7 +15,7 @@ use super::{
 use crate::bench::{
     cost::Cost,
     load::{self, LoadResults},
-    raft::{Counter, key},
+    raft::writes::{Counter, key},
 };
 
 /// Number of clients that share the watches, leases or contenders.

@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
+use super::cluster::LIMIT;
 use crate::program;
 
 /// `None` if it does not build here.
@@ -36,7 +37,7 @@ pub(super) async fn measure(program: &Path, clients: usize, duration: Duration) 
         command
             .arg(dir.path())
             .args([sync, &clients.to_string(), &duration.as_millis().to_string()]);
-        let output = tokio::time::timeout(super::LIMIT, command.kill_on_drop(true).output()).await??;
+        let output = tokio::time::timeout(LIMIT, command.kill_on_drop(true).output()).await??;
         let printed = String::from_utf8_lossy(&output.stdout).trim().parse();
         *rate = printed.with_context(|| format!("hiqlite: {}", String::from_utf8_lossy(&output.stderr)))?;
     }

@@ -14,7 +14,7 @@ use rivven_node::harness::Harness;
 use rivven_state::{Replicated, prelude::*};
 use tokio::time::{Instant, sleep};
 
-use super::{LIMIT, launch, start};
+use super::cluster::{LIMIT, launch, start};
 use crate::{
     bench::{load::LoadResults, report::Report, usage},
     cluster_test::state_releases::{Ledger, MINT, Transfer, transfer},

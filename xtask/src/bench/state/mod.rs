@@ -1,5 +1,6 @@
 //! `cargo xtask bench state`: the bank and the ledger of `rivven-state`, against our own puts, hiqlite and a plain copy.
 
+mod cluster;
 mod hiqlite;
 mod large;
 
@@ -7,20 +8,17 @@ use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{
-    Client, ClientConfig, Consistency, NodeId,
-    identity::{self, Label, SanTemplate, Subject},
-};
-use rivven_node::harness::{Harness, HarnessOptions};
+use rivven_cluster::{Client, Consistency};
 use rivven_state::prelude::*;
 
+use self::cluster::{LIMIT, start};
 use super::{
     burst::Bursts,
     load::{self, median},
     report::{CommonArgs, Report},
     usage,
 };
-use crate::cluster_test::state_releases::{Bank, Ledger, MINT, Release, transfer};
+use crate::cluster_test::state_releases::{Bank, Ledger, MINT, transfer};
 
 /// Numbers of callers.
 const CLIENTS: [usize; 3] = [1, 64, 256];
@@ -28,9 +26,6 @@ const CLIENTS: [usize; 3] = [1, 64, 256];
 /// Size of the large puts of a burst, and their number in flight.
 const PUT_BYTES: usize = 100_000;
 const PUTS_IN_FLIGHT: usize = 16;
-
-/// Time limit of a start, a refill or a command.
-const LIMIT: Duration = Duration::from_secs(600);
 
 /// Selection of the measurements, and output.
 #[derive(Clone, Debug, clap::Args)]
@@ -77,42 +72,6 @@ pub(super) async fn main(root: &Path, args: &Args) -> Result<()> {
         large::run(&mut report, args.size.unwrap_or(if quick { 100 } else { 5_000 })).await?;
     }
     report.write(&args.common)
-}
-
-/// Starts `count` nodes with the default timeouts, and a client in this process.
-async fn start(count: u64) -> Result<(Harness, Client)> {
-    let mut options = HarnessOptions::new(std::env::current_exe()?);
-    options.nodes = count;
-    let mut harness = Harness::prepare(options)?;
-    let mut addresses = Vec::new();
-    Release::First.install(harness.dir())?;
-    for node in harness.ids() {
-        addresses.push(launch(&mut harness, node)?);
-    }
-    harness.wait_ready(&harness.ids(), LIMIT).await?;
-    let tls = harness.dir().join("tls");
-    let subject = Subject::Client(Label::new("bench")?);
-    identity::issue_to(&tls, &subject, &SanTemplate::default())?;
-    let client = Client::connect(ClientConfig::new(tls.join("client-bench"), addresses)).await?;
-    Ok((harness, client))
-}
-
-/// Returns the address of the node.
-fn launch(harness: &mut Harness, node: NodeId) -> Result<rivven_cluster::PeerAddr> {
-    let mut address = String::new();
-    harness.configure(node, |config| {
-        (
-            config.raft.election_timeout_min_ms,
-            config.raft.election_timeout_max_ms,
-        ) = (None, None);
-        (config.gossip.protocol_period_ms, config.gossip.suspect_timeout_ms) = (None, None);
-        address = config.bind_address.to_string();
-        Ok(())
-    })?;
-    let program = Release::First.program(harness.dir());
-    harness.node_mut(node)?.set_binary(&program);
-    harness.node_mut(node)?.start()?;
-    Ok(address.parse()?)
 }
 
 /// Measures bursts of large puts, and of large commands to the ledger, that begin on idle nodes.

@@ -20,8 +20,8 @@ use rivven_raft_store::{
 use tokio::time::Instant;
 
 use super::{
-    CACHE_BYTES, COMMAND_BYTES, PRELOAD,
     round::{Meter, Round},
+    sizes::{CACHE_BYTES, COMMAND_BYTES, PRELOAD},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]

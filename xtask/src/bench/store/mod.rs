@@ -8,6 +8,7 @@ mod log;
 mod reference;
 mod reopen;
 mod round;
+mod sizes;
 
 use std::{
     fs,
@@ -16,20 +17,11 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use self::round::Rounds;
+use self::{round::Rounds, sizes::COMMAND_BYTES};
 use super::{
     report::{CommonArgs, Report},
     usage,
 };
-
-/// Size of a command, in bytes.
-const COMMAND_BYTES: usize = 256;
-
-/// Number of entries in each log before a measurement, so that no empty tree is measured.
-const PRELOAD: u64 = 40_000;
-
-/// Size of the page cache, in bytes, for both databases.
-const CACHE_BYTES: usize = 16 << 20;
 
 const BATCHES: [u64; 3] = [1, 64, 1024];
 const APPENDERS: [u64; 4] = [16, 64, 256, 1024];

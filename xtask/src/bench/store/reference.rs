@@ -7,8 +7,8 @@ use redb::{Database, TableDefinition};
 use tokio::time::Instant;
 
 use super::{
-    CACHE_BYTES, COMMAND_BYTES, PRELOAD,
     round::{Meter, Round},
+    sizes::{CACHE_BYTES, COMMAND_BYTES, PRELOAD},
 };
 
 const LOG: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("log");

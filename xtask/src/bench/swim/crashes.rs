@@ -10,7 +10,8 @@ use rivven_swim::{
 };
 
 use super::{
-    Args, Ours, Theirs,
+    args::Args,
+    implementations::{Ours, Theirs},
     protocol::{Protocol, cluster, quantile, seconds},
 };
 use crate::bench::report::Report;

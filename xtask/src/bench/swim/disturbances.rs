@@ -9,7 +9,8 @@ use rivven_swim::{
 };
 
 use super::{
-    Args, Ours, Theirs,
+    args::Args,
+    implementations::{Ours, Theirs},
     protocol::{Protocol, all_consider_alive, cluster, seconds},
 };
 use crate::bench::report::Report;

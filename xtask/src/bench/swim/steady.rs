@@ -9,8 +9,9 @@ use rivven_swim::{
 };
 
 use super::{
-    Args, Ours, Theirs,
+    args::Args,
     crashes::{Crashes, crash},
+    implementations::{Ours, Theirs},
     protocol::{Protocol, cluster},
 };
 use crate::bench::{report::Report, usage};

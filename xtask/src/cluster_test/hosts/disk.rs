@@ -13,7 +13,8 @@ use anyhow::Context as _;
 use nix::errno::Errno;
 
 use super::{
-    Capability, Lasting,
+    Lasting,
+    capability::Capability,
     namespaces::{command, run},
 };
 

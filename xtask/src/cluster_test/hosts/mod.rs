@@ -3,6 +3,7 @@
 //! They are made with Linux commands and have no persistent names: namespaces, mounts and loop devices are removed
 //! with the last process that uses them, however it ends.
 
+mod capability;
 mod container;
 mod disk;
 mod faults;
@@ -28,6 +29,7 @@ use anyhow::Context as _;
 use rivven_node::harness::{Machine, Machines};
 use tempfile::TempDir;
 
+pub(super) use self::capability::Capability;
 use self::namespaces::{Namespaces, command, run};
 pub(crate) use self::{
     container::Container,
@@ -42,17 +44,6 @@ pub(super) const DISK_MB: u64 = 448;
 
 /// Last byte of the first host's addresses.
 const FIRST: u8 = 11;
-
-/// Capabilities of this machine and user, in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Capability {
-    /// Nodes run as processes on loopback.
-    Loopback,
-    /// Nodes run on simulated hosts with their own networks and names.
-    Hosts,
-    /// The disks of simulated hosts can also lose power and fail.
-    Disks,
-}
 
 /// Moves this process to a mount namespace in which it can create hosts, and determines its capabilities. Must be
 /// called before any thread is started.

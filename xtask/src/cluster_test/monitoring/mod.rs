@@ -13,7 +13,7 @@ use self::prometheus::Prometheus;
 use super::{
     client::Shell,
     context::{Context, STEP_LIMIT, TOPIC},
-    say,
+    output::say,
 };
 
 /// Length of a minute in the alert rules, without `--duration`.

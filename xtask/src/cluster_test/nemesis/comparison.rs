@@ -16,7 +16,7 @@ use super::{
     probes::longest_pause,
 };
 use crate::{
-    cluster_test::{context::Context, say},
+    cluster_test::{context::Context, output::say},
     program::in_path,
 };
 

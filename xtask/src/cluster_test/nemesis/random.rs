@@ -23,7 +23,7 @@ use super::{
 };
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
-    say,
+    output::say,
 };
 
 /// Duration of the scenario without `--duration`.

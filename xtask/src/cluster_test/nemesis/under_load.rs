@@ -18,7 +18,7 @@ use super::{
     workload::{Extra, Workload},
 };
 use crate::{
-    cluster_test::{context::Context, say},
+    cluster_test::{context::Context, output::say},
     program::in_path,
 };
 

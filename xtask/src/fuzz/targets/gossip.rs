@@ -5,7 +5,10 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use rivven_transport::datagram::{DatagramOpener, DatagramSealer, GossipKey, GossipKeys, KeyRing};
 
-use super::{CLUSTER, Target, local};
+use super::{
+    identity::{CLUSTER, local},
+    interface::Target,
+};
 
 /// Keyrings of all stages of two key rotations, in order.
 fn rings() -> [KeyRing; 6] {

@@ -12,7 +12,10 @@ use rivven_transport::{
 };
 use tokio::runtime::Runtime;
 
-use super::{CLUSTER, Target, local};
+use super::{
+    identity::{CLUSTER, local},
+    interface::Target,
+};
 
 /// Length of the trace context in a request, in bytes.
 const TRACE_LEN: usize = 25;

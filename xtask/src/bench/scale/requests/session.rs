@@ -11,7 +11,12 @@ use tokio::sync::Mutex;
 
 use super::{Requests, Shape};
 use crate::bench::{
-    raft::{Counter, KEYS, etcd, key, reference::System, zookeeper},
+    raft::{
+        etcd,
+        reference::System,
+        writes::{Counter, KEYS, key},
+        zookeeper,
+    },
     scale::{
         connection::VALUE,
         servers::{CLIENTS_PER_CERTIFICATE, Servers},

@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use operator_scenarios::{Content, Mistake, Outcome, Trial};
 
 use self::site::Hosts;
-use crate::cluster_test::{context::Context, say};
+use crate::cluster_test::{context::Context, output::say};
 
 /// Number of clusters that run at the same time, if there is a core for each.
 const MAX_CLUSTERS: usize = 4;

@@ -15,7 +15,7 @@ use rivven_cluster::Client;
 use rivven_state::{Receipt, Replicated, prelude::*};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::queue::{Command, Job, Queue, TRIES, VISIBILITY};
+use super::examples::queue::{Command, Job, Queue, TRIES, VISIBILITY};
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
     nemesis::history::{JobStep, Operation, Record},

@@ -1,16 +1,8 @@
 //! Scenario `states`: the examples of `rivven-state` under the nemesis, and through an upgrade that changes a command and
 //! derives fields.
 
-#[expect(dead_code, reason = "its `main`")]
-#[path = "../../../../../crates/rivven-state/examples/bank.rs"]
-mod bank;
+mod examples;
 pub(super) mod jobs;
-#[expect(dead_code, reason = "its `main`")]
-#[path = "../../../../../crates/rivven-state/examples/ledger.rs"]
-mod ledger;
-#[expect(dead_code, reason = "its `main`")]
-#[path = "../../../../../crates/rivven-state/examples/jobs.rs"]
-mod queue;
 mod queue_2;
 pub(crate) mod releases;
 
@@ -25,7 +17,7 @@ use self::releases::{Bank, Ledger, LedgerWithFee, MINT, Release, WithFee, transf
 use super::history::{Operation, Value};
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
-    say,
+    output::say,
 };
 
 /// Time in which the replicas of a busy state compare themselves.

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use rivven_state::{BoxError, Context, Encoded, State};
 use serde::{Deserialize, Serialize};
 
-use super::queue::{self, Job, Queue};
+use super::examples::queue::{self, Job, Queue};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct CountingQueue {

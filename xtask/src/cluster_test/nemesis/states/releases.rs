@@ -9,13 +9,13 @@ use rivven_cluster::{Cluster, ClusterConfig, StartError};
 use rivven_state::{BoxError, DiskState, Encoded, Messages, prelude::*};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use super::{
+pub(crate) use super::examples::{
     bank::Bank,
     ledger::{Ledger, Transfer},
 };
 use super::{
+    examples::queue::{self, Job, Queue, dead_letters},
     jobs::DEAD_LETTER,
-    queue::{self, Job, Queue, dead_letters},
     queue_2::{self, CountingQueue},
 };
 
