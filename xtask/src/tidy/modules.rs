@@ -1,4 +1,4 @@
-//! Check that the modules of each crate import one another in one direction only.
+//! Check that the modules of each crate, and those of `xtask`, import one another in one direction only.
 //!
 //! Reads `use` declarations and paths that start with `crate`, `super`, `self` or a child module. A re-exported name
 //! counts as an import of the module that defines it. Tests are left out.
@@ -22,9 +22,12 @@ type Modules = BTreeMap<String, Module>;
 /// Imported modules by importing module, with one imported name each.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Finds the import cycles of every crate: among its modules, and among its top-level modules with all below them.
+/// Finds the import cycles of every crate and of `xtask`: among its modules, and among its top-level modules with all
+/// below them.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
-    crates(files)
+    let mut crates = crates(files);
+    crates.insert("xtask", xtask(files));
+    crates
         .iter()
         .filter_map(|(name, modules)| {
             let imports = imports(modules);
@@ -70,15 +73,29 @@ fn crates(files: &Files) -> BTreeMap<&str, Modules> {
     crates
 }
 
+/// Modules of `xtask`. They are not among the [`sources`], whose limits apply to the product alone.
+fn xtask(files: &Files) -> Modules {
+    let modules = files.rust.iter().filter_map(|(path, text)| {
+        let file = path.to_str()?.strip_prefix("xtask/src/")?;
+        Some((module_path(file)?, scan(text)))
+    });
+    modules.collect()
+}
+
 /// Crate and module of the file `crates/NAME/src/…`.
 fn module_of(path: &Path) -> Option<(&str, String)> {
     let (name, file) = path.to_str()?.strip_prefix("crates/")?.split_once("/src/")?;
+    Some((name, module_path(file)?))
+}
+
+/// Module of a file, whose path is relative to `src`.
+fn module_path(file: &str) -> Option<String> {
     let module = file.strip_suffix(".rs")?.replace('/', "::");
     let module = match module.as_str() {
         "lib" | "main" => "",
         module => module.strip_suffix("::mod").unwrap_or(module),
     };
-    Some((name, module.to_owned()))
+    Some(module.to_owned())
 }
 
 /// Names the largest cycle of a crate, with the import to cut.
@@ -267,6 +284,23 @@ mod tests {
             found.contains("3 modules") && found.contains("`c` from `c` in `b`"),
             "{found}"
         );
+    }
+
+    #[test]
+    fn xtask_is_checked_for_cycles_but_is_no_source_of_the_product() {
+        let rust = [
+            ("xtask/src/main.rs", "mod a; mod b;"),
+            ("xtask/src/a/mod.rs", "use crate::b::B; struct A;"),
+            ("xtask/src/b.rs", "use crate::a::A; struct B;"),
+        ];
+        let files = Files {
+            rust: rust.map(|(path, text)| (path.into(), text.to_owned())).into(),
+            markdown: Vec::new(),
+        };
+        let findings = super::check(&files);
+        let is_cycle = |finding: &Finding| finding.text.starts_with("xtask: 2 modules");
+        assert!(findings.iter().any(is_cycle), "{findings:?}");
+        assert!(sources(&files).is_empty());
     }
 
     #[test]
