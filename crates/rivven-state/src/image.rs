@@ -30,6 +30,11 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
+    /// Whether the data belongs to the same group as `lowest`, and has at least its index.
+    pub(crate) const fn has_reached(self, lowest: Self) -> bool {
+        self.id == lowest.id && self.generation == lowest.generation && self.index >= lowest.index
+    }
+
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         let numbers = [self.id, self.generation, self.index].map(u64::to_le_bytes);
         match self.migrated {

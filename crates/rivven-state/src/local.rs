@@ -4,6 +4,7 @@ mod acknowledged;
 mod clock;
 mod free_space;
 mod level;
+pub(crate) mod upgrade;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -217,17 +218,7 @@ impl Local {
     /// Members whose data must be equal before the version of this program comes into use: all that have not stopped.
     /// `None` while a member is silent or has another version.
     pub(crate) fn upgrading_members(&self, reports: &Reports) -> Option<BTreeSet<NodeId>> {
-        let mut members = self.members();
-        let has_version = |node| {
-            reports
-                .get(node)
-                .is_some_and(|report| report.version == self.version)
-        };
-        if !members.iter().all(has_version) {
-            return None;
-        }
-        members.retain(|node| reports.get(node).is_some_and(|report| !report.is_stopped));
-        Some(members)
+        upgrade::members_to_align(self.members(), self.version, reports)
     }
 
     /// Whether `members` have the same data, as far as an upgrade needs that.
@@ -236,9 +227,7 @@ impl Local {
             return true;
         }
         let origins = join_all(members.iter().map(|node| self.ask_origin(*node))).await;
-        origins
-            .iter()
-            .all(|origin| origin.is_some_and(|origin| origin.is_aligned))
+        upgrade::are_all_aligned(&origins)
     }
 
     /// Members of the cluster.

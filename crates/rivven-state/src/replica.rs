@@ -19,6 +19,7 @@ mod readers;
 mod serve;
 mod shrink;
 mod size;
+mod source;
 mod status;
 mod submit;
 mod timers;

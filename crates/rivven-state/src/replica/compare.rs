@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{
     data::{Outvoted, Replica},
     files,
-    verdict::{Poll, Verdict},
+    verdict::{Poll, Verdict, digests_at, is_comparable},
 };
 use crate::{local::IDLE_INTERVAL, machine::Content, sequencer::Entry, wire::Digest};
 
@@ -213,16 +213,14 @@ async fn compare(
 /// Before an upgrade, has this replica refilled unless it has the data that all replicas choose.
 fn align(replica: &Replica, poll: &Poll, data_number: u64) {
     let mut notes = lock(&replica.notes);
-    match poll.align() {
-        // A replica copies only once. A state that is not deterministic differs again after each copy, and would never be
-        // upgraded.
-        Verdict::Outvoted(chosen) if !notes.origin.is_aligned => {
+    match poll.side_to_copy(notes.origin) {
+        Some(chosen) => {
             replica.outvoted.send_replace(Outvoted {
                 data_number,
                 majority: chosen,
             });
         }
-        _ => notes.origin.is_aligned = true,
+        None => notes.origin.is_aligned = true,
     }
 }
 
@@ -264,13 +262,8 @@ async fn ask(
         let generation = replica.group.view.borrow().generation;
         let mut reports = local.ask_all().await;
         let upgrading = local.upgrading_members(&reports);
-        reports.retain(|_, report| {
-            (report.version, report.generation) == (local.version, generation) && report.index.is_some()
-        });
-        let digests = reports.iter().filter_map(|(node, report)| {
-            Some((*node, *report.digests.iter().find(|digest| digest.id == own.id)?))
-        });
-        let digests: BTreeMap<NodeId, Digest> = digests.collect();
+        reports.retain(|_, report| is_comparable(report, local.version, generation));
+        let digests = digests_at(&reports, own.id);
         if digests.len() < reports.len() && Instant::now() < deadline && later.is_empty() {
             continue;
         }

@@ -29,6 +29,7 @@ use super::{
     files,
     history::Risk,
     interruption::Interruption,
+    source::Receiver,
     transfer::NotRefilled,
     types,
 };
@@ -186,22 +187,15 @@ impl Applier {
         may_go_on
     }
 
-    /// Nodes whose image would end the interruption. Those that serve come first, and of them the leader comes last, since
-    /// it has other work.
+    /// Nodes whose image would end the interruption, best first.
     fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let local = &self.replica.local;
-        let needed = interruption.failed_index().unwrap_or(0);
-        let able = reports.iter().filter(|(node, report)| {
-            let is_trusted =
-                !matches!(interruption, Interruption::Outvoted(majority) if !majority.contains(node));
-            let is_readable =
-                report.version <= local.version || matches!(interruption, Interruption::TooOld(_));
-            let has_data = report.generation == self.record.generation && report.index >= Some(needed);
-            **node != local.me() && is_trusted && is_readable && has_data
-        });
-        let mut able: Vec<_> = able.collect();
-        able.sort_by_key(|(node, report)| (!report.is_serving, report.leader == Some(**node)));
-        able.into_iter().map(|(node, _)| *node).collect()
+        let receiver = Receiver {
+            node: local.me(),
+            version: local.version,
+            generation: self.record.generation,
+        };
+        receiver.sources(interruption, reports)
     }
 
     /// Publishes that the replica waits for an image, and why it has none yet.

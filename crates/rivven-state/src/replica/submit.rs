@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{data::Replica, serve::remaining};
 use crate::{
     error::{StateError, StateErrorKind},
-    local::Phase,
+    local::{Phase, upgrade},
     machine::EncodedCommand,
     sequencer::{Entry, MAX_KEYS, Placement, Sequenced, Sequencer},
     wire::{Answered, Commands, KEY_TIME, MAX_BATCH, MAX_REPLY_BYTES, Submission, Submitted, check_size},
@@ -178,7 +178,7 @@ impl Replica {
         if self.group.view.borrow().generation != record.generation {
             return Err(self.unavailable("this replica starts"));
         }
-        if version > record.version {
+        if !upgrade::is_in_use(version, record) {
             let cause = format!(
                 "the command needs version {version}, and the cluster uses {} until every member has the newer program; \
                  `rivven-node status` shows their versions",

@@ -20,7 +20,9 @@ use tokio::{
 
 use super::{
     data::{ArrivedImage, ExpectedImage, Purpose, Replica},
-    files, types,
+    files,
+    source::copied_from,
+    types,
 };
 use crate::{
     image::{ImageReader, Mark},
@@ -54,9 +56,7 @@ impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         self.check_types_of(source).await?;
-        // If the source is itself an unconfirmed copy, the new data counts as a copy of the original in comparisons.
         let origin = self.local.ask_origin(source).await;
-        let witness = origin.and_then(|origin| origin.copied_from).unwrap_or(source);
         let ArrivedImage { offered, done } =
             self.request(source, lowest).await.map_err(NotRefilled::There)?;
         let (pieces, received) = self.pipe(RECEIVED_PIECES);
@@ -81,11 +81,10 @@ impl Replica {
             let mut image =
                 ImageReader::new(&mut input).map_err(|error| NotRefilled::There(error.to_string()))?;
             let mark = image.mark;
-            if (mark.id, mark.generation) != (lowest.id, lowest.generation) || mark.index < lowest.index {
+            if !mark.has_reached(lowest) {
                 return Err(NotRefilled::There("it has sent another image".into()));
             }
-            // Before its first command, the data cannot have drifted from that of the others.
-            let copied_from = Some(witness).filter(|_| mark.index > 0);
+            let copied_from = copied_from(source, origin, mark.index);
             let created = files::create(&replica.local.dir, |dir| {
                 files::set_source(dir, copied_from).map_err(|error| Failure::of_file(dir, error))?;
                 replica.opener.create(dir, mark, Some(&mut image))

@@ -7,7 +7,10 @@ use std::{
 
 use rivven_cluster::NodeId;
 
-use crate::wire::Digest;
+use crate::{
+    local::Reports,
+    wire::{DataOrigin, Digest, Report},
+};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -67,6 +70,17 @@ impl Poll {
         }
     }
 
+    /// Nodes from which this replica, whose data has `origin`, must copy before a new version comes into use.
+    ///
+    /// A replica copies only once. A state that is not deterministic differs again after each copy, and would never be
+    /// upgraded.
+    pub(super) fn side_to_copy(&self, origin: DataOrigin) -> Option<Vec<NodeId>> {
+        match self.align() {
+            Verdict::Outvoted(chosen) if !origin.is_aligned => Some(chosen),
+            Verdict::Outvoted(_) | Verdict::Agreed | Verdict::Disputed(_) | Verdict::OtherAnswers(_) => None,
+        }
+    }
+
     /// Whether this replica counts as a witness of its own from now on: another witness agrees, or all voters do.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
@@ -99,6 +113,19 @@ impl Poll {
         let like = self.digests.iter().filter(|(_, digest)| is_like(digest));
         like.map(|(node, _)| *node).collect()
     }
+}
+
+/// Whether the replica of `report` takes part in the comparisons of a replica with this `version` and `generation`.
+pub(super) fn is_comparable(report: &Report, version: u32, generation: u64) -> bool {
+    (report.version, report.generation) == (version, generation) && report.index.is_some()
+}
+
+/// Digests that `reports` have for the comparison `id`.
+pub(super) fn digests_at(reports: &Reports, id: u64) -> BTreeMap<NodeId, Digest> {
+    let digests = reports
+        .iter()
+        .filter_map(|(node, report)| Some((*node, *report.digests.iter().find(|digest| digest.id == id)?)));
+    digests.collect()
 }
 
 #[cfg(test)]
