@@ -8,7 +8,7 @@ mod election;
 pub(crate) mod founding;
 mod leading;
 mod log_dir;
-mod members;
+pub(crate) mod members;
 mod view;
 
 use std::{sync::Arc, time::Duration};

@@ -17,7 +17,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::state::{Context, Stamp};
+use crate::state::{Context, Stamp, planted::is_planted};
 
 /// Size in bytes from which on the queue is full, on a node with enough memory.
 const MAX_BYTES: usize = 16 << 20;
@@ -214,7 +214,7 @@ impl Items {
     /// can be repeated.
     fn next(&mut self, applied: u64, most: usize) -> Next {
         loop {
-            if self.floor() > applied {
+            if self.floor() > applied && !is_planted("state-gap-unnoticed") {
                 return Next::Gap {
                     is_in_log: self.has_dropped,
                 };
@@ -222,7 +222,7 @@ impl Items {
             let Some(item) = self.items.front() else {
                 return Next::Wait;
             };
-            let is_current = item.previous == applied;
+            let is_current = item.previous == applied || is_planted("state-late-hash");
             if let Work::Commands { first, commands, .. } = &item.work
                 && first + commands.len() as u64 > applied + 1
             {
@@ -251,7 +251,8 @@ impl Items {
             else {
                 break;
             };
-            let numbered = (*first..).zip(commands).filter(|(index, _)| *index > applied);
+            let is_new = |index: u64| index > applied || is_planted("state-batch-from-its-start");
+            let numbered = (*first..).zip(commands).filter(|(index, _)| is_new(*index));
             let commands = numbered.take(most - run.len()).map(|(index, bytes)| Command {
                 context: Context {
                     index,
@@ -448,5 +449,7 @@ impl Consumer for Feed {
     }
 }
 
+#[cfg(test)]
+mod position;
 #[cfg(test)]
 mod tests;

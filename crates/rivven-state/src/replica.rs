@@ -11,6 +11,8 @@ mod interruption;
 mod json;
 mod lead;
 mod mend;
+#[cfg(test)]
+mod model;
 mod offline;
 mod pace;
 mod query;

@@ -16,7 +16,7 @@ use self::keys::Keys;
 pub(crate) use self::keys::{MAX_KEYS, Placement};
 use crate::{
     queue::{Feed, Kind, Work},
-    state::{Stamp, decode, encode},
+    state::{Stamp, decode, encode, planted::is_planted},
     wire::{Batch, Commands, Key, Submission},
 };
 
@@ -287,6 +287,9 @@ impl StateMachine for Sequencer {
     fn restore(&mut self, snapshot: Snapshot) {
         self.feed.jump_to(snapshot.numbering.last, snapshot.timed.time_ms);
         self.numbering = snapshot.numbering;
+        if is_planted("state-snapshot-lacks-batches") {
+            self.numbering.proposers.clear();
+        }
         self.timed = snapshot.timed;
     }
 }

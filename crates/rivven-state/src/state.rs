@@ -2,6 +2,7 @@
 
 mod context;
 mod effect_run;
+pub(crate) mod planted;
 
 use std::{
     error::Error,

@@ -357,6 +357,7 @@ pub(crate) struct GroupId {
 
 /// Origin of the data of a replica, which decides whether it is a witness of its own in a comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct DataOrigin {
     /// Node whose data it is a copy of, until a comparison has confirmed it.
     pub(crate) copied_from: Option<NodeId>,
@@ -410,6 +411,7 @@ pub(crate) struct Report {
 
 /// Hashes of a replica at one comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Digest {
     /// Log index of the comparison.
     pub(crate) id: u64,

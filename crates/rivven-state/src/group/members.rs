@@ -9,11 +9,12 @@ use rivven_cluster::{
 
 use crate::{
     local::Reports,
+    state::planted::is_planted,
     wire::{LogState, Report},
 };
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Edit(MemberEdit),
     HandOver(NodeId),
     /// Lets the group take commands.
@@ -67,20 +68,20 @@ impl fmt::Display for Step {
 ///
 /// The log is compacted, so a quorum of logs is not enough to rebuild the state. No step may therefore cost the group its
 /// quorum or its last replica with data.
-pub(super) struct Plan {
-    pub(super) me: NodeId,
+pub(crate) struct Plan {
+    pub(crate) me: NodeId,
     /// Whether this node is drained or stops.
-    pub(super) is_leaving: bool,
-    pub(super) controller: Option<NodeId>,
-    pub(super) cluster: GroupMembers,
-    pub(super) group: GroupMembers,
-    pub(super) is_founded: bool,
+    pub(crate) is_leaving: bool,
+    pub(crate) controller: Option<NodeId>,
+    pub(crate) cluster: GroupMembers,
+    pub(crate) group: GroupMembers,
+    pub(crate) is_founded: bool,
     /// Version of the state that is in use.
-    pub(super) version: u32,
+    pub(crate) version: u32,
     /// Reports about this generation.
-    pub(super) reports: Reports,
+    pub(crate) reports: Reports,
     /// Whether the replicas have the same data for the next version.
-    pub(super) is_aligned: bool,
+    pub(crate) is_aligned: bool,
 }
 
 fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
@@ -101,7 +102,7 @@ impl Plan {
             && own_version <= self.version
     }
 
-    pub(super) fn next(&self) -> Option<Step> {
+    pub(crate) fn next(&self) -> Option<Step> {
         if self.group.configs.len() > 1 {
             return Some(Step::Edit(MemberEdit::Finish));
         }
@@ -178,10 +179,12 @@ impl Plan {
             .cluster
             .nodes
             .keys()
-            .map(|node| self.reports.get(node).map(|report| report.version));
+            .map(|node| self.reports.get(node).map(|report| report.version))
+            .filter(|version| version.is_some() || !is_planted("state-upgrade-without-silent-member"));
+        let is_aligned = self.is_aligned || is_planted("state-upgrade-without-alignment");
         versions
             .min()?
-            .filter(|lowest| *lowest > self.version && self.is_aligned)
+            .filter(|lowest| *lowest > self.version && is_aligned)
             .map(Step::Upgrade)
     }
 

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivven_cluster::NodeId;
 use rivven_cluster_state::states::StateRecord;
 
-use crate::wire::{DataOrigin, Report};
+use crate::{
+    state::planted::is_planted,
+    wire::{DataOrigin, Report},
+};
 
 /// Those of `members` whose data must be equal before `version` comes into use: all that have not stopped. `None` while a
 /// member is silent or has another version.
@@ -14,7 +17,10 @@ pub(crate) fn members_to_align(
     version: u32,
     reports: &BTreeMap<NodeId, Report>,
 ) -> Option<BTreeSet<NodeId>> {
-    let has_version = |node| reports.get(node).is_some_and(|report| report.version == version);
+    let has_version = |node| match reports.get(node) {
+        Some(report) => report.version == version,
+        None => is_planted("state-upgrade-without-silent-member"),
+    };
     if !members.iter().all(has_version) {
         return None;
     }
@@ -31,5 +37,5 @@ pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
 
 /// Whether the log takes commands of `version`.
 pub(crate) fn is_in_use(version: u32, record: &StateRecord) -> bool {
-    version <= record.version
+    version <= record.version || is_planted("state-early-command")
 }

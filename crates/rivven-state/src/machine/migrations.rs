@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::round_trip;
 use crate::{
     queue::{Command, Kind},
-    state::Messages,
+    state::{Messages, planted::is_planted},
 };
 
 /// Migrations of a program.
@@ -55,8 +55,12 @@ impl Migrations {
                 *migrated = self.last_up_to(command.version).max(*migrated);
                 continue;
             }
-            for (version, bytes) in self.commands.range(..=command.version) {
-                if version <= migrated {
+            let due = match is_planted("state-migration-at-deployment") {
+                true => self.encoding,
+                false => command.version,
+            };
+            for (version, bytes) in self.commands.range(..=due) {
+                if version <= migrated && !is_planted("state-migration-repeats") {
                     continue;
                 }
                 *migrated = *version;

@@ -29,7 +29,7 @@ use super::{
     files,
     history::Risk,
     interruption::Interruption,
-    source::Receiver,
+    source::ImageReceiver,
     transfer::NotRefilled,
     types,
 };
@@ -190,7 +190,7 @@ impl Applier {
     /// Nodes whose image would end the interruption, best first.
     fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let local = &self.replica.local;
-        let receiver = Receiver {
+        let receiver = ImageReceiver {
             node: local.me(),
             version: local.version,
             generation: self.record.generation,

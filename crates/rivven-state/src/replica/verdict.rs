@@ -9,6 +9,7 @@ use rivven_cluster::NodeId;
 
 use crate::{
     local::Reports,
+    state::planted::is_planted,
     wire::{DataOrigin, Digest, Report},
 };
 
@@ -87,17 +88,22 @@ impl Poll {
         let has_other_witness = side
             .iter()
             .any(|node| self.witness(*node) != self.witness(self.me));
-        has_other_witness || self.voters.iter().all(|voter| side.contains(voter))
+        let has_any_other = side.len() > 1 && is_planted("state-source-confirms-copy");
+        has_other_witness || has_any_other || self.voters.iter().all(|voter| side.contains(voter))
     }
 
     fn witness(&self, node: NodeId) -> NodeId {
-        self.sources.get(&node).copied().unwrap_or(node)
+        let source = self
+            .sources
+            .get(&node)
+            .filter(|_| !is_planted("state-copy-is-witness"));
+        source.copied().unwrap_or(node)
     }
 
     fn is_majority(&self, nodes: &[NodeId]) -> bool {
         let voters = nodes.iter().filter(|node| self.voters.contains(node));
         let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
-        witnesses.len() > self.voters.len() / 2
+        witnesses.len() > self.voters.len() / 2 || is_planted("state-any-side-is-majority")
     }
 
     fn sides(&self) -> impl Iterator<Item = Vec<NodeId>> {

@@ -1,0 +1,135 @@
+//! [`Event`]: the commands, deployments and faults of a script.
+
+use rivven_cluster::NodeId;
+use rivven_cluster_state::states::StateRecord;
+
+use super::{
+    log::{Logged, Position},
+    node::{Activity, Node},
+    program::{NEW, OLD},
+    world::{NODES, Product, World},
+};
+use crate::local::upgrade;
+
+/// Event of a script. Each happens once, at any time after the one before.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Event {
+    /// A batch of so many commands of the old version is committed.
+    Propose(u8),
+    /// A client offers a command of the new version. It is committed if a node admits it.
+    ProposeNew,
+    /// The last batch is committed again.
+    Repeat,
+    Compare,
+    /// The script waits until no node has a step to take.
+    Rest,
+    /// A fault changes the open data of a replica that has applied a command.
+    Drift(NodeId),
+    /// The process ends without a sync.
+    Crash(NodeId),
+    /// The process ends, and its data is lost.
+    LoseData(NodeId),
+    /// The process ends, and its data and its log are lost.
+    LoseDisk(NodeId),
+    /// The node is behind, and gets a snapshot of the log in place of its entries.
+    Snapshot(NodeId),
+    /// The source of this node's refill does not tell its origin in time.
+    LoseOrigin(NodeId),
+    /// The process syncs and ends. The next one has the new program.
+    Deploy(NodeId),
+    /// The process ends before the new version is in use. The next one has the old program.
+    RollBack(NodeId),
+    /// The same once the new version is in use, which the node may not know yet.
+    RollBackLate(NodeId),
+}
+
+impl World {
+    /// Returns `None` if `event` cannot happen now. `is_at_rest` tells whether no node has a step to take.
+    pub(super) fn after(&self, product: &Product, event: Event, is_at_rest: bool) -> Option<Self> {
+        let is_possible = match event {
+            Event::Propose(_) | Event::ProposeNew | Event::Repeat | Event::Compare | Event::Deploy(_) => true,
+            Event::Crash(_) | Event::LoseData(_) | Event::LoseDisk(_) => true,
+            Event::Rest => is_at_rest,
+            Event::Drift(id) => self.node(id).data.is_some_and(|data| data.index > 0),
+            Event::Snapshot(id) => self.may_get_snapshot(product, id),
+            Event::LoseOrigin(id) => {
+                matches!(
+                    self.node(id).activity,
+                    Activity::Refilling { request: Some(_), .. }
+                )
+            }
+            Event::RollBack(_) => self.version == OLD,
+            Event::RollBackLate(_) => self.version == NEW,
+        };
+        is_possible.then(|| {
+            let mut next = self.clone();
+            next.undergo(event);
+            next
+        })
+    }
+
+    fn undergo(&mut self, event: Event) {
+        match event {
+            Event::Propose(count) => self.log.propose(count, OLD),
+            Event::ProposeNew if self.nodes.iter().any(admits_new_command) => self.log.propose(1, NEW),
+            Event::Repeat => {
+                let batch = self.log.last_batch();
+                self.log.entries.extend(batch);
+            }
+            Event::Compare => self.log.entries.push(Logged::Compare),
+            Event::ProposeNew | Event::Rest => {}
+            Event::Drift(id) => self.node_mut(id).data.as_mut().unwrap().has_drifted = true,
+            Event::Crash(id) => self.node_mut(id).kill(),
+            Event::LoseData(id) => self.node_mut(id).lose_data(),
+            Event::LoseDisk(id) => {
+                let node = self.node_mut(id);
+                node.lose_data();
+                node.has_log = false;
+                node.position = Position::default();
+            }
+            Event::Snapshot(id) => {
+                let compacted = self.log.entries.len();
+                self.node_mut(id).position = Position {
+                    compacted,
+                    removed: 0,
+                };
+            }
+            Event::LoseOrigin(id) => {
+                if let Activity::Refilling {
+                    request: Some(request),
+                    ..
+                } = &mut self.node_mut(id).activity
+                {
+                    request.origin = None;
+                }
+            }
+            Event::Deploy(id) => {
+                let node = self.node_mut(id);
+                node.stored = node.data.or(node.stored);
+                node.kill();
+                node.version = NEW;
+            }
+            Event::RollBack(id) | Event::RollBackLate(id) => {
+                let node = self.node_mut(id);
+                node.kill();
+                node.version = OLD;
+            }
+        }
+    }
+
+    /// Whether the node `id` is behind, and another has applied the whole log, so that its log may forget it.
+    fn may_get_snapshot(&self, product: &Product, id: NodeId) -> bool {
+        let takes_part = |id| self.node(id).is_running() && self.node(id).gets_entries();
+        let is_current = |id| takes_part(id) && self.node(id).is_applying() && !self.has_task(product, id);
+        takes_part(id) && !is_current(id) && NODES.into_iter().any(is_current)
+    }
+}
+
+/// Models `Replica::admit`, and the check that the node can decode the command.
+fn admits_new_command(node: &Node) -> bool {
+    let record = StateRecord {
+        version: node.version_in_use,
+        ..StateRecord::default()
+    };
+    node.version == NEW && node.is_applying() && node.gets_entries() && upgrade::is_in_use(NEW, &record)
+}

@@ -1,0 +1,197 @@
+//! [`Node`]: the process and the disk of one member.
+
+use rivven_cluster::NodeId;
+
+use super::{
+    log::{GENERATION, Position},
+    program::{Data, OLD},
+};
+use crate::{
+    machine::Failure,
+    replica::interruption::Interruption,
+    wire::{DataOrigin, Digest, LogState, Report},
+};
+
+/// Part of a node in the state's group. Every node is a voter of the cluster.
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) enum Role {
+    Voter,
+    Learner,
+    Removed,
+}
+
+/// Those of [`Interruption`] that a refill ends.
+#[derive(Clone, Debug, Hash, PartialEq)]
+pub(super) enum Need {
+    NoData,
+    Gap,
+    Outvoted(Vec<NodeId>),
+    /// The stored data has a later version than the program.
+    Unreadable,
+}
+
+impl Need {
+    pub(super) fn to_interruption(&self) -> Interruption {
+        match self {
+            Self::NoData => Interruption::NoData(String::new()),
+            Self::Gap => Interruption::Gap,
+            Self::Outvoted(majority) => Interruption::Outvoted(majority.clone()),
+            Self::Unreadable => Interruption::DataFailed(Failure::new("unreadable")),
+        }
+    }
+}
+
+/// Source that a replica has chosen.
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) struct ChosenSource {
+    pub(super) source: NodeId,
+    /// Answer of the source to the question for its origin.
+    pub(super) origin: Option<DataOrigin>,
+    /// Whether the refill aligns the replica for an upgrade.
+    pub(super) aligns: bool,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq)]
+pub(super) enum Activity {
+    Down,
+    Applying,
+    Refilling {
+        need: Need,
+        request: Option<ChosenSource>,
+    },
+    /// The program is too old for the version in use, or for a command.
+    Stopped,
+}
+
+/// Comparison for which a replica has hashed its data, and has yet to judge itself.
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) struct OpenComparison {
+    pub(super) own: Digest,
+    /// Whether the hashed data had drifted. Only the rules read that.
+    pub(super) had_drifted: bool,
+    /// Whether a refill has replaced the hashed data, so that the `data_number` of the applier has risen.
+    pub(super) is_outdated: bool,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq)]
+pub(super) struct Node {
+    /// Version of the program.
+    pub(super) version: u32,
+    /// Version in use, as far as the node has applied the cluster's log.
+    pub(super) version_in_use: u32,
+    pub(super) role: Role,
+    pub(super) has_log: bool,
+    pub(super) position: Position,
+    pub(super) activity: Activity,
+    /// Data that is open.
+    pub(super) data: Option<Data>,
+    /// Data that is durable.
+    pub(super) stored: Option<Data>,
+    /// Its `copied_from` is durable too.
+    pub(super) origin: DataOrigin,
+    pub(super) digests: Vec<Digest>,
+    pub(super) comparison: Option<OpenComparison>,
+}
+
+impl Node {
+    /// Voter of a state that was just founded.
+    pub(super) fn founded() -> Self {
+        Self {
+            version: OLD,
+            version_in_use: OLD,
+            role: Role::Voter,
+            has_log: true,
+            position: Position::default(),
+            activity: Activity::Applying,
+            data: Some(Data::default()),
+            stored: Some(Data::default()),
+            origin: DataOrigin::default(),
+            digests: Vec::new(),
+            comparison: None,
+        }
+    }
+
+    /// Ends the process, which forgets all that is not durable.
+    pub(super) fn kill(&mut self) {
+        self.activity = Activity::Down;
+        self.position.removed = 0;
+        self.data = None;
+        self.origin.is_aligned = false;
+        self.digests.clear();
+        self.comparison = None;
+    }
+
+    pub(super) fn lose_data(&mut self) {
+        self.kill();
+        self.stored = None;
+        self.origin = DataOrigin::default();
+    }
+
+    /// Starts the process, which opens the durable data.
+    pub(super) fn start(&mut self) {
+        if self.version_in_use > self.version {
+            self.activity = Activity::Stopped;
+            return;
+        }
+        self.data = self.stored.and_then(|stored| stored.read_by(self.version));
+        match (self.data, self.stored) {
+            (Some(_), _) => self.activity = Activity::Applying,
+            (None, Some(_)) => self.interrupt(Need::Unreadable),
+            (None, None) => self.interrupt(Need::NoData),
+        }
+    }
+
+    pub(super) fn interrupt(&mut self, need: Need) {
+        self.activity = Activity::Refilling { need, request: None };
+    }
+
+    pub(super) const fn is_running(&self) -> bool {
+        !matches!(self.activity, Activity::Down)
+    }
+
+    pub(super) const fn is_applying(&self) -> bool {
+        matches!(self.activity, Activity::Applying)
+    }
+
+    /// Whether the leader sends entries to the node.
+    pub(super) const fn gets_entries(&self) -> bool {
+        self.has_log && !matches!(self.role, Role::Removed)
+    }
+
+    pub(super) const fn is_upgrading(&self) -> bool {
+        self.version_in_use < self.version
+    }
+
+    /// Answer to `AskReport`.
+    pub(super) fn report(&self) -> Option<Report> {
+        let applies = self.has_log && self.is_applying();
+        let is_stopped = matches!(
+            self.activity,
+            Activity::Stopped
+                | Activity::Refilling {
+                    need: Need::Unreadable,
+                    ..
+                }
+        );
+        self.is_running().then(|| Report {
+            version: self.version,
+            generation: GENERATION,
+            log: if self.has_log {
+                LogState::Running
+            } else {
+                LogState::Missing
+            },
+            log_end: None,
+            leader: None,
+            index: self.data.filter(|_| applies).map(|data| data.index),
+            is_serving: applies && self.gets_entries(),
+            is_stopped,
+            digests: self.digests.clone(),
+        })
+    }
+
+    /// Answer to `AskOrigin`.
+    pub(super) fn told_origin(&self) -> Option<DataOrigin> {
+        self.is_running().then_some(self.origin)
+    }
+}

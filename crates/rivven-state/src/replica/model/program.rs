@@ -1,0 +1,106 @@
+//! The program in its two versions, and the [`Data`] of a replica.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    machine::{InMemory, Opener as _, Program},
+    state::State,
+};
+
+/// Versions of the program.
+pub(super) const OLD: u32 = 1;
+pub(super) const NEW: u32 = 2;
+
+/// Command that migrates the data to [`NEW`].
+pub(super) const MIGRATION: u8 = u8::MAX;
+
+/// Types and migrations of the program. The model keeps its data as [`Data`].
+#[derive(Serialize, Deserialize)]
+struct Types<const NUMBER: u32>;
+
+impl<const NUMBER: u32> State for Types<NUMBER> {
+    type Command = u8;
+    type Answer = ();
+    type Query = ();
+    type Reply = ();
+
+    const VERSION: u32 = NUMBER;
+
+    fn apply(&mut self, _command: u8) {}
+
+    fn query(&self, (): ()) {}
+
+    fn migrations() -> Vec<(u32, u8)> {
+        Vec::from_iter((NUMBER == NEW).then_some((NEW, MIGRATION)))
+    }
+}
+
+pub(super) struct Programs {
+    old: Program,
+    new: Program,
+}
+
+impl Programs {
+    pub(super) fn build() -> Self {
+        Self {
+            old: InMemory(Types::<OLD>).program().unwrap(),
+            new: InMemory(Types::<NEW>).program().unwrap(),
+        }
+    }
+
+    pub(super) const fn of(&self, version: u32) -> &Program {
+        if version == OLD { &self.old } else { &self.new }
+    }
+}
+
+/// Everything that was applied to some data. Each field is a list of up to eight bytes.
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
+pub(super) struct History {
+    pub(super) commands: u64,
+    /// Indexes at which the migration was applied.
+    pub(super) migrations: u64,
+}
+
+impl History {
+    pub(super) fn add_command(&mut self, command: u8) {
+        self.commands = (self.commands << 8) | u64::from(command);
+    }
+
+    pub(super) const fn add_migration(&mut self, index: u64) {
+        self.migrations = (self.migrations << 8) | index;
+    }
+}
+
+/// Data of a replica, or an image of it.
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
+pub(super) struct Data {
+    /// Fields of its mark.
+    pub(super) index: u64,
+    pub(super) migrated: u32,
+    pub(super) history: History,
+    /// Index at which the new program has converted the data; `None` while it has the old version. The conversion
+    /// derives data, so conversions at different indexes differ.
+    pub(super) converted_at: Option<u64>,
+    /// Whether a fault of a replica has changed the data.
+    pub(super) has_drifted: bool,
+}
+
+impl Data {
+    /// The data as the program of `version` reads it from an image; `None` if the image is too new.
+    pub(super) fn read_by(mut self, version: u32) -> Option<Self> {
+        if version == OLD {
+            return self.converted_at.is_none().then_some(self);
+        }
+        self.converted_at.get_or_insert(self.index);
+        Some(self)
+    }
+
+    /// Hash of the content, without the mark.
+    pub(super) fn content_hash(self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.history, self.converted_at, self.has_drifted).hash(&mut hasher);
+        hasher.finish()
+    }
+}

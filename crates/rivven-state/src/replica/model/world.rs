@@ -1,0 +1,144 @@
+//! [`World`]: one state of the search, and the [`Rule`]s that it must keep.
+
+use rivven_cluster::{InstanceId, NodeId, raft::internal::GroupMembers};
+
+use super::{
+    log::{Log, Polled, Queues},
+    node::{Node, Role},
+    program::{OLD, Programs},
+};
+use crate::local::Reports;
+
+pub(super) const NODES: [NodeId; 3] = [1, 2, 3];
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// A replica has applied each command up to its index once, in the order of the log.
+    EachCommandOnce,
+    /// A replica has applied the migration once, at the first entry of the new version.
+    MigrationAtOneEntry,
+    /// No command reaches a replica whose program lacks its version.
+    KnownVersion,
+    /// All replicas have the same conversion of the data when the new version comes into use.
+    AlignedAtUpgrade,
+    /// Data that has not drifted is never outvoted. At most one replica drifts, so only a copy could outvote it.
+    SoundDataStays,
+    /// After the last comparison all replicas are equal, unless one is an unconfirmed copy and a dispute is reported.
+    DriftIsRepaired,
+}
+
+impl Rule {
+    pub(super) const ALL: &[Self] = &[
+        Self::EachCommandOnce,
+        Self::MigrationAtOneEntry,
+        Self::KnownVersion,
+        Self::AlignedAtUpgrade,
+        Self::SoundDataStays,
+        Self::DriftIsRepaired,
+    ];
+}
+
+#[derive(Clone, Copy, Debug, Hash, PartialEq)]
+pub(super) enum Stage {
+    /// So many events of the script have happened.
+    Script(usize),
+    /// The replicas have come to rest after the script, and compare their data once more.
+    LastComparison {
+        is_disputed: bool,
+    },
+    Ended,
+}
+
+/// Parts of the product that all states of a search share.
+pub(super) struct Product {
+    pub(super) programs: Programs,
+    pub(super) queues: Queues,
+    pub(super) cluster: GroupMembers,
+}
+
+impl Product {
+    pub(super) fn build() -> Self {
+        let member = ("host:1".parse().unwrap(), Some(InstanceId::from_bytes([1; 16])));
+        let mut cluster = GroupMembers::default();
+        cluster
+            .nodes
+            .extend(NODES.into_iter().zip(std::iter::repeat(member)));
+        cluster.configs.push(NODES.into());
+        Self {
+            programs: Programs::build(),
+            queues: Queues::default(),
+            cluster,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Hash, PartialEq)]
+pub(super) struct World {
+    pub(super) stage: Stage,
+    pub(super) log: Log,
+    /// Version in use, as the cluster's log has committed it.
+    pub(super) version: u32,
+    pub(super) nodes: [Node; 3],
+    pub(super) broken: Vec<Rule>,
+}
+
+impl World {
+    pub(super) fn founded() -> Self {
+        Self {
+            stage: Stage::Script(0),
+            log: Log::default(),
+            version: OLD,
+            nodes: NODES.map(|_| Node::founded()),
+            broken: Vec::new(),
+        }
+    }
+
+    pub(super) fn node_mut(&mut self, id: NodeId) -> &mut Node {
+        &mut self.nodes[usize::try_from(id - 1).unwrap()]
+    }
+
+    pub(super) fn require(&mut self, rule: Rule, holds: bool) {
+        if !holds {
+            self.broken.push(rule);
+        }
+    }
+
+    /// Checks [`Rule::DriftIsRepaired`], once the last comparison and its refills have ended.
+    pub(super) fn end(&mut self, is_disputed: bool) {
+        let are_equal = self.nodes.iter().all(|node| node.data == self.nodes[0].data);
+        let has_copy = self.nodes.iter().any(|node| node.origin.copied_from.is_some());
+        self.require(Rule::DriftIsRepaired, are_equal || (is_disputed && has_copy));
+        self.stage = Stage::Ended;
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> &Node {
+        &self.nodes[usize::try_from(id - 1).unwrap()]
+    }
+
+    /// Asks the queue of the node `id`.
+    pub(super) fn poll(&self, product: &Product, id: NodeId) -> Polled {
+        let node = self.node(id);
+        let known = if node.gets_entries() {
+            self.log.entries.len()
+        } else {
+            0
+        };
+        let applied = node.data.map_or(0, |data| data.index);
+        product
+            .queues
+            .poll(&self.log.entries[..known], node.position, applied)
+    }
+
+    /// Reports of the nodes that run.
+    pub(super) fn reports(&self) -> Reports {
+        let report = |id| Some((id, self.node(id).report()?));
+        NODES.into_iter().filter_map(report).collect()
+    }
+
+    /// Whether all nodes are voters that apply commands with the version in use.
+    pub(super) fn all_serve(&self) -> bool {
+        self.nodes.iter().all(|node| {
+            node.role == Role::Voter && node.has_log && node.is_applying() && node.version == self.version
+        })
+    }
+}
