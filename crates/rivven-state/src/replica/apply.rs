@@ -487,6 +487,7 @@ impl Applier {
             Some(Ok(content)) => permit.send(Comparison {
                 id,
                 data_number: self.data_number,
+                refills: lock(&self.replica.notes).refills,
                 answers,
                 content,
                 began,

@@ -50,6 +50,8 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), IDLE_INTERVAL);
 pub(super) struct Comparison {
     pub(super) id: u64,
     pub(super) data_number: u64,
+    /// Number of the replica's refills so far. After a further one, the hash says nothing about its data.
+    pub(super) refills: u64,
     pub(super) answers: Option<u64>,
     pub(super) content: Content,
     pub(super) began: Instant,
@@ -132,6 +134,7 @@ async fn compare(
     let Comparison {
         id,
         data_number,
+        refills,
         answers,
         content,
         began,
@@ -154,7 +157,11 @@ async fn compare(
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
     {
-        let digests = &mut lock(&replica.notes).digests;
+        let mut notes = lock(&replica.notes);
+        if notes.refills != refills {
+            return took;
+        }
+        let digests = &mut notes.digests;
         digests.retain(|digest| digest.id != id);
         digests.push(own);
         digests.drain(..digests.len().saturating_sub(KEPT));
@@ -162,6 +169,9 @@ async fn compare(
     let Some(asked) = ask(replica, own, INTERVAL / 2 + took * 3, later).await else {
         return took;
     };
+    if lock(&replica.notes).refills != refills {
+        return took;
+    }
     if local.is_upgrading() {
         // Until all members have the version, its replicas may differ by the command at which each was converted.
         if asked.has_all_upgraded {
@@ -170,7 +180,7 @@ async fn compare(
         return took;
     }
     if replica.origin().copied_from.is_some() && asked.poll.confirms(own) {
-        confirm(replica).await;
+        confirm(replica, refills).await;
     }
     let difference = match asked.poll.judge(own) {
         Verdict::Agreed => None,
@@ -224,11 +234,14 @@ fn align(replica: &Replica, poll: &Poll, data_number: u64) {
     }
 }
 
-/// Lets this replica count as a witness of its own.
-async fn confirm(replica: &Arc<Replica>) {
+/// Lets this replica count as a witness of its own, unless it was refilled more than `refills` times.
+async fn confirm(replica: &Arc<Replica>, refills: u64) {
     let this = Arc::clone(replica);
     // With the data locked, no refill replaces the directory meanwhile.
     let confirmed = replica.read(move |_| {
+        if lock(&this.notes).refills != refills {
+            return Ok(());
+        }
         let dir = files::current(&this.local.dir)?;
         if dir.is_some_and(|dir| files::set_source(&dir, None).is_ok()) {
             lock(&this.notes).origin.copied_from = None;

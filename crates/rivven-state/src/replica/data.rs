@@ -84,6 +84,8 @@ pub(super) struct Notes {
     pub(super) digests: Vec<Digest>,
     pub(super) difference: Option<String>,
     pub(super) origin: DataOrigin,
+    /// Number of the images that this process has installed.
+    pub(super) refills: u64,
     /// Lasting failures of the leader's work: of its timers under 0, and of each kind of effect under its number.
     pub(super) work_failures: BTreeMap<usize, String>,
     /// Last failure to write an image, until one succeeds.
@@ -91,6 +93,19 @@ pub(super) struct Notes {
     /// Directory with data that is no longer in use.
     pub(super) set_aside: Option<String>,
     pub(super) unfounded: Option<Unfounded>,
+}
+
+impl Notes {
+    /// Records that an image has replaced the data.
+    pub(super) fn refilled(&mut self, copied_from: Option<NodeId>, is_upgrading: bool) {
+        self.origin.copied_from = copied_from;
+        self.refills += 1;
+        // A hash of the former data must not count with the new origin. An alignment ignores origins, and slower replicas
+        // still need the hashes of all members for it.
+        if !is_upgrading {
+            self.digests.clear();
+        }
+    }
 }
 
 pub(crate) struct Replica {

@@ -54,12 +54,6 @@ const CASES: &[Case] = &[
 /// Scripts in which the product breaks a rule without a planted defect. The page describes each of them.
 #[rustfmt::skip]
 const KNOWN_BREACHES: &[(Rule, &[Event])] = &[
-    // A source that does not tell its origin counts as an original.
-    (SoundDataStays, &[Propose(1), Rest, Drift(1), LoseData(2), Rest, LoseData(1), LoseOrigin(1)]),
-    // A hash from before a refill is counted with the origin from after it.
-    (SoundDataStays, &[Propose(1), Rest, Drift(1), LoseData(2), Rest, Compare, Propose(1), Snapshot(2)]),
-    // A hash from before a refill confirms the data from after it.
-    (SoundDataStays, &[Propose(1), Rest, Drift(1), Compare, Propose(1), Snapshot(2)]),
     // A confirmation separates a replica from the copies that were made of it since its hash.
     (SoundDataStays, &[Propose(1), Rest, LoseData(2), Rest, Compare, Drift(2), LoseData(3)]),
     // The only two voters are a replica and its copy. They confirm that copy, and outvote a learner.
@@ -113,6 +107,34 @@ fn the_known_breaches_still_exist() {
     for &(rule, script) in KNOWN_BREACHES {
         assert_eq!(search(script, &[rule], ""), Outcome::Broken(rule), "{script:?}");
     }
+}
+
+#[test]
+fn a_source_that_does_not_tell_its_origin_is_not_copied() {
+    check(&[
+        Propose(1),
+        Rest,
+        Drift(1),
+        LoseData(2),
+        Rest,
+        LoseData(1),
+        LoseOrigin(1),
+    ]);
+}
+
+#[test]
+fn a_hash_from_before_a_refill_is_neither_counted_nor_confirms_the_copy() {
+    check(&[
+        Propose(1),
+        Rest,
+        Drift(1),
+        LoseData(2),
+        Rest,
+        Compare,
+        Propose(1),
+        Snapshot(2),
+    ]);
+    check(&[Propose(1), Rest, Drift(1), Compare, Propose(1), Snapshot(2)]);
 }
 
 #[test]

@@ -33,11 +33,10 @@ impl ImageReceiver {
     }
 }
 
-/// Node whose copy an image of `source` at `index` counts as in comparisons. `origin` is that of the source's data, if the
-/// source has told it.
-pub(super) fn copied_from(source: NodeId, origin: Option<DataOrigin>, index: u64) -> Option<NodeId> {
+/// Node whose copy an image of `source` at `index` counts as in comparisons. `origin` is that of the source's data.
+pub(super) fn copied_from(source: NodeId, origin: DataOrigin, index: u64) -> Option<NodeId> {
     // If the source is itself an unconfirmed copy, the new data counts as a copy of the original.
-    let original = origin.and_then(|origin| origin.copied_from);
+    let original = origin.copied_from;
     let witness = original
         .filter(|_| !is_planted("state-copy-of-copy-is-witness"))
         .unwrap_or(source);

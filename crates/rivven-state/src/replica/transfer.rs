@@ -56,7 +56,12 @@ impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         self.check_types_of(source).await?;
-        let origin = self.local.ask_origin(source).await;
+        // A source that is itself a copy would otherwise pass for a further witness.
+        let Some(origin) = self.local.ask_origin(source).await else {
+            return Err(NotRefilled::There(
+                "it has not told the origin of its data".into(),
+            ));
+        };
         let ArrivedImage { offered, done } =
             self.request(source, lowest).await.map_err(NotRefilled::There)?;
         let (pieces, received) = self.pipe(RECEIVED_PIECES);
@@ -95,7 +100,8 @@ impl Replica {
                 (None, None) => NotRefilled::Here(failure),
             })?;
             *data = Some(Open { machine, mark });
-            lock(&replica.notes).origin.copied_from = copied_from;
+            let is_upgrading = replica.local.is_upgrading();
+            lock(&replica.notes).refilled(copied_from, is_upgrading);
             Ok(mark.index)
         });
         let installed = if self.is_simulated() {

@@ -69,8 +69,6 @@ pub(super) struct OpenComparison {
     pub(super) own: Digest,
     /// Whether the hashed data had drifted. Only the rules read that.
     pub(super) had_drifted: bool,
-    /// Whether a refill has replaced the hashed data, so that the `data_number` of the applier has risen.
-    pub(super) is_outdated: bool,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq)]

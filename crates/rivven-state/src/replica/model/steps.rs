@@ -191,7 +191,8 @@ impl World {
         let request = request?;
         let source = self.node(request.source);
         let image = source.data.filter(|_| source.is_applying());
-        let Some(data) = image.and_then(|image| image.read_by(node.version)) else {
+        let readable = image.and_then(|image| image.read_by(node.version));
+        let Some((data, origin)) = readable.zip(request.origin) else {
             self.node_mut(id).interrupt(need);
             return Some(());
         };
@@ -204,12 +205,13 @@ impl World {
         // The stored image keeps the version in which it came.
         node.stored = image;
         node.origin = DataOrigin {
-            copied_from: copied_from(request.source, request.origin, data.index),
+            copied_from: copied_from(request.source, origin, data.index),
             is_aligned: request.aligns,
         };
-        if let Some(comparison) = &mut node.comparison {
-            comparison.is_outdated = true;
+        if !node.is_upgrading() {
+            node.digests.clear();
         }
+        node.comparison = None;
         Some(())
     }
 
@@ -298,7 +300,7 @@ impl World {
         let node = self.node_mut(id);
         if node.is_upgrading() {
             if has_all_upgraded {
-                align(node, &poll, comparison);
+                align(node, &poll);
             }
             return;
         }
@@ -307,7 +309,7 @@ impl World {
         }
         match poll.judge(comparison.own) {
             Verdict::Outvoted(majority) => {
-                let is_replaced = outvote(node, comparison, majority);
+                let is_replaced = outvote(node, majority);
                 self.require(Rule::SoundDataStays, comparison.had_drifted || !is_replaced);
             }
             Verdict::Disputed(_) => {
@@ -333,23 +335,22 @@ fn hash(node: &mut Node, id: u64) {
     node.comparison = Some(OpenComparison {
         own,
         had_drifted: data.has_drifted,
-        is_outdated: false,
     });
 }
 
 /// Models `compare::align`.
-fn align(node: &mut Node, poll: &Poll, comparison: OpenComparison) {
+fn align(node: &mut Node, poll: &Poll) {
     match poll.side_to_copy(node.origin) {
         Some(chosen) => {
-            outvote(node, comparison, chosen);
+            outvote(node, chosen);
         }
         None => node.origin.is_aligned = true,
     }
 }
 
-/// Interrupts the replica if it still applies commands to the compared data. Returns whether it has done so.
-fn outvote(node: &mut Node, comparison: OpenComparison, majority: Vec<NodeId>) -> bool {
-    let is_current = node.is_applying() && !comparison.is_outdated;
+/// Interrupts the replica if it still applies commands. Returns whether it has done so.
+fn outvote(node: &mut Node, majority: Vec<NodeId>) -> bool {
+    let is_current = node.is_applying();
     if is_current {
         node.interrupt(Need::Outvoted(majority));
     }
