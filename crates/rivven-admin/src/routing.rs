@@ -13,6 +13,7 @@ use hyper::{HeaderMap, Method};
 
 use self::{endpoints::ROUTES, route::Route};
 use crate::{
+    access::permission::Permission,
     error::ApiError,
     handlers::{Params, Rules, Run},
     health::HealthRoute,
@@ -46,6 +47,11 @@ pub(crate) fn find(
     let run = (route.prepare)(&mut params)?;
     params.query.finish()?;
     Ok((params.rules, run))
+}
+
+/// Permission that the endpoint of a request declares. Its parameters may select another one.
+pub(crate) fn declared_permission(method: &Method, path: &str) -> Option<Permission> {
+    route_of(method.as_str(), path).map(|(route, _)| route.permission)
 }
 
 /// Route of `method` at `path`, and the argument in the path.

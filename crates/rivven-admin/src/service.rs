@@ -252,7 +252,19 @@ where
     let is_unknown_host = names_unknown_host(&request, &api.host_names)?;
     let uri = request.uri();
     let headers = request.headers();
-    let (rules, run) = routing::find(request.method(), uri.path(), uri.query(), headers)?;
+    let (rules, run) = match routing::find(request.method(), uri.path(), uri.query(), headers) {
+        Ok(found) => found,
+        Err(error) => {
+            // A missing credential is reported before a wrong parameter, but not to a page of an unknown host.
+            if sender.is_err()
+                && !is_unknown_host
+                && let Some(needs) = routing::declared_permission(request.method(), uri.path())
+            {
+                api.access.check(&request, sender, (needs, ""))?;
+            }
+            return Err(error);
+        }
+    };
     // A web page knows no token, so the holder of one may use any name, such as that of a load balancer.
     if is_unknown_host && rules.needs != Permission::Open && !sender.as_ref().is_ok_and(Sender::has_token) {
         return Err(host_not_allowed());

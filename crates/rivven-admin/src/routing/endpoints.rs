@@ -236,7 +236,7 @@ endpoints! {
     /// Make all replicas of a state leave out the command at which they have stopped.
     SKIP_COMMAND: POST "/v1/states/{name}", Administer, CORE_WRITE, () => ChangedStateBody, states::skip, "state.skip";
     /// Forget a state that no node runs any more.
-    DELETE_STATE: DELETE "/v1/states/{*name}", Administer, CORE_WRITE,
+    DELETE_STATE: DELETE "/v1/states/{name}", Administer, CORE_WRITE,
         () => ChangedStateBody, states::delete, "state.delete";
     /// Answer a query of a state that serves JSON.
     #[cfg(feature = "states")]
