@@ -272,7 +272,7 @@ async fn grants_hold_in_calls_for_many_partitions_and_for_deletions() {
     let own = guest.partitions("own").await.unwrap();
     let other = guest.partitions("other").await.unwrap();
 
-    // So many appends share calls, in which the two topics alternate.
+    // With 64 appends in flight, the client puts batches of both topics into the same calls.
     let pairs = own.iter().zip(&other);
     let appends = pairs.map(|(own, other)| async { tokio::join!(own.append("x"), other.append("x")) });
     for (granted, refused) in join_all(appends).await {

@@ -40,7 +40,7 @@ impl Rule {
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) enum Stage {
-    /// So many events of the script have happened.
+    /// The script is running. Contains the number of its events that have happened.
     Script(usize),
     /// The replicas have come to rest after the script, and compare their data once more.
     LastComparison {
