@@ -203,14 +203,7 @@ impl Nemesis {
         let probes = probes(&context.harness, sick);
         let limit = self.scaled(PROGRESS_LIMIT);
         let before = self.workload.commands();
-        let applied = || async {
-            let now = self.workload.commands();
-            now.iter()
-                .zip(&before)
-                .all(|(now, before)| now > before)
-                .then_some(())
-                .ok_or(format!("{before:?}, then {now:?}"))
-        };
+        let applied = || async { self.workload.has_written_since(&before) };
         let (states, keys, partitions) = tokio::join!(
             first_success(limit, applied),
             first_success(limit, || probes.key()),

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     thread::{self, JoinHandle},
@@ -12,24 +12,28 @@ use std::{
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{TryFutureExt as _, future::join_all};
 use rivven_admin::CreateTokenBody;
 use rivven_cluster::{
     Client, ClientConfig, ClusterConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome,
     WriteError, transport::Carrier,
 };
-use rivven_node::client::{AdminClient, ReadLevel};
+use rivven_node::{
+    client::{AdminClient, ReadLevel},
+    harness::until,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
     exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
+    probes::Attempt,
     records,
     states::{self, Accounts, STATES, jobs::Jobs},
 };
 use crate::cluster_test::{
     client::Shell,
-    context::{Context, PARTITIONS},
+    context::{Context, PARTITIONS, STEP_LIMIT},
 };
 
 /// Number of operations on a pair of keys before the next pair is used. Short histories keep the search of the checker
@@ -73,6 +77,8 @@ struct Shared {
     extra: Extra,
     /// Number of acknowledged writes of each state or partition; empty if the nodes have only keys.
     commands: Vec<AtomicU64>,
+    /// Error that has ended the [`Extra`] workload. The workers of keys go on.
+    failure: OnceLock<String>,
     jobs: Arc<Jobs>,
 }
 
@@ -83,7 +89,8 @@ enum Access {
 }
 
 impl Workload {
-    /// Starts the workers, on a host of their own.
+    /// Starts the workers, on a host of their own, and waits until they work. Their start is not repeated after an
+    /// error, so no fault may hit it.
     pub(super) async fn start(context: &Context<'_>, extra: Extra) -> anyhow::Result<Self> {
         let counters = match extra {
             Extra::Nothing => 0,
@@ -97,6 +104,7 @@ impl Workload {
             histories: Mutex::default(),
             extra,
             commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
+            failure: OnceLock::new(),
             jobs: Arc::new(Jobs::new()),
         });
         let shell = Shell::new(context)?;
@@ -132,8 +140,18 @@ impl Workload {
                 Ok(runtime.block_on(workers.run(config, has_tcp, http)))
             })?
         });
-        let thread = Some(thread?);
-        Ok(Self { shared, thread })
+        let workload = Self {
+            shared,
+            thread: Some(thread?),
+        };
+        let nothing = vec![0; counters];
+        let works = || async {
+            let has_operation = !workload.shared.histories().is_empty();
+            has_operation.then_some(()).ok_or("no key is read or written")?;
+            workload.has_written_since(&nothing)
+        };
+        until("the workload runs", STEP_LIMIT, works).await?;
+        Ok(workload)
     }
 
     /// Number of acknowledged writes of each state or partition.
@@ -143,6 +161,18 @@ impl Workload {
             .iter()
             .map(|count| count.load(Relaxed))
             .collect()
+    }
+
+    /// Checks that each state or partition has acknowledged a write since [`Self::commands`] returned `before`.
+    pub(super) fn has_written_since(&self, before: &[u64]) -> Attempt {
+        if let Some(failure) = self.shared.failure.get() {
+            return Err(format!("the workload has failed: {failure}"));
+        }
+        let now = self.commands();
+        match now.iter().zip(before).all(|(now, before)| now > before) {
+            true => Ok(()),
+            false => Err(format!("{before:?}, then {now:?}")),
+        }
     }
 
     /// Histories of the job queue, which are complete after [`Self::finish`].
@@ -202,6 +232,9 @@ impl Shared {
                 (Extra::Nothing | Extra::States, _) => Ok(0),
             }
         };
+        let records = records.inspect_err(|error| {
+            self.failure.get_or_init(|| format!("{error:#}"));
+        });
         let (records, ..) = tokio::join!(
             records,
             join_all(remote.chain(http).map(|access| self.work(access))),
