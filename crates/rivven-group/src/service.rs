@@ -15,7 +15,7 @@ use rivven_cluster::{
     identity::Principal,
     transport::{CallCtx, CallError, Rejection},
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::state::Service;
 use crate::{
@@ -27,6 +27,9 @@ use crate::{
 
 /// Name of the singleton.
 const SINGLETON: &str = "rivven.groups";
+
+/// Interval at which a node that waits for the coordinator checks whether another has taken over.
+const COORDINATOR_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Offers groups on this node. Call it once on every node of the cluster.
 ///
@@ -103,18 +106,40 @@ impl Service {
     /// two nodes can be in flight.
     async fn relay(&self, mut request: Request, deadline: Instant) -> Result<Reply, Rejection> {
         let me = self.cluster.me().node;
-        let head = self.kv.get(HEAD, Consistency::Stale).await.ok().flatten();
-        let head = head.and_then(|entry| decode::<Head>(HEAD, &entry.value).ok());
-        let Some(Head { node, .. }) = head.filter(|head| head.node != me && !request.is_relayed) else {
+        let coordinator = self.coordinator().await;
+        let Some(node) = coordinator.filter(|node| *node != me && !request.is_relayed) else {
             return Err(Rejection::new(NO_COORDINATOR, format!("node {me} knows of none")));
         };
         (request.wait, request.is_relayed) = (Duration::ZERO, true);
         let reply = self
             .cluster
             .call::<Heartbeat>(node, &request, CallCtx::until(deadline));
-        reply.await.map_err(|error| match error {
-            CallError::Rejected(rejection) => rejection,
-            error => Rejection::maybe_executed(error),
-        })
+        // A worker has few attempts in flight. If they all waited for a dead coordinator, none would reach the next.
+        tokio::select! {
+            biased;
+            reply = reply => reply.map_err(|error| match error {
+                CallError::Rejected(rejection) => rejection,
+                error => Rejection::maybe_executed(error),
+            }),
+            () = self.replaced(node) => {
+                Err(Rejection::maybe_executed(format!("node {node} is no longer the coordinator")))
+            }
+        }
+    }
+
+    /// Coordinator according to the keys that this node has applied.
+    async fn coordinator(&self) -> Option<NodeId> {
+        let entry = self.kv.get(HEAD, Consistency::Stale).await.ok()??;
+        Some(decode::<Head>(HEAD, &entry.value).ok()?.node)
+    }
+
+    /// Completes once another node than `coordinator` has taken over.
+    async fn replaced(&self, coordinator: NodeId) {
+        loop {
+            sleep(COORDINATOR_CHECK_INTERVAL).await;
+            if self.coordinator().await.is_some_and(|node| node != coordinator) {
+                return;
+            }
+        }
     }
 }

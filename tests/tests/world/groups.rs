@@ -242,6 +242,27 @@ fn the_death_of_the_coordinator_moves_only_the_partition_of_its_own_worker() {
 }
 
 #[test]
+fn a_join_that_began_at_a_silent_coordinator_is_answered_by_the_next() {
+    run(0..2, |world| async move {
+        let (mut nodes, _) = start(&world).await;
+        let silent = nodes.remove(coordinator(&nodes).await);
+        let groups = Groups::from(&nodes[0].cluster().unwrap());
+        let group = groups.group("late").unwrap();
+        silent.pause();
+        let join = tokio::spawn(async move { group.join(Subscription::shards(1)).await });
+        let kv = nodes[0].cluster().unwrap().kv();
+        let is_replaced = async || {
+            let head = kv.get("rivven/group-coordinator", Consistency::Stale).await;
+            u64::from(head.unwrap().unwrap().value[1]) != silent.id()
+        };
+        while !is_replaced().await {
+            sleep(SECOND / 20).await;
+        }
+        timeout(SECOND, join).await.unwrap().unwrap().unwrap();
+    });
+}
+
+#[test]
 fn the_worker_of_a_node_with_a_hung_disk_gives_way() {
     run(0, |world| async move {
         let (nodes, ledger) = start(&world).await;
