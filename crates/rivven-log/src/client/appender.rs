@@ -44,6 +44,9 @@ const LARGE_BYTES: usize = 512 << 10;
 /// syncs and packets.
 const LINGER: Duration = Duration::from_millis(10);
 
+/// Size from which a batch ends the rest of its partition, because its records cost more than the batch itself.
+const MAX_RESTING_BYTES: usize = 32 << 10;
+
 /// Records of one append, within the limits of a batch.
 #[derive(Debug)]
 pub(super) struct Records {
@@ -135,6 +138,7 @@ impl Appender {
             flights: VecDeque::new(),
             next: None,
             sent: SendTime::now(),
+            rests_until: None,
         };
         link.requester.tasks().spawn(task.run(queued));
         let room = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
@@ -201,10 +205,27 @@ type Call = BoxFuture<'static, Result<u64, Failed>>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Due {
     Now,
-    /// After [`LINGER`].
-    Later,
+    At(Instant),
     /// After an answer or an append.
     AfterNews,
+}
+
+impl Due {
+    async fn wait(self) {
+        match self {
+            Self::Now => {}
+            Self::At(time) => sleep_until(time).await,
+            Self::AfterNews => std::future::pending().await,
+        }
+    }
+
+    fn at(time: Instant) -> Self {
+        if time <= Instant::now() {
+            Self::Now
+        } else {
+            Self::At(time)
+        }
+    }
 }
 
 struct Task {
@@ -217,13 +238,15 @@ struct Task {
     next: Option<Sequence>,
     /// Time at which the last batch was sent.
     sent: SendTime,
+    /// End of the [rest](Gather::rest_after) after the last answer, if there is one.
+    rests_until: Option<Instant>,
 }
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Queued>) {
         let mut calls = FuturesOrdered::<Call>::new();
         let mut is_open = true;
-        while is_open || !self.flights.is_empty() {
+        while is_open || !self.flights.is_empty() || !self.waiting.is_empty() {
             let due = self.due();
             tokio::select! {
                 biased;
@@ -231,8 +254,12 @@ impl Task {
                     Ok(offset) => {
                         let Some(flight) = self.flights.pop_front() else { continue };
                         let answered = flight.appends.len();
+                        let rest = self.gather.rest_after(flight.attempts.first.at.elapsed());
+                        self.rests_until = (!rest.is_zero()).then(|| Instant::now() + rest);
                         flight.answer(Ok(offset));
-                        self.await_callers(&mut queue, answered).await;
+                        if self.rests_until.is_none() {
+                            self.await_callers(&mut queue, answered).await;
+                        }
                     }
                     Err(failed) => {
                         calls = FuturesOrdered::new();
@@ -243,7 +270,7 @@ impl Task {
                     Some(append) => self.add(append),
                     None => is_open = false,
                 },
-                () = async { sleep_until(self.sent.at + LINGER).await }, if due == Due::Later => {}
+                () = due.wait() => {}
             }
             self.take_all(&mut queue);
             while self.due() == Due::Now {
@@ -281,12 +308,12 @@ impl Task {
     fn due(&self) -> Due {
         match self.flights.len() {
             _ if self.waiting.is_empty() => Due::AfterNews,
+            0 if self.waiting_bytes < MAX_RESTING_BYTES => self.rests_until.map_or(Due::Now, Due::at),
             0 => Due::Now,
             MAX_IN_FLIGHT.. => Due::AfterNews,
             _ if self.waiting_bytes >= LARGE_BYTES => Due::Now,
             _ if self.gather.is_busy() => Due::AfterNews,
-            _ if self.sent.at.elapsed() >= LINGER => Due::Now,
-            _ => Due::Later,
+            _ => Due::at(self.sent.at + LINGER),
         }
     }
 

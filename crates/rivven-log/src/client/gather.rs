@@ -1,10 +1,14 @@
 //! [`Gather`]: sends the batches of many partitions in one call to their leader.
+//!
+//! A batch costs each replica several times as much as a small record. A client that sends the next batch of each of
+//! many partitions at once would keep them all queued at the nodes, with few records in each. So under such a load, a
+//! partition *rests* after each answer: its records wait in the client instead, where they still join one batch.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -49,11 +53,29 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a node of an earlier release is not asked again.
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 
+/// Number of unanswered batches of a client up to which no partition rests. So many keep the nodes busy.
+const MAX_WITHOUT_REST: usize = 128;
+
+/// Longest rest of a partition.
+const MAX_REST: Duration = Duration::from_millis(100);
+
 /// Batches of all handles of one [`LogClient`](crate::LogClient) on their way.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Gather {
     unanswered: AtomicUsize,
+    /// Shortest time that a batch has needed, in microseconds.
+    fastest_us: AtomicU64,
     lanes: Mutex<BTreeMap<NodeId, Lane>>,
+}
+
+impl Default for Gather {
+    fn default() -> Self {
+        Self {
+            unanswered: AtomicUsize::new(0),
+            fastest_us: AtomicU64::new(u64::MAX),
+            lanes: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +105,19 @@ impl Gather {
     /// Whether batches share calls at present.
     pub(super) fn is_busy(&self) -> bool {
         self.unanswered.load(Relaxed) > MAX_SINGLE
+    }
+
+    /// Rest of a partition whose batch was stored after `took`: twice the time that it has spent in queues, so that
+    /// about a third of the partitions have a batch in flight. The time of the fastest batch is that of the link and
+    /// the disks, which a rest would not shorten.
+    pub(super) fn rest_after(&self, took: Duration) -> Duration {
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let fastest_us = self.fastest_us.fetch_min(took_us, Relaxed);
+        if self.unanswered.load(Relaxed) <= MAX_WITHOUT_REST {
+            return Duration::ZERO;
+        }
+        let queued = Duration::from_micros(took_us.saturating_sub(fastest_us));
+        MAX_REST.min(queued.saturating_mul(2))
     }
 
     /// Appends one batch. Its number makes it safe to repeat.
@@ -214,5 +249,19 @@ impl Gather {
 
     fn lanes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Lane>> {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_rests_only_if_many_batches_wait_in_queues() {
+        let gather = Gather::default();
+        let rest_ms = |took_ms| gather.rest_after(Duration::from_millis(took_ms)).as_millis();
+        assert_eq!([60, 90].map(rest_ms), [0, 0]);
+        gather.unanswered.store(MAX_WITHOUT_REST + 1, Relaxed);
+        assert_eq!([60, 90, 5_000, 50].map(rest_ms), [0, 60, 100, 0]);
     }
 }
