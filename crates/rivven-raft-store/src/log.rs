@@ -5,6 +5,7 @@ mod batch;
 mod batch_bytes;
 mod batch_store;
 mod checkpoint;
+mod early_purge;
 mod file;
 pub(super) mod inspect;
 mod journal;

@@ -22,7 +22,7 @@ use self::identity::{Identity, Source};
 pub use self::{error::NodeDirError, partial::PartialDir};
 use crate::{
     EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore, StoreError,
-    log::progress_path,
+    log::{journal_path, progress_path},
 };
 
 /// Names of the files in the directory.
@@ -323,6 +323,13 @@ impl NodeDir {
     pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
         let has_space = || space_probe::has_space(&self.path.join(PROBE_FILE), bytes);
         Ok(has_space()? || ballast::release_for_log(&self.path) && has_space()?)
+    }
+
+    /// Size of the log's journal; 0 without one. Opening the log can take as much space again. Blocks.
+    #[must_use]
+    pub fn journal_bytes(&self) -> u64 {
+        let journal = File::open(&journal_path(&self.log_path()));
+        journal.and_then(|file| file.size()).unwrap_or(0)
     }
 
     /// Owner of the log, as recorded in the log file.

@@ -129,6 +129,17 @@ impl<S: StateMachine> RaftBuilder<S> {
         self
     }
 
+    /// Memory for the newest entries of the log, in encoded bytes. Default 8 MiB.
+    ///
+    /// The journal of the log has the same size, [within limits](rivven_raft_store::LogOptions::tail_bytes). If it is
+    /// more than twice the [growth between two snapshots](Self::max_log_growth), entries are written to the disk once
+    /// instead of twice.
+    #[must_use]
+    pub const fn log_cache_bytes(mut self, bytes: usize) -> Self {
+        self.settings.log.tail_bytes = bytes;
+        self
+    }
+
     /// Limits the rate at which snapshots are sent, in bytes per second for all nodes together. Default: no limit.
     /// A value below [`MIN_SNAPSHOT_RATE`](crate::MIN_SNAPSHOT_RATE) counts as that minimum.
     ///
@@ -149,7 +160,7 @@ impl<S: StateMachine> RaftBuilder<S> {
     /// Writes the log in the calling task, without a thread or group commit. For simulation.
     #[must_use]
     pub const fn inline_writes(mut self) -> Self {
-        self.settings.writer = WriterMode::Inline;
+        self.settings.log.writer = WriterMode::Inline;
         self
     }
 

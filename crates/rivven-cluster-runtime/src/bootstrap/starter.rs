@@ -7,7 +7,7 @@ use rivven_raft::{NodeDir, RaftConfig, RaftNode};
 use rivven_transport::Router;
 use rivven_transport_rpc::internal::lock;
 
-use crate::{StartError, context::Context, founding::Founding, raft_handle::RaftHandle};
+use crate::{StartError, context::Context, founding::Founding, quotas::memory, raft_handle::RaftHandle};
 
 /// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
 /// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
@@ -71,6 +71,9 @@ impl RaftStarter {
             .state_machine(ClusterState::new(Arc::clone(&self.published)));
         if let Some(dir) = self.take_dir() {
             builder = builder.data_dir(dir);
+        }
+        if let Some(bytes) = memory::log_cache_bytes(&self.context) {
+            builder = builder.log_cache_bytes(bytes);
         }
         if config.lease_reads {
             builder = builder.lease_reads();

@@ -302,7 +302,7 @@ catalogue! {
 
     /// The disk is full, so the node takes no part in Raft. No acknowledged write is lost.
     DiskFull("disk-full", Degraded, "its disk is full") {
-        remedy: "free some space; the node resumes as soon as it can write 8 MiB",
+        remedy: "free some space; the node resumes as soon as it can write 8 MiB, or the size of `log.journal` if that is more",
         command: OnNode("df -h {data_dir}"),
         actions: &[FreeSpace],
         impairs: Both,

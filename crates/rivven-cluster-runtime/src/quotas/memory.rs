@@ -74,12 +74,22 @@ pub(super) fn set_first_budget(context: &Context, published: &Published, admissi
     set_budget(context, published, admission);
 }
 
+/// Size of the Raft log's cache, if the node has memory for more than the default.
+pub(crate) fn log_cache_bytes(context: &Context) -> Option<usize> {
+    read(context)?.log_cache_bytes()
+}
+
+/// Memory limit of the process, or of its simulated machine.
+fn read(context: &Context) -> Option<Memory> {
+    match &context.machine {
+        Some(machine) => Some(Memory::new(machine.memory?, Source::Machine)),
+        None => probe::read(Path::new("/")),
+    }
+}
+
 /// Reads the memory limit, and gives `admission` the part of it that the core leaves.
 fn set_budget(context: &Context, published: &Published, admission: &Admission) -> Option<Memory> {
-    let memory = match &context.machine {
-        Some(machine) => Memory::new(machine.memory?, Source::Machine),
-        None => probe::read(Path::new("/"))?,
-    };
+    let memory = read(context)?;
     let budget = memory.budget(published.memory_needed());
     admission.set_memory_limit(usize::try_from(budget).unwrap_or(usize::MAX));
     Some(memory)

@@ -1,6 +1,9 @@
 //! [`BatchBytes`]: the changes of a batch as bytes, for the journal and for redb.
 
-use super::queue::{Change, Records};
+use super::{
+    early_purge::Purge,
+    queue::{Change, Records},
+};
 use crate::codec::{CodecError, FieldReader, put_u64};
 
 const APPEND: u8 = 1;
@@ -14,21 +17,33 @@ pub(super) const HEADER: usize = 16;
 
 /// Encoded changes, with space for a header before them.
 #[derive(Debug)]
-pub(super) struct BatchBytes(Vec<u8>);
+pub(super) struct BatchBytes {
+    bytes: Vec<u8>,
+    /// Whether a change removes the newest entries.
+    pub(super) truncates: bool,
+    /// Last purge among the changes.
+    pub(super) purge: Option<Purge>,
+}
 
 impl BatchBytes {
     pub(super) fn new() -> Self {
-        Self(vec![0; HEADER])
+        Self {
+            bytes: vec![0; HEADER],
+            truncates: false,
+            purge: None,
+        }
     }
 
     /// Removes all changes. Keeps the memory, but no more than `most` bytes.
     pub(super) fn clear(&mut self, most: usize) {
-        self.0.truncate(HEADER);
-        self.0.shrink_to(most);
+        self.bytes.truncate(HEADER);
+        self.bytes.shrink_to(most);
+        self.truncates = false;
+        self.purge = None;
     }
 
     pub(super) fn push(&mut self, change: &Change) {
-        let out = &mut self.0;
+        let out = &mut self.bytes;
         match change {
             Change::Append(records) => put_entries(out, records),
             Change::Vote(bytes) => {
@@ -39,11 +54,16 @@ impl BatchBytes {
                 out.push(TRUNCATE);
                 out.push(u8::from(keep.is_some()));
                 put_u64(out, keep.unwrap_or_default());
+                self.truncates = true;
             }
             Change::Purge { upto, bytes } => {
                 out.push(PURGE);
                 put_u64(out, *upto);
                 put_slice(out, bytes);
+                self.purge = Some(Purge {
+                    upto: *upto,
+                    record: bytes.clone(),
+                });
             }
             Change::Committed(bytes) => {
                 out.push(COMMITTED);
@@ -55,15 +75,15 @@ impl BatchBytes {
 
     /// The encoded changes.
     pub(super) fn changes(&self) -> &[u8] {
-        self.0.get(HEADER..).unwrap_or_default()
+        self.bytes.get(HEADER..).unwrap_or_default()
     }
 
     /// Writes the header and returns header and changes.
     pub(super) fn with_header(&mut self, header: [u8; HEADER]) -> &[u8] {
-        if let Some(space) = self.0.first_chunk_mut() {
+        if let Some(space) = self.bytes.first_chunk_mut() {
             *space = header;
         }
-        &self.0
+        &self.bytes
     }
 }
 

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::{
     batch_bytes::BatchBytes,
     checkpoint::{Checkpoint, begin_journal, end_journal, put_journal},
-    journal::{FIRST_BLOCKS, Frames, Journal},
+    journal::{FIRST_BLOCKS, Frames, Journal, Share},
     options::WriterMode,
     shared::Shared,
     tables::{LOG, apply},
 };
-use crate::error::StoreError;
+use crate::{error::StoreError, node_dir::ballast::max_journal_bytes};
 
 /// Smallest file that is compacted unless the log is nearly empty.
 /// A log under steady writes with a small state stays below it.
@@ -38,8 +38,6 @@ pub(super) struct BatchStore<C: RaftTypeConfig> {
     journal: Option<Journal>,
     /// Checkpoint that runs in a thread of its own.
     running: Option<(Frames, JoinHandle<Result<(), StoreError>>)>,
-    /// Number of the newest append that is durable.
-    appends: u64,
     /// Whether the journal is to shrink after the running checkpoint.
     is_shrinking: bool,
     mode: WriterMode,
@@ -52,7 +50,6 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             shared,
             journal: None,
             running: None,
-            appends: 0,
             is_shrinking: false,
             mode,
             tail_bytes,
@@ -97,7 +94,12 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         let _write = self.shared.activity.write();
         self.finish_checkpoint()?;
         let log_bytes = (file_bytes / MIN_FILE_PER_LOG).clamp(NEARLY_EMPTY_BYTES, MAX_COMPACTED_LOG_BYTES);
-        self.start_checkpoint_that(Some(log_bytes))?;
+        let share = if self.is_shrinking {
+            Share::All
+        } else {
+            Share::Nothing
+        };
+        self.start_checkpoint(share, Some(log_bytes))?;
         self.shrink_journal()
     }
 
@@ -138,9 +140,10 @@ impl<C: RaftTypeConfig> BatchStore<C> {
     }
 
     fn make_durable(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<(), StoreError> {
-        let appends = appends.unwrap_or(self.appends);
         if self.journal.is_none() && self.shared.journal.is_some() {
-            self.journal = Some(Journal::new(begin_journal(&self.shared)?, self.tail_bytes));
+            // The entries of the journal stay in memory.
+            let max_bytes = max_journal_bytes(&self.shared.path).min(self.tail_bytes as u64);
+            self.journal = Some(Journal::new(begin_journal(&self.shared)?, max_bytes));
         }
         if !self
             .journal
@@ -151,23 +154,21 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             let next = self
                 .journal
                 .as_mut()
-                .map(|journal| (journal.file.id(), journal.skip()));
+                .map(|journal| (journal.file.id(), journal.skip(batch, appends)));
             self.shared.transact(|txn| {
-                apply(txn, &mut txn.open_table(LOG)?, batch.changes())?;
+                apply(txn, &mut txn.open_table(LOG)?, batch.changes(), None)?;
                 next.map_or(Ok(()), |(id, next)| put_journal(txn, id, next))
             })?;
-            self.appends = appends;
-            self.shared.state().in_redb = appends;
+            self.shared.state().reach_redb(appends.unwrap_or_default());
             return Ok(());
         }
-        while !self.write(batch)? {
+        while !self.write(batch, appends)? {
             // redb is slower than the callers, who have to wait.
             if self.running.is_none() {
-                self.start_checkpoint()?;
+                self.start_checkpoint(Share::OldestPart, None)?;
             }
             self.finish_checkpoint()?;
         }
-        self.appends = appends;
         if self
             .running
             .as_ref()
@@ -176,39 +177,35 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             self.finish_checkpoint()?;
         }
         if self.running.is_none() && self.journal.as_ref().is_some_and(Journal::should_move) {
-            self.start_checkpoint()?;
+            self.start_checkpoint(Share::OldestPart, None)?;
         }
         Ok(())
     }
 
     /// Writes a batch to the journal. Returns `false` if the journal has no space for it.
-    fn write(&mut self, batch: &mut BatchBytes) -> Result<bool, StoreError> {
+    fn write(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Result<bool, StoreError> {
         let begin = Instant::now();
         let written = self
             .journal
             .as_mut()
-            .map_or(Ok(true), |journal| journal.write(batch));
+            .map_or(Ok(true), |journal| journal.write(batch, appends));
         if matches!(written, Ok(true)) {
             self.shared.metrics.synced(begin.elapsed());
         }
         written.map_err(|error| StoreError::from_redb(&self.shared.path, redb::Error::Io(error)))
     }
 
-    /// Starts to move all frames of the journal to redb.
-    fn start_checkpoint(&mut self) -> Result<(), StoreError> {
-        self.start_checkpoint_that(None)
-    }
-
-    fn start_checkpoint_that(&mut self, compacts_up_to: Option<u64>) -> Result<(), StoreError> {
+    /// Starts to move frames to redb. Its file is then compacted if its entries have at most `compacts_up_to` bytes.
+    fn start_checkpoint(&mut self, share: Share, compacts_up_to: Option<u64>) -> Result<(), StoreError> {
         let Some(journal) = &mut self.journal else {
             return Ok(());
         };
-        let frames = journal.frames();
+        let frames = journal.frames(share);
         let checkpoint = Checkpoint {
             shared: Arc::clone(&self.shared),
             file: Arc::clone(&journal.file),
             frames,
-            appends: self.appends,
+            purged: journal.purged_by(frames),
             tail_bytes: self.tail_bytes,
             compacts_up_to,
         };
@@ -242,7 +239,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
     fn empty_journal(&mut self) -> Result<(), StoreError> {
         self.finish_checkpoint()?;
         if self.journal.as_ref().is_some_and(|journal| !journal.is_empty()) {
-            self.start_checkpoint()?;
+            self.start_checkpoint(Share::All, None)?;
             self.finish_checkpoint()?;
         }
         Ok(())
@@ -254,7 +251,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         self.finish_checkpoint()?;
         self.shared.check()?;
         match self.journal.take() {
-            Some(journal) => end_journal(&self.shared, &journal),
+            Some(mut journal) => end_journal(&self.shared, &mut journal),
             None => Ok(()),
         }
     }

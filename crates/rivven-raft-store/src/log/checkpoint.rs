@@ -9,9 +9,10 @@ use openraft::RaftTypeConfig;
 use redb::{Database, ReadableTable as _, WriteTransaction};
 
 use super::{
-    journal::{Frames, Journal, JournalFile, Position},
+    early_purge::Purged,
+    journal::{Frames, Journal, JournalFile, Position, Share},
     shared::Shared,
-    tables::{LOG, apply, put, put_owner_version, read_record},
+    tables::{LOG, apply, purge, put, put_owner_version, read_record},
 };
 use crate::{
     codec::{FieldReader, put_u64},
@@ -24,8 +25,7 @@ pub(super) struct Checkpoint<C: RaftTypeConfig> {
     pub(super) shared: Arc<Shared<C>>,
     pub(super) file: Arc<JournalFile>,
     pub(super) frames: Frames,
-    /// Number of the newest append in the frames.
-    pub(super) appends: u64,
+    pub(super) purged: Purged,
     pub(super) tail_bytes: usize,
     /// Size of the entries in bytes up to which the file is compacted afterwards.
     pub(super) compacts_up_to: Option<u64>,
@@ -36,11 +36,11 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
     pub(super) fn run(self) -> Result<(), StoreError> {
         let mut compacts = false;
         let moved = self.shared.transact(|txn| {
-            apply_frames(txn, &self.file, self.frames)?;
+            apply_frames(txn, &self.file, self.frames, &self.purged)?;
             if let Some(bytes) = self.compacts_up_to {
                 compacts = entries_fit(txn, bytes)?;
             }
-            put_journal(txn, self.file.id(), self.frames.to)
+            put_journal(txn, self.file.id(), self.frames.to.position)
         });
         let compact = || {
             if compacts { self.shared.compact() } else { Ok(()) }
@@ -49,7 +49,7 @@ impl<C: RaftTypeConfig> Checkpoint<C> {
             let cause = self.shared.fail(error);
             return Err(StoreError::Poisoned { cause });
         }
-        self.shared.state().in_redb = self.appends;
+        self.shared.state().reach_redb(self.frames.to.appends);
         self.shared.evict(self.tail_bytes);
         Ok(())
     }
@@ -68,14 +68,22 @@ fn entries_fit(txn: &WriteTransaction, bytes: u64) -> Result<bool, redb::Error> 
     Ok(true)
 }
 
-/// Applies complete frames in order.
-fn apply_frames(txn: &WriteTransaction, file: &JournalFile, frames: Frames) -> Result<(), redb::Error> {
+/// Applies complete frames in order, without their purged entries.
+fn apply_frames(
+    txn: &WriteTransaction,
+    file: &JournalFile,
+    frames: Frames,
+    purged: &Purged,
+) -> Result<(), redb::Error> {
     let mut log = txn.open_table(LOG)?;
+    if let Some(first) = &purged.first {
+        purge(txn, &mut log, first.upto, &first.record)?;
+    }
     let mut at = frames.from;
     let mut changes = Vec::new();
-    while at.sequence < frames.to.sequence {
+    while at.sequence < frames.to.position.sequence {
         at = file.read(at, &mut changes)?.ok_or_else(|| damaged(at))?;
-        apply(txn, &mut log, &changes)?;
+        apply(txn, &mut log, &changes, purged.upto)?;
     }
     Ok(())
 }
@@ -99,10 +107,12 @@ pub(super) fn begin_journal<C: RaftTypeConfig>(shared: &Shared<C>) -> Result<Jou
 /// Moves the remaining frames to redb, and makes the log one without a journal.
 pub(super) fn end_journal<C: RaftTypeConfig>(
     shared: &Shared<C>,
-    journal: &Journal,
+    journal: &mut Journal,
 ) -> Result<(), StoreError> {
+    let frames = journal.frames(Share::All);
+    let purged = journal.purged_by(frames);
     shared.transact(|txn| {
-        apply_frames(txn, &journal.file, journal.frames())?;
+        apply_frames(txn, &journal.file, frames, &purged)?;
         forget_journal(txn, shared.ended_journals)
     })
 }

@@ -3,18 +3,27 @@
 //! A redb transaction writes and syncs several scattered pages. The journal instead appends a frame to a file whose
 //! space is allocated already. Later, many frames together are moved to redb in one transaction, and their space is
 //! used again. `docs/formats/disk.md` describes the file.
+//!
+//! Frames are moved as late as possible, and only the oldest *part* of them at a time. In a journal that is larger than
+//! the log, their entries are purged by then, and are [never copied](super::early_purge).
 
 mod file;
 
-use std::{io, sync::Arc};
+use std::{collections::VecDeque, io, sync::Arc};
 
 use self::file::{BLOCK, blocks_of};
 pub(super) use self::file::{FIRST_BLOCKS, JournalFile, Position};
-use super::{batch_bytes::BatchBytes, progress::Extent};
+use super::{
+    batch_bytes::BatchBytes,
+    early_purge::{EarlyPurge, Purged},
+    progress::Extent,
+};
 
-/// Limits of the journal's size in blocks: 16 KiB and 8 MiB.
+/// Smallest limit of the journal's size in blocks: 16 KiB.
 const MIN_BLOCKS: u64 = 32;
-const MAX_BLOCKS: u64 = 16_384;
+
+/// Largest part in blocks, 4 MiB. It is also the most that is left for new frames when a checkpoint begins.
+const MAX_PART_BLOCKS: u64 = 8_192;
 
 /// Journal in use: its file as a ring of frames.
 #[derive(Debug)]
@@ -22,23 +31,53 @@ pub(super) struct Journal {
     pub(super) file: Arc<JournalFile>,
     /// First frame that is not in redb.
     oldest: Position,
-    /// Next frame to be written.
-    next: Position,
-    /// Blocks used by the frames since `oldest`.
-    used: u64,
+    /// End of the newest frame.
+    next: End,
+    /// Blocks of all frames before `oldest`.
+    freed: u64,
+    /// Ends of the complete parts since `oldest`.
+    parts: VecDeque<End>,
     /// Largest size of the file in blocks.
     blocks: u64,
+    early_purge: EarlyPurge,
+}
+
+/// Place after a frame.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct End {
+    /// Position of the following frame.
+    pub(super) position: Position,
+    /// Number of the newest append before this place.
+    pub(super) appends: u64,
+    /// Blocks of all frames before this place.
+    written: u64,
+}
+
+/// Frames that a checkpoint moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Share {
+    /// None: the checkpoint only applies the newest purge.
+    Nothing,
+    /// The oldest part, or all frames if they are less than a part.
+    OldestPart,
+    All,
 }
 
 impl Journal {
-    /// Uses a new, empty file. Entries in the journal stay in memory, so it takes at most `tail_bytes`.
-    pub(super) fn new(file: JournalFile, tail_bytes: usize) -> Self {
+    /// Uses a new, empty file, which grows to at most `max_bytes`.
+    pub(super) fn new(file: JournalFile, max_bytes: u64) -> Self {
         Self {
-            blocks: (tail_bytes as u64 / BLOCK).clamp(MIN_BLOCKS, MAX_BLOCKS),
+            blocks: (max_bytes / BLOCK).max(MIN_BLOCKS),
             file: Arc::new(file),
             oldest: Position::FIRST,
-            next: Position::FIRST,
-            used: 0,
+            next: End {
+                position: Position::FIRST,
+                appends: 0,
+                written: 0,
+            },
+            freed: 0,
+            parts: VecDeque::new(),
+            early_purge: EarlyPurge::default(),
         }
     }
 
@@ -48,27 +87,47 @@ impl Journal {
     }
 
     /// Writes and syncs a batch. Returns `false` if frames must be moved to redb first, to make space.
-    pub(super) fn write(&mut self, batch: &mut BatchBytes) -> io::Result<bool> {
+    ///
+    /// `appends` is the number of the batch's newest append, if it has any.
+    pub(super) fn write(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> io::Result<bool> {
         let blocks = blocks_of(batch.changes().len());
         let Some(block) = self.place(blocks) else {
             return Ok(false);
         };
-        let at = Position { block, ..self.next };
+        let at = Position {
+            block,
+            ..self.next.position
+        };
         self.file.write(at, batch, self.blocks)?;
         if self.is_empty() {
             self.oldest = at;
         }
-        self.used = self.used.saturating_add(blocks);
-        self.next = at.after(blocks);
+        self.count(batch, at, blocks, appends);
+        let part_begin = self.parts.back().map_or(self.freed, |part| part.written);
+        if self.next.written - part_begin >= MAX_PART_BLOCKS.min(self.blocks / 4) {
+            self.parts.push_back(self.next);
+        }
         Ok(true)
     }
 
     /// Counts a batch that goes directly to redb as a frame, so that its loss shows like that of any other. The journal
     /// must be empty. Returns the position of the next frame.
-    pub(super) const fn skip(&mut self) -> Position {
-        self.next = self.next.after(0);
-        self.oldest = self.next;
-        self.next
+    pub(super) fn skip(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Position {
+        self.count(batch, self.next.position, 0, appends);
+        self.oldest = self.next.position;
+        self.oldest
+    }
+
+    /// Moves the end past a batch that takes `blocks` from `at` on.
+    fn count(&mut self, batch: &mut BatchBytes, at: Position, blocks: u64, appends: Option<u64>) {
+        self.next = End {
+            position: at.after(blocks),
+            appends: appends.unwrap_or(self.next.appends),
+            written: self.next.written.saturating_add(blocks),
+        };
+        let frames = self.next.position.sequence;
+        self.early_purge
+            .stored(frames, batch.truncates, batch.purge.take());
     }
 
     /// Size of the file.
@@ -80,7 +139,7 @@ impl Journal {
     pub(super) fn extent(&self) -> Extent {
         Extent {
             id: self.file.id(),
-            frames: self.next.sequence,
+            frames: self.next.position.sequence,
             blocks: self.file.blocks(),
         }
     }
@@ -88,7 +147,7 @@ impl Journal {
     /// First block for a frame, without touching frames that are not in redb.
     fn place(&self, blocks: u64) -> Option<u64> {
         let oldest = self.oldest.block;
-        let next = self.next.block;
+        let next = self.next.position.block;
         let first = Position::FIRST.block;
         let fits = |start: u64, end: u64| (start.saturating_add(blocks) <= end).then_some(start);
         if self.is_empty() {
@@ -102,32 +161,47 @@ impl Journal {
 
     /// Returns whether redb has all frames.
     pub(super) fn is_empty(&self) -> bool {
-        self.oldest.sequence == self.next.sequence
+        self.oldest.sequence == self.next.position.sequence
     }
 
-    /// Returns whether enough frames are waiting to be moved to redb. Batches wait for the disk during a checkpoint, so
-    /// there should be few of them.
-    pub(super) const fn should_move(&self) -> bool {
-        self.used >= self.blocks / 2
+    /// Returns whether a checkpoint must begin now, so that it ends before the journal is full.
+    pub(super) fn should_move(&self) -> bool {
+        let used = self.next.written - self.freed;
+        used >= self.blocks - MAX_PART_BLOCKS.min(self.blocks / 2)
     }
 
-    /// The frames that are not in redb.
-    pub(super) const fn frames(&self) -> Frames {
+    /// Frames that are not in redb, from the oldest on.
+    pub(super) fn frames(&self, share: Share) -> Frames {
+        let to = match share {
+            Share::Nothing => End {
+                position: self.oldest,
+                // Appends are numbered from 1.
+                appends: 0,
+                written: self.freed,
+            },
+            Share::OldestPart => self.parts.front().copied().unwrap_or(self.next),
+            Share::All => self.next,
+        };
         Frames {
             from: self.oldest,
-            to: self.next,
-            blocks: self.used,
+            to,
         }
+    }
+
+    /// The purge that the checkpoint of `frames` must apply first.
+    pub(super) fn purged_by(&mut self, frames: Frames) -> Purged {
+        self.early_purge.checkpoint(frames.to.position.sequence)
     }
 
     /// Frees the space of frames that redb has synced.
-    pub(super) const fn free(&mut self, moved: Frames) {
+    pub(super) fn free(&mut self, moved: Frames) {
         // A write to an empty journal may have moved its beginning.
-        if moved.from.sequence == moved.to.sequence {
+        if moved.from.sequence == moved.to.position.sequence {
             return;
         }
-        self.oldest = moved.to;
-        self.used = self.used.saturating_sub(moved.blocks);
+        self.oldest = moved.to.position;
+        self.freed = moved.to.written;
+        self.parts.retain(|part| part.written > self.freed);
     }
 }
 
@@ -135,9 +209,7 @@ impl Journal {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Frames {
     pub(super) from: Position,
-    /// Position after the last frame.
-    pub(super) to: Position,
-    blocks: u64,
+    pub(super) to: End,
 }
 
 #[cfg(test)]

@@ -137,7 +137,10 @@ where
         let leftover = match opening {
             Opening::Backend => refuse_journal(&db, path).map(|()| Leftover::Applied)?,
             Opening::Files => replay(&db, path, is_unclosed)?,
-            Opening::Salvage(salvage) => salvage.keep_readable(&db, path).map(|()| Leftover::Unexplained)?,
+            Opening::Salvage(salvage) => {
+                salvage.keep_readable::<C, K>(&db, path)?;
+                Leftover::Unexplained
+            }
         };
         let state = load::<C, K>(&db, path, owner)?;
         let journal = (!is_backend).then(|| journal_path(path));

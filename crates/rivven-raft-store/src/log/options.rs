@@ -12,6 +12,9 @@ pub struct LogOptions {
     pub cache_bytes: usize,
     /// Encoded size of the newest entries kept in memory for readers (the tail), in bytes. Default 8 MiB. Followers
     /// that lag further behind are served from the file. Entries that are not durable yet are always kept.
+    ///
+    /// The journal grows to this size too: to at most 48 MiB, or 8 MiB on a volume of less than 4 GiB. Entries that are
+    /// purged while they are in the journal are written once instead of twice.
     pub tail_bytes: usize,
     /// Upper limit for unfinished operations: queued, or written but not completed. Default 4,096; further callers
     /// wait.

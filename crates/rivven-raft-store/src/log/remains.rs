@@ -10,7 +10,7 @@ use super::{
     progress::{Progress, progress_path},
     replay,
     shared::transact,
-    tables::put,
+    tables::{put, read_record},
 };
 use crate::{
     codec::EntryCodec,
@@ -49,7 +49,13 @@ impl Salvage {
     }
 
     /// Moves the frames before the damage to an intact database, and marks it.
-    pub(super) fn keep_readable(&self, db: &Database, path: &Path) -> Result<(), StoreError> {
+    pub(super) fn keep_readable<C: RaftTypeConfig, K: EntryCodec<C>>(
+        &self,
+        db: &Database,
+        path: &Path,
+    ) -> Result<(), StoreError> {
+        // redb may have a purge whose frame lies after the damage. The frames before the damage must not undo it.
+        let purged = read_record(db, path, Record::Purged, K::decode_log_id)?.map(|id| id.index);
         let state = JournalState::read(db, path)?;
         let journal = match state.current.map(|(id, first)| (replay::open(path, id), first)) {
             Some((Ok(file), first)) => Some((file, first)),
@@ -58,7 +64,7 @@ impl Salvage {
         };
         transact(db, path, |txn| {
             if let Some((file, first)) = &journal {
-                replay::apply_readable(txn, file, *first)?;
+                replay::apply_readable(txn, file, *first, purged)?;
             }
             self.mark(txn, state.ended)
         })

@@ -101,7 +101,7 @@ fn apply_all(
         let detail = format!("its journal was cut from {due} to {found} blocks");
         return Err(redb::Error::Corrupted(detail));
     }
-    let end = apply_readable(txn, file, first)?;
+    let end = apply_readable(txn, file, first, None)?;
     // An incomplete frame is harmless only if it is the last one, and was never acknowledged. An unreadable one
     // may have been, so reading it again ends with its error.
     file.read(end, &mut Vec::new())?;
@@ -112,11 +112,12 @@ fn apply_all(
 }
 
 /// Applies the frames from `first` up to the first one that is missing, incomplete or unreadable, and returns its
-/// position.
+/// position. Leaves out what the purge up to the index `purged` covers.
 pub(super) fn apply_readable(
     txn: &WriteTransaction,
     file: &JournalFile,
     first: Position,
+    purged: Option<u64>,
 ) -> Result<Position, redb::Error> {
     let mut log = txn.open_table(LOG)?;
     let mut at = first;
@@ -127,6 +128,6 @@ pub(super) fn apply_readable(
             Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error.into()),
             Ok(None) | Err(_) => return Ok(at),
         };
-        apply(txn, &mut log, &changes)?;
+        apply(txn, &mut log, &changes, purged)?;
     }
 }

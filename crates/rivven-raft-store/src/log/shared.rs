@@ -56,7 +56,7 @@ pub(super) struct State<C: RaftTypeConfig> {
     pub(super) is_incomplete: bool,
     /// Number of the newest append.
     pub(super) appends: u64,
-    /// Number of the newest append that redb has. Later entries must stay in memory.
+    /// Number of the newest append that redb has, unless it is purged. Later entries must stay in memory.
     pub(super) in_redb: u64,
     /// Buffers for later appends.
     pub(super) spare: Vec<Records>,
@@ -100,6 +100,11 @@ impl PendingCommitted {
 }
 
 impl<C: RaftTypeConfig> State<C> {
+    /// Notes that redb has all appends up to this number.
+    pub(super) fn reach_redb(&mut self, appends: u64) {
+        self.in_redb = self.in_redb.max(appends);
+    }
+
     /// Adds all entries to the cache, or none if they are out of order. `records` are their encoded form. Returns the
     /// number of the append.
     pub(super) fn push(&mut self, entries: Vec<C::Entry>, records: &Records) -> Result<u64, StoreError> {

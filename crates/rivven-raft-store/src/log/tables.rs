@@ -64,33 +64,44 @@ pub(super) fn put_owner_version(txn: &WriteTransaction) -> Result<(), redb::Erro
     Ok(())
 }
 
-/// Applies the changes of one batch in order.
+/// Applies the changes of one batch in order. Leaves out the entries and purges up to the index `purged`, because a
+/// later purge has [overtaken](super::early_purge) them.
 pub(super) fn apply(
     txn: &WriteTransaction,
     log: &mut Table<'_, u64, &'static [u8]>,
     changes: &[u8],
+    purged: Option<u64>,
 ) -> Result<(), redb::Error> {
     let mut changes = Changes::new(changes);
     let mut next = changes.next()?;
     while let Some(change) = next.take() {
         match change {
-            StoredChange::Append(entries) => next = append(log, entries, &mut changes)?,
+            StoredChange::Append(entries) => next = append(log, entries, &mut changes, purged)?,
             StoredChange::Vote(bytes) => put(txn, Record::Vote, Some(bytes))?,
             StoredChange::Committed(bytes) => put(txn, Record::Committed, bytes)?,
             StoredChange::Truncate { keep: None } => log.retain(|_, _| false)?,
             StoredChange::Truncate { keep: Some(keep) } => {
                 log.retain_in(keep.saturating_add(1).., |_, _| false)?;
             }
-            StoredChange::Purge { upto, bytes } => {
-                log.retain_in(..=upto, |_, _| false)?;
-                put(txn, Record::Purged, Some(bytes))?;
-            }
+            StoredChange::Purge { upto, .. } if Some(upto) <= purged => {}
+            StoredChange::Purge { upto, bytes } => purge(txn, log, upto, bytes)?,
         }
         if next.is_none() {
             next = changes.next()?;
         }
     }
     Ok(())
+}
+
+/// Removes the entries up to `upto`, and stores `record` as the id of that entry.
+pub(super) fn purge(
+    txn: &WriteTransaction,
+    log: &mut Table<'_, u64, &'static [u8]>,
+    upto: u64,
+    record: &[u8],
+) -> Result<(), redb::Error> {
+    log.retain_in(..=upto, |_, _| false)?;
+    put(txn, Record::Purged, Some(record))
 }
 
 /// Adds entries and those of the appends that follow. Returns the next change of another kind.
@@ -102,12 +113,15 @@ fn append<'a>(
     log: &mut Table<'_, u64, &'static [u8]>,
     first: StoredEntries<'a>,
     changes: &mut Changes<'a>,
+    purged: Option<u64>,
 ) -> Result<Option<StoredChange<'a>>, redb::Error> {
     let mut end = log.upper_bound_mut(Bound::<u64>::Unbounded)?;
     let mut entries = first;
     let other = loop {
         while let Some((index, record)) = entries.next()? {
-            end.insert_before(index, record)?;
+            if Some(index) > purged {
+                end.insert_before(index, record)?;
+            }
         }
         match changes.next()? {
             Some(StoredChange::Append(more)) => entries = more,

@@ -129,14 +129,12 @@ impl<C: RaftTypeConfig> Writer<C> {
         let begin = Instant::now();
         self.bytes.clear(self.limits.bytes);
         let mut vote = None;
-        let mut purges = false;
         while let Some(change) = batch.next() {
             self.bytes.push(&change);
             match change {
                 Change::Append(records) => batch.taken.spent.push(records),
                 Change::Vote(record) => vote = Some(record),
-                Change::Purge { .. } => purges = true,
-                Change::Truncate { .. } | Change::Committed(_) => {}
+                Change::Purge { .. } | Change::Truncate { .. } | Change::Committed(_) => {}
             }
         }
         let mut taken = batch.taken;
@@ -147,6 +145,7 @@ impl<C: RaftTypeConfig> Writer<C> {
             let before = shared.state().vote.clone();
             last_vote(&taken).map(RaftVote::leader_id) != before.as_ref().map(RaftVote::leader_id)
         });
+        let purges = self.bytes.purge.is_some();
         let stored = self.store.store(&mut self.bytes, taken.last_append(), vote);
         match stored.and_then(|()| if purges { self.store.reclaim() } else { Ok(()) }) {
             Ok(()) => {

@@ -8,7 +8,7 @@ use rivven_raft_store::{LogCondition, LogOptions, is_refillable, salvage, verify
 
 use crate::{
     model::{Model, Step},
-    support::{Codec, Random, Store, Types, append, entries, inline, read_all, rounds, vote},
+    support::{Codec, Random, Store, Types, append, entries, inline, log_id, read_all, rounds, vote},
 };
 
 const PAGE: usize = 4096;
@@ -125,6 +125,60 @@ async fn a_journal_that_lost_its_end_is_damaged_and_its_beginning_is_salvaged() 
         );
         assert!(rivven_disk::exists(&log.file("journal.damaged")).unwrap());
     }
+}
+
+/// Log of a killed process whose journal of 64 KiB has gone round several times, with one entry in each frame. Every
+/// ten entries, all but the newest ten were purged.
+async fn purged_in_its_journal() -> Log {
+    let log = Log::new(1, 64 << 10);
+    let mut store = log.open();
+    store.monitor().set_replicated(true).unwrap();
+    store.save_vote(&vote(3)).await.unwrap();
+    for index in 0..=410 {
+        append(&mut store, entries(1, index..index + 1)).await.unwrap();
+        if index % 10 == 0 && index > 0 {
+            store.purge(log_id(1, index - 10)).await.unwrap();
+        }
+    }
+    log.disk.kill();
+    log
+}
+
+#[tokio::test]
+async fn entries_that_are_purged_in_the_journal_never_reach_redb() {
+    let log = purged_in_its_journal().await;
+    let database = rivven_disk::read(&log.path, u64::MAX).unwrap();
+    let database = String::from_utf8_lossy(&database);
+    // The body of each entry repeats its term and index.
+    for index in 0..=410 {
+        let body = format!("1.{index} ").repeat(2);
+        assert!(!database.contains(&body), "entry {index}");
+    }
+    assert_eq!(read_all(&mut log.open()).await.unwrap(), entries(1, 401..411));
+}
+
+#[tokio::test]
+async fn a_salvage_does_not_undo_a_purge_that_redb_has_ahead_of_the_damage() {
+    let without_journal = purged_in_its_journal().await;
+    change(&without_journal.file("journal"), Vec::clear);
+    let in_redb = Model::of(&mut without_journal.salvage()).await;
+    let in_redb = in_redb.purged.unwrap().index;
+    let mut salvaged = 0;
+    for block in (1..128).step_by(6) {
+        let log = purged_in_its_journal().await;
+        change(&log.file("journal"), |bytes| bytes[block * 512] ^= 1);
+        if verify::<Types, Codec>(&log.path).is_ok() {
+            continue;
+        }
+        salvaged += 1;
+        let found = Model::of(&mut log.salvage()).await;
+        let purged = found.purged.unwrap().index;
+        assert!(purged >= in_redb, "block {block}: {purged} instead of {in_redb}");
+        let kept = entries(1, purged + 1..411);
+        let found: Vec<_> = found.entries.into_values().collect();
+        assert!(kept.starts_with(&found), "block {block}");
+    }
+    assert!(salvaged >= 5, "{salvaged}");
 }
 
 #[tokio::test]

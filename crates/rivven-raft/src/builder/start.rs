@@ -13,7 +13,7 @@ use rivven_raft_proto::{
     config::{Timing, voters},
     system::membership::{Policy, Replace},
 };
-use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk, WriterMode};
+use rivven_raft_store::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::sync::watch;
@@ -75,7 +75,7 @@ pub(super) struct Settings {
     pub(super) dir: Option<NodeDir>,
     pub(super) transport: Option<(Transport, Router)>,
     pub(super) snapshots: SnapshotRule,
-    pub(super) writer: WriterMode,
+    pub(super) log: LogOptions,
     pub(super) disk: Option<SimulatedDisk>,
     pub(super) tasks: Option<TaskGroup>,
     pub(super) seed: Option<u64>,
@@ -99,7 +99,7 @@ impl Settings {
             snapshots: SnapshotRule::Growth {
                 most: DEFAULT_MAX_GROWTH_BYTES,
             },
-            writer: WriterMode::default(),
+            log: LogOptions::default(),
             disk: None,
             tasks: None,
             seed: None,
@@ -150,7 +150,7 @@ impl Settings {
                 lease_reads: self.lease_reads,
             };
             let (disk, snapshots) = match self.dir {
-                Some(dir) => open(dir, self.writer, self.disk, &scope).await?,
+                Some(dir) => open(dir, self.log, self.disk, &scope).await?,
                 None => {
                     warn_not_durable(node_id);
                     (Disk::Memory(MemLogStore::new()), Snapshots::memory())
@@ -253,7 +253,7 @@ fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
 /// Opens the snapshots of a data directory. Each core opens the log by itself.
 async fn open(
     dir: NodeDir,
-    writer: WriterMode,
+    options: LogOptions,
     simulated: Option<SimulatedDisk>,
     scope: &NodeScope,
 ) -> Result<(Disk, Snapshots), StartError> {
@@ -271,7 +271,7 @@ async fn open(
     let kept = Snapshots::Files(snapshots.clone());
     let log = LogDisk {
         dir,
-        writer,
+        options,
         simulated,
     };
     let disk = Disk::Dir { log, snapshots };

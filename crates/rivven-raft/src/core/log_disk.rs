@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use rivven_raft_store::{
-    LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, WriterMode, is_refillable, salvage,
+    LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, is_refillable, salvage,
 };
 use rivven_transport_rpc::TaskGroup;
 
@@ -13,7 +13,7 @@ use crate::types::{TypeConfig, codec::LogCodec};
 #[derive(Clone)]
 pub(crate) struct LogDisk {
     pub(crate) dir: Arc<NodeDir>,
-    pub(crate) writer: WriterMode,
+    pub(crate) options: LogOptions,
     pub(crate) simulated: Option<SimulatedDisk>,
 }
 
@@ -24,10 +24,7 @@ impl LogDisk {
         &self,
         group: &TaskGroup,
     ) -> Result<RedbLogStore<TypeConfig, LogCodec>, StoreError> {
-        let options = LogOptions {
-            writer: self.writer,
-            ..LogOptions::default()
-        };
+        let options = self.options.clone();
         let Some(disk) = &self.simulated else {
             return self.dir.open_log(options);
         };
@@ -53,12 +50,12 @@ impl LogDisk {
         salvage::<TypeConfig, LogCodec>(path, &options).map(|()| true)
     }
 
-    /// Returns whether `bytes` can be written. Blocks.
+    /// Returns whether `bytes` can be written, and at least as much as opening the log takes. Blocks.
     pub(crate) fn has_room(&self, bytes: u64) -> io::Result<bool> {
         match &self.simulated {
             // On a simulated volume with a size, the log shares its space with the data directory.
             Some(disk) if rivven_disk::space(disk.path()).is_err() => Ok(disk.has_room()),
-            Some(_) | None => self.dir.has_room(bytes),
+            Some(_) | None => self.dir.has_room(bytes.max(self.dir.journal_bytes())),
         }
     }
 }

@@ -14,6 +14,11 @@ const RESERVED_BYTES: u64 = 128 << 20;
 /// Part of [`RESERVED_BYTES`] that is not for the calls of clients.
 const CORE_BYTES: u64 = 96 << 20;
 
+/// Log cache of a node that has at least the usable memory below. It holds the log of a small state with a full history
+/// of keys, so that entries need no second copy on disk. The eighth for fragmentation has room for it.
+const LARGE_LOG_CACHE_BYTES: usize = 48 << 20;
+const MIN_BYTES_FOR_LARGE_LOG_CACHE: u64 = 2 << 30;
+
 /// Origin of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
@@ -81,6 +86,11 @@ impl Memory {
         let of_core = usable / 8 + CORE_BYTES + state.saturating_mul(2);
         // Calls must go on beside the largest state, or nobody could read or delete it.
         (usable.saturating_sub(of_core) / 2).max(usable / 16)
+    }
+
+    /// Size of the log cache, if there is memory for more than the default.
+    pub(super) fn log_cache_bytes(self) -> Option<usize> {
+        (self.usable() >= MIN_BYTES_FOR_LARGE_LOG_CACHE).then_some(LARGE_LOG_CACHE_BYTES)
     }
 
     const fn usable(self) -> u64 {

@@ -25,6 +25,9 @@ pub(super) const BLOCK: u64 = 512;
 /// Size of a new file in blocks. Each time it is full, its size doubles: a sync takes longer if the file has grown.
 pub(crate) const FIRST_BLOCKS: u64 = 128;
 
+/// Largest step by which the file grows, in blocks: 4 MiB. A batch waits until the new blocks are written.
+const MAX_GROWTH_BLOCKS: u64 = 8_192;
+
 /// Start of the file. The last byte is the version of the format.
 const MAGIC: [u8; 8] = *b"RVNJRNL\0";
 
@@ -165,7 +168,8 @@ impl JournalFile {
         let end = at.after(blocks_of(changes.len())).block;
         let allocated = self.allocated.load(Ordering::Relaxed);
         if end > allocated {
-            self.allocate(allocated.saturating_mul(2).max(end).min(limit))?;
+            let grown = allocated.saturating_add(allocated.min(MAX_GROWTH_BLOCKS));
+            self.allocate(grown.max(end).min(limit))?;
         }
         let header = self.header(at.sequence, changes);
         self.write_at(batch.with_header(header), at.block.saturating_mul(BLOCK))?;

@@ -45,30 +45,34 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
         // Position that redb would have recorded.
         let mut recorded = Position::FIRST;
         let largest = 1 + random.below(12_000);
-        for number in 0..200 {
-            let mut batch = batch(number, random.below(largest));
-            if !journal.write(&mut batch).unwrap() {
+        for number in 0..200_u8 {
+            let mut batch = batch(number.into(), random.below(largest));
+            if !journal.write(&mut batch, None).unwrap() {
                 full += 1;
-                let frames = journal.frames();
-                recorded = frames.to;
+                let frames = journal.frames(Share::All);
+                recorded = frames.to.position;
                 journal.free(frames);
                 expected.clear();
-                assert!(journal.write(&mut batch).unwrap(), "an empty journal has space");
+                assert!(
+                    journal.write(&mut batch, None).unwrap(),
+                    "an empty journal has space"
+                );
             }
             expected.push_back(batch.changes().to_vec());
             if random.below(20) == 0 {
                 // Frames are written while earlier ones are being moved.
-                let frames = journal.frames();
-                let moved = expected.len();
-                let mut later = self::batch(number, random.below(1200));
-                if journal.write(&mut later).unwrap() {
+                let share = [Share::Nothing, Share::OldestPart, Share::All][usize::from(number % 3)];
+                let frames = journal.frames(share);
+                let moved = usize::try_from(frames.to.position.sequence - frames.from.sequence).unwrap();
+                let mut later = self::batch(number.into(), random.below(1200));
+                if journal.write(&mut later, None).unwrap() {
                     expected.push_back(later.changes().to_vec());
                 }
-                recorded = frames.to;
+                recorded = frames.to.position;
                 journal.free(frames);
                 expected.drain(..moved);
             }
-            wrapped += u64::from(journal.next.block < journal.oldest.block);
+            wrapped += u64::from(journal.next.position.block < journal.oldest.block);
         }
         disk.cut_power();
         let file = JournalFile::open(&path).unwrap().unwrap();
@@ -90,7 +94,7 @@ fn an_interrupted_frame_is_no_damage_but_a_damaged_one_before_another_is() {
     let path = disk.path().join("log.journal");
     let mut journal = Journal::new(create(&path), 8 << 20);
     for number in 0..3 {
-        assert!(journal.write(&mut batch(number, 1200)).unwrap());
+        assert!(journal.write(&mut batch(number, 1200), None).unwrap());
     }
     let damage = |block: u64| {
         let file = rivven_disk::File::change(&path).unwrap();
@@ -112,7 +116,7 @@ fn a_frame_of_another_journal_is_no_frame() {
     let create = |name: &str| create(&disk.path().join(name));
     let mut other = Journal::new(create("other.journal"), 8 << 20);
     for number in 0..4 {
-        assert!(other.write(&mut batch(number, 400)).unwrap());
+        assert!(other.write(&mut batch(number, 400), None).unwrap());
     }
     let bytes = rivven_disk::read(&disk.path().join("other.journal"), u64::MAX).unwrap();
     let frames = &bytes[usize::try_from(BLOCK).unwrap()..];
