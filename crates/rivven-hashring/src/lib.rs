@@ -23,7 +23,7 @@ mod table;
 pub use error::RingError;
 pub use name::{NameFault, NodeName};
 pub use node::{RingNode, Weight};
-pub use ring::{Generation, Moved, Ring, RingDiff, Walk};
+pub use ring::{Generation, Moved, Ring, RingDiff, RingMap, Walk};
 #[cfg(feature = "std")]
 pub use shared::{HashRing, Owner, RingReader};
 pub use spec::{Position, SpecVersion, TopicKey, key_partition};

@@ -3,6 +3,7 @@
 mod diff;
 mod edit;
 mod index;
+mod map;
 #[cfg(feature = "serde")]
 mod repr;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use core::fmt;
 
 pub use diff::{Moved, RingDiff};
 use index::{Found, Index};
+pub use map::RingMap;
 pub(crate) use walk::Scratch;
 pub use walk::Walk;
 

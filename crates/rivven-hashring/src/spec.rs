@@ -67,6 +67,14 @@ const fn derive(hash: u64, index: u32) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 
+impl Position {
+    /// Position of a key, which may be any bytes. It is that of partition 0 of a topic with the key as its name.
+    #[must_use]
+    pub fn of(key: impl AsRef<[u8]>) -> Self {
+        TopicKey(xxh3_64_with_seed(key.as_ref(), SEED_TOPIC)).partition(0)
+    }
+}
+
 /// Hash of a topic name, for callers that look up many partitions of one topic.
 ///
 /// ```
