@@ -25,7 +25,7 @@ use self::{acknowledged::Acknowledged, free_space::FreeSpace};
 pub(crate) use self::{clock::Clock, level::Level};
 use crate::{
     queue::Queue,
-    wire::{AskOrigin, AskReport, DataOrigin, Report, ReportRequest},
+    wire::{AskOrigin, AskReport, DataOrigin, LastHash, Report, ReportRequest},
 };
 
 /// Directory in the data directory with a subdirectory for each state.
@@ -196,15 +196,14 @@ impl Local {
         Some((node, report.ok()??))
     }
 
-    /// Origin of the data of `node`. A node of release 0.1.3 does not know the call. It counts as aligned, because it
-    /// would never copy the data of another node for an upgrade.
+    /// Origin of the data of `node`. A node of release 0.1.3 does not know the call.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
         match context.transport.call::<AskOrigin>(node, &self.name, ctx).await {
             Err(error) if error.code() == "unknown-method" => Some(DataOrigin {
                 copied_from: None,
-                is_aligned: true,
+                last_hash: LastHash::Untold,
             }),
             origin => origin.ok().flatten(),
         }

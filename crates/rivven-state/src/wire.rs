@@ -99,7 +99,7 @@ methods! {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
     /// Origin of the data of a replica; `None` if the node does not run the state.
-    pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 32, String => Option<DataOrigin>;
+    pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 64, String => Option<DataOrigin>;
     /// Clock of the node, in milliseconds since 1970.
     pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
 }
@@ -361,8 +361,20 @@ pub(crate) struct GroupId {
 pub(crate) struct DataOrigin {
     /// Node whose data it is a copy of, until a comparison has confirmed it.
     pub(crate) copied_from: Option<NodeId>,
-    /// Whether it has the data with which all replicas enter the version of its program.
-    pub(crate) is_aligned: bool,
+    pub(crate) last_hash: LastHash,
+}
+
+/// Last hash of some data during an upgrade. A copy inherits it, so replicas with the same hash have the same conversion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
+pub(crate) enum LastHash {
+    /// The data has not been hashed since it was opened or converted, or a refill is about to replace it.
+    #[default]
+    Missing,
+    /// The data had the hash `state` at the comparison with the log index `id`.
+    Known { id: u64, state: u64 },
+    /// The data is that of a node of release 0.1.3, which does not tell its origin.
+    Untold,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

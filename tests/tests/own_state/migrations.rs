@@ -1,6 +1,6 @@
 //! Upgrades that derive data, programs with other types, and copies in a comparison.
 
-use rivven_cluster::{Cluster, HealthState};
+use rivven_cluster::{Cluster, HealthState, monitoring::StateStatus};
 use rivven_sim::{Image, Volume};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
@@ -58,6 +58,48 @@ fn replicas_that_derive_data_in_upgrade_copy_one_of_them_before_the_version_is_u
             [false, true, true]
         );
     });
+}
+
+#[test]
+fn one_node_and_two_nodes_with_different_conversions_are_upgraded() {
+    for count in [1, 2] {
+        rivven_sim::run(seeds(0), move |world| async move {
+            let rig = Rig::start(&world, count, Program::Alarms).await;
+            for node in 1..=count {
+                rig.alarms(node).propose(Command::Note).await.unwrap();
+                rig.deploy(node, Program::AlarmsCountingInUpgrade).await;
+                rig.node(node).wait_ready(secs(20)).await.unwrap();
+            }
+            await_second_version(&rig).await;
+            for node in 1..=count {
+                let all = rig.alarms(node).query(Linearizable, Query::All).await.unwrap();
+                assert_eq!(all.counts, [1]);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_state_that_differs_again_after_each_copy_is_upgraded() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        rig.add(1, 5).await;
+        rig.roll(Program::Unsteady).await;
+        await_second_version(&rig).await;
+        assert_eq!(rig.add(1, 1).await, 6);
+    });
+}
+
+/// Waits until all replicas use version 2, whether or not the cluster is healthy.
+async fn await_second_version(rig: &Rig) {
+    rig.verdict(|health| {
+        let is_upgraded = |state: &StateStatus| state.cluster_version == 2;
+        health
+            .nodes
+            .iter()
+            .all(|node| node.states.iter().any(is_upgraded))
+    })
+    .await;
 }
 
 #[test]

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     alarms::{self, Alarms, CANNOT_COUNT, COUNTS_IN_MIGRATION, COUNTS_IN_UPGRADE, MailServer, PLAIN},
-    states::{Command, FIRST, FIXED, Knobs, ODD, Query, SECOND, Signed, Stored, Sum},
+    states::{Command, FIRST, FIXED, Knobs, ODD, Query, SECOND, Signed, Stored, Sum, UNSTEADY},
 };
 
 pub(crate) const NAME: &str = "sum";
@@ -35,6 +35,7 @@ pub(crate) enum Program {
     Fixed,
     Second,
     Odd,
+    Unsteady,
     Disk,
     /// Ten states.
     Many,
@@ -87,6 +88,7 @@ async fn start(
         Program::Fixed => builder.state(NAME, Sum::<FIXED>::default()),
         Program::Second => builder.state(NAME, Sum::<SECOND>::default()),
         Program::Odd => builder.state(NAME, Sum::<ODD>::default()),
+        Program::Unsteady => builder.state(NAME, Sum::<UNSTEADY>::default()),
         Program::Many => (1..10).fold(builder.state(NAME, Sum::<FIRST>::default()), |builder, number| {
             builder.state(&format!("sum-{number}"), Sum::<FIRST>::default())
         }),

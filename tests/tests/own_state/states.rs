@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
     io::{Read, Write},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -17,6 +18,8 @@ pub(crate) const FIXED: u8 = 1;
 pub(crate) const SECOND: u8 = 2;
 /// Gives the right answers, and keeps a wrong history.
 pub(crate) const ODD: u8 = 3;
+/// Has version 2, and another hash at each comparison.
+pub(crate) const UNSTEADY: u8 = 4;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
@@ -45,7 +48,11 @@ impl<const RELEASE: u8> State for Sum<RELEASE> {
     type Query = Query;
     type Reply = u64;
 
-    const VERSION: u32 = if RELEASE == SECOND { 2 } else { 1 };
+    const VERSION: u32 = if matches!(RELEASE, SECOND | UNSTEADY) {
+        2
+    } else {
+        1
+    };
 
     fn apply(&mut self, command: Command) -> u64 {
         match command {
@@ -65,6 +72,10 @@ impl<const RELEASE: u8> State for Sum<RELEASE> {
     fn query(&self, query: Query) -> u64 {
         assert!(matches!(query, Query::Total), "bad query");
         self.total
+    }
+
+    fn content_hash(&self) -> Option<u64> {
+        (RELEASE == UNSTEADY).then(|| RandomState::new().hash_one(self.total))
     }
 
     fn version_of(command: &Command) -> u32 {

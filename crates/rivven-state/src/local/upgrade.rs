@@ -7,7 +7,7 @@ use rivven_cluster_state::states::StateRecord;
 
 use crate::{
     state::planted::is_planted,
-    wire::{DataOrigin, Report},
+    wire::{DataOrigin, LastHash, Report},
 };
 
 /// Those of `members` whose data must be equal before `version` comes into use: all that have not stopped. `None` while a
@@ -28,14 +28,47 @@ pub(crate) fn members_to_align(
     Some(members)
 }
 
-/// Whether every member has told its origin, and is aligned.
+/// Whether every member has told its origin, and all have the same last hash.
+///
+/// A node of release 0.1.3 never copies the data of another node for an upgrade, so the upgrade does not wait for it.
 pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
-    origins
+    let mut hashes = origins
         .iter()
-        .all(|origin| origin.is_some_and(|origin| origin.is_aligned))
+        .map(|origin| origin.map_or(LastHash::Missing, |origin| origin.last_hash))
+        .filter(|hash| *hash != LastHash::Untold);
+    let first = hashes.clone().next();
+    hashes
+        .all(|hash| hash != LastHash::Missing && (Some(hash) == first || is_planted("state-any-hash-aligns")))
 }
 
 /// Whether the log takes commands of `version`.
 pub(crate) fn is_in_use(version: u32, record: &StateRecord) -> bool {
     version <= record.version || is_planted("state-early-command")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LastHash::*, *};
+
+    #[test]
+    fn members_are_aligned_by_one_hash_of_one_comparison_and_release_0_1_3_is_not_awaited() {
+        let known = |id, state| Some(Known { id, state });
+        for (hashes, expected) in [
+            ([known(1, 7), known(1, 7), known(1, 7)], true),
+            ([known(1, 7), known(1, 7), known(1, 8)], false),
+            ([known(1, 7), known(1, 7), known(2, 7)], false),
+            ([known(1, 7), known(1, 7), None], false),
+            ([Some(Missing); 3], false),
+            ([Some(Untold), known(1, 7), known(1, 7)], true),
+            ([Some(Untold), known(1, 7), known(1, 8)], false),
+            ([Some(Untold); 3], true),
+        ] {
+            let origin = |last_hash| DataOrigin {
+                copied_from: None,
+                last_hash,
+            };
+            let origins = hashes.map(|hash| hash.map(origin));
+            assert_eq!(are_all_aligned(&origins), expected, "{hashes:?}");
+        }
+    }
 }

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     pin::Shapes,
-    state::{Messages, Origin},
+    queue::Command,
+    state::{Messages, Origin, planted::is_planted},
 };
 
 /// Constants and functions of a state, without its types.
@@ -50,6 +51,13 @@ impl Program {
                 Ok(Checked { frees_space })
             },
         })
+    }
+
+    /// Version of one of the `logged` commands that is newer than this program. The replica must stop before such a
+    /// command, also before the start of a version, whose migrations it would miss.
+    pub(crate) fn lacked_version(&self, logged: &[Command]) -> Option<u32> {
+        let newest = logged.iter().map(|command| command.version).max();
+        newest.filter(|version| *version > self.version && !is_planted("state-old-program-goes-on"))
     }
 
     /// Checks that a command of a caller can be decoded. Does not block.

@@ -315,6 +315,10 @@ impl Applier {
     }
 
     async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Interruption> {
+        // The state's log may be ahead of this node's record of the version in use.
+        if let Some(version) = self.replica.program.lacked_version(&commands) {
+            return Err(Interruption::TooOld(version));
+        }
         let count = commands.len();
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
@@ -483,11 +487,12 @@ impl Applier {
         let Ok(permit) = self.compare.try_reserve() else {
             return;
         };
+        let counts = lock(&self.replica.notes).counts;
         match self.replica.read(|open| open.machine.comparable()).await {
             Some(Ok(content)) => permit.send(Comparison {
                 id,
                 data_number: self.data_number,
-                refills: lock(&self.replica.notes).refills,
+                counts,
                 answers,
                 content,
                 began,

@@ -27,11 +27,16 @@ use tokio::{
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    data::{Outvoted, Replica},
+    data::{DataCounts, Outvoted, Replica},
     files,
     verdict::{Poll, Verdict, digests_at, is_comparable},
 };
-use crate::{local::IDLE_INTERVAL, machine::Content, sequencer::Entry, wire::Digest};
+use crate::{
+    local::IDLE_INTERVAL,
+    machine::Content,
+    sequencer::Entry,
+    wire::{Digest, LastHash},
+};
 
 /// Shortest interval of the comparisons of a state that changes, and of one that does not.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -50,8 +55,8 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), IDLE_INTERVAL);
 pub(super) struct Comparison {
     pub(super) id: u64,
     pub(super) data_number: u64,
-    /// Number of the replica's refills so far. After a further one, the hash says nothing about its data.
-    pub(super) refills: u64,
+    /// Counts from before the content was taken.
+    pub(super) counts: DataCounts,
     pub(super) answers: Option<u64>,
     pub(super) content: Content,
     pub(super) began: Instant,
@@ -77,17 +82,20 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
         }
         lock(&replica.answers).trim(local.queue.memory_share());
         let leads = replica.group.view.borrow().leader == Some(local.me());
-        if leads
-            && last.elapsed() >= IDLE_INTERVAL.max(took)
-            && awaits_alignment(&replica).await
-            && let Some(raft) = replica.group.raft()
-        {
-            last = Instant::now();
-            // After a failure the next round repeats it.
-            drop(raft.propose(Entry::Compare).await);
-        }
-        if !leads || last.elapsed() < INTERVAL.max(took * REST_FACTOR) {
+        if !leads || last.elapsed() < IDLE_INTERVAL.max(took) {
             continue;
+        }
+        match alignment(&replica).await {
+            Alignment::NotDue if last.elapsed() >= INTERVAL.max(took * REST_FACTOR) => {}
+            Alignment::NotDue | Alignment::Proceeds => continue,
+            Alignment::NeedsComparison => {
+                if let Some(raft) = replica.group.raft() {
+                    last = Instant::now();
+                    // After a failure the next round repeats it.
+                    drop(raft.propose(Entry::Compare).await);
+                }
+                continue;
+            }
         }
         // A restart counts as a change: the node may have other data, or now the same version as the others.
         let members = local
@@ -110,18 +118,30 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
     }
 }
 
-/// Whether only a comparison keeps the version of this program from coming into use.
-async fn awaits_alignment(replica: &Replica) -> bool {
+/// Stage of the alignment that precedes the version of this program.
+enum Alignment {
+    /// The version is in use, or a member lacks it.
+    NotDue,
+    NeedsComparison,
+    /// Replicas copy, or all are aligned. A comparison would outdate the hash that the copies inherit, and a state that is
+    /// not deterministic would never be upgraded.
+    Proceeds,
+}
+
+async fn alignment(replica: &Replica) -> Alignment {
     let local = &replica.local;
     if !local.is_upgrading() {
-        return false;
+        return Alignment::NotDue;
     }
     let reports = local.ask_all().await;
     let Some(members) = local.upgrading_members(&reports) else {
-        return false;
+        return Alignment::NotDue;
     };
     let applies = |node| reports.get(node).is_some_and(|report| report.index.is_some());
-    members.iter().all(applies) && !local.are_aligned(&members).await
+    match members.iter().all(applies) && !local.are_aligned(&members).await {
+        true => Alignment::NeedsComparison,
+        false => Alignment::Proceeds,
+    }
 }
 
 /// Hashes the state, and judges this replica. Returns the time that the hash has taken. `later` has the comparisons
@@ -134,7 +154,7 @@ async fn compare(
     let Comparison {
         id,
         data_number,
-        refills,
+        counts,
         answers,
         content,
         began,
@@ -156,33 +176,51 @@ async fn compare(
     }
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
+    // The version may come into use before this replica judges. The hashes are then still those of the conversions.
+    let is_alignment = local.is_upgrading();
     {
         let mut notes = lock(&replica.notes);
-        if notes.refills != refills {
+        if notes.counts.replacements != counts.replacements {
             return took;
+        }
+        if is_alignment {
+            notes.origin.last_hash = LastHash::Known { id, state };
         }
         let digests = &mut notes.digests;
         digests.retain(|digest| digest.id != id);
         digests.push(own);
         digests.drain(..digests.len().saturating_sub(KEPT));
     }
-    let Some(asked) = ask(replica, own, INTERVAL / 2 + took * 3, later).await else {
+    let Some(asked) = ask(replica, own, is_alignment, INTERVAL / 2 + took * 3, later).await else {
         return took;
     };
-    if lock(&replica.notes).refills != refills {
+    if lock(&replica.notes).counts.replacements != counts.replacements {
         return took;
     }
-    if local.is_upgrading() {
-        // Until all members have the version, its replicas may differ by the command at which each was converted.
-        if asked.has_all_upgraded {
-            align(replica, &asked.poll, data_number);
+    if !is_alignment {
+        if replica.origin().copied_from.is_some() && asked.poll.confirms(own) {
+            confirm(replica, counts).await;
         }
+        judge(replica, &asked.poll, own, data_number);
         return took;
     }
-    if replica.origin().copied_from.is_some() && asked.poll.confirms(own) {
-        confirm(replica, refills).await;
+    // Until all members have the version, its replicas may differ by the command at which each was converted.
+    if asked.has_all_upgraded
+        && local.is_upgrading()
+        && let Some(majority) = asked.poll.side_to_copy()
+    {
+        replica.outvoted.send_replace(Outvoted {
+            data_number,
+            majority,
+        });
     }
-    let difference = match asked.poll.judge(own) {
+    took
+}
+
+/// Reports a difference, and has this replica refilled if it is outvoted.
+fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
+    let local = &replica.local;
+    let difference = match poll.judge(own) {
         Verdict::Agreed => None,
         Verdict::Outvoted(majority) => {
             let text = format!("its data differs from that of nodes {majority:?}, and is replaced by theirs");
@@ -192,11 +230,11 @@ async fn compare(
             });
             Some(text)
         }
-        Verdict::Disputed(nodes) if asked.poll.sources.is_empty() => Some(format!(
+        Verdict::Disputed(nodes) if poll.sources.is_empty() => Some(format!(
             "its data differs from that of nodes {nodes:?}, and no majority agrees"
         )),
         Verdict::Disputed(nodes) => {
-            let copies = asked.poll.sources.iter();
+            let copies = poll.sources.iter();
             let copies =
                 copies.map(|(copy, source)| format!("node {copy} has a copy of the data of node {source}"));
             let copies = Vec::from_iter(copies).join(", ");
@@ -217,39 +255,23 @@ async fn compare(
         );
     }
     lock(&replica.notes).difference = difference;
-    took
 }
 
-/// Before an upgrade, has this replica refilled unless it has the data that all replicas choose.
-fn align(replica: &Replica, poll: &Poll, data_number: u64) {
-    let mut notes = lock(&replica.notes);
-    match poll.side_to_copy(notes.origin) {
-        Some(chosen) => {
-            replica.outvoted.send_replace(Outvoted {
-                data_number,
-                majority: chosen,
-            });
+/// Lets this replica count as a witness of its own, unless its data was replaced or copied since the hash, at which it had
+/// these `counts`. A copy keeps the former origin, and may share a drift that the hash has not seen.
+async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
+    // With the data locked, no refill replaces the directory meanwhile, and no image is taken.
+    let confirmed = replica.write(move |replica, data| {
+        if data.is_none() || lock(&replica.notes).counts != counts {
+            return;
         }
-        None => notes.origin.is_aligned = true,
-    }
-}
-
-/// Lets this replica count as a witness of its own, unless it was refilled more than `refills` times.
-async fn confirm(replica: &Arc<Replica>, refills: u64) {
-    let this = Arc::clone(replica);
-    // With the data locked, no refill replaces the directory meanwhile.
-    let confirmed = replica.read(move |_| {
-        if lock(&this.notes).refills != refills {
-            return Ok(());
-        }
-        let dir = files::current(&this.local.dir)?;
+        // After a failure the next comparison repeats it.
+        let dir = files::current(&replica.local.dir).ok().flatten();
         if dir.is_some_and(|dir| files::set_source(&dir, None).is_ok()) {
-            lock(&this.notes).origin.copied_from = None;
+            lock(&replica.notes).origin.copied_from = None;
         }
-        Ok(())
     });
-    // After a failure the next comparison repeats it.
-    drop(confirmed.await);
+    confirmed.await;
 }
 
 struct Asked {
@@ -263,6 +285,7 @@ struct Asked {
 async fn ask(
     replica: &Replica,
     own: Digest,
+    is_alignment: bool,
     within: Duration,
     later: &mpsc::Receiver<Comparison>,
 ) -> Option<Asked> {
@@ -275,7 +298,7 @@ async fn ask(
         let generation = replica.group.view.borrow().generation;
         let mut reports = local.ask_all().await;
         let upgrading = local.upgrading_members(&reports);
-        reports.retain(|_, report| is_comparable(report, local.version, generation));
+        reports.retain(|_, report| is_comparable(report, local.version, generation, is_alignment));
         let digests = digests_at(&reports, own.id);
         if digests.len() < reports.len() && Instant::now() < deadline && later.is_empty() {
             continue;
@@ -289,6 +312,7 @@ async fn ask(
             sources: sources(replica, &digests).await?,
             digests,
             voters,
+            members: local.members(),
         };
         return Some(Asked {
             poll,

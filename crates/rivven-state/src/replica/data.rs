@@ -20,7 +20,7 @@ use crate::{
     image::{ImageWriter, TRAILER_PENDING, TRAILER_SUM},
     local::Local,
     machine::{ByteSum, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply},
-    wire::{DataOrigin, Digest, ImageRequest},
+    wire::{DataOrigin, Digest, ImageRequest, LastHash},
 };
 
 /// Number of images of one state that a node sends at the same time.
@@ -77,6 +77,15 @@ pub(super) struct Unfounded {
     pub(super) obstacle: Option<String>,
 }
 
+/// Events in this process that limit what an earlier hash of the data proves.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct DataCounts {
+    /// Attempts to open or refill the data. After a further one, a hash says nothing about the data.
+    pub(super) replacements: u64,
+    /// Images that were taken for the refills of other replicas. After a further one, a hash does not confirm the data.
+    pub(super) images: u64,
+}
+
 /// Observations for the status and for other nodes.
 #[derive(Default)]
 pub(super) struct Notes {
@@ -84,8 +93,7 @@ pub(super) struct Notes {
     pub(super) digests: Vec<Digest>,
     pub(super) difference: Option<String>,
     pub(super) origin: DataOrigin,
-    /// Number of the images that this process has installed.
-    pub(super) refills: u64,
+    pub(super) counts: DataCounts,
     /// Lasting failures of the leader's work: of its timers under 0, and of each kind of effect under its number.
     pub(super) work_failures: BTreeMap<usize, String>,
     /// Last failure to write an image, until one succeeds.
@@ -96,10 +104,15 @@ pub(super) struct Notes {
 }
 
 impl Notes {
+    /// Records that the data is about to be opened or refilled, after which it may have another conversion.
+    pub(super) const fn begin_replacement(&mut self) {
+        self.counts.replacements += 1;
+        self.origin.last_hash = LastHash::Missing;
+    }
+
     /// Records that an image has replaced the data.
-    pub(super) fn refilled(&mut self, copied_from: Option<NodeId>, is_upgrading: bool) {
-        self.origin.copied_from = copied_from;
-        self.refills += 1;
+    pub(super) fn refilled(&mut self, origin: DataOrigin, is_upgrading: bool) {
+        self.origin = origin;
         // A hash of the former data must not count with the new origin. An alignment ignores origins, and slower replicas
         // still need the hashes of all members for it.
         if !is_upgrading {
@@ -207,7 +220,11 @@ impl Replica {
     pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
         // A state in memory checks its image when it writes it.
         let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
+        let this = Arc::clone(self);
         let taken = self.read(move |open| {
+            if purpose == Purpose::Refill {
+                lock(&this.notes).counts.images += 1;
+            }
             let comparable = has_trailer.then(|| open.machine.comparable()).transpose()?;
             Ok((open.mark, open.machine.image()?, comparable))
         });

@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | no data | after a pause | at once; the founder of a group creates the data | refilling |
 //! | gap in the log | no | at once | refilling |
-//! | outvoted | no | at once, from a node of the majority | refilling |
+//! | outvoted | during an upgrade, if it has no source | at once, from a node of the majority | refilling |
 //! | an error of the data or of a command | after a pause | once the pause has grown to [`LASTING`] | stopped |
 //! | a panic of the program | no | at once | stopped |
 //! | a program that is too old, or has other types | no | no | stopped |
@@ -26,10 +26,11 @@ use tokio::time::{Instant, sleep};
 use super::{
     answers::Answers,
     apply::{Applier, Unsynced},
+    data::Outvoted,
     files,
     history::Risk,
     interruption::Interruption,
-    source::ImageReceiver,
+    source::{ImageReceiver, gives_up_alignment},
     transfer::NotRefilled,
     types,
 };
@@ -51,6 +52,7 @@ impl Applier {
     /// Opens the newest data.
     pub(super) async fn open(&mut self) -> Result<(), Interruption> {
         self.update_record()?;
+        lock(&self.replica.notes).begin_replacement();
         let expected = self.mark(0);
         let opened = self.replica.write(move |replica, data| {
             let dir = files::current(&replica.local.dir).map_err(Interruption::DataFailed)?;
@@ -101,6 +103,10 @@ impl Applier {
             let reports = local.ask_all().await;
             self.note_applied(&interruption, &reports);
             let sources = self.sources(&interruption, &reports);
+            if gives_up_alignment(&interruption, local.is_upgrading(), &sources) {
+                replica.outvoted.send_replace(Outvoted::default());
+                return;
+            }
             let is_due =
                 Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&interruption));
             // Each attempt asks the next source, so that one which cannot send does not block the refill.
@@ -348,7 +354,6 @@ impl Applier {
             "refilled the replica of a state"
         );
         self.replaced(index, old).await;
-        lock(&self.replica.notes).origin.is_aligned = aligns;
         Ok(())
     }
 

@@ -40,31 +40,20 @@ const CASES: &[Case] = &[
     ("state-snapshot-lacks-batches", EachCommandOnce, &[Propose(1), Snapshot(3), Repeat]),
     ("state-migration-at-deployment", MigrationAtOneEntry, SPLIT_UPGRADE),
     ("state-migration-repeats", MigrationAtOneEntry, PLAIN_UPGRADE),
+    ("state-old-program-goes-on", MigrationAtOneEntry, &[Deploy(1), Deploy(2), Deploy(3), Rest, Compare, RollBackLate(3), Deploy(3)]),
     ("state-early-command", KnownVersion, &[Deploy(1), ProposeNew, Deploy(2), Deploy(3), Rest, Compare]),
     ("state-upgrade-without-silent-member", KnownVersion, &[Deploy(1), Deploy(2), Rest, Crash(3), Compare, Rest, Deploy(3), Rest, Compare]),
     ("state-upgrade-without-alignment", AlignedAtUpgrade, SPLIT_UPGRADE),
-    ("state-outvoted-copies-anyone", AlignedAtUpgrade, SPLIT_UPGRADE),
+    ("state-any-hash-aligns", AlignedAtUpgrade, &[Deploy(1), Propose(1), Rest, Deploy(2), Deploy(3), Rest, Compare, LoseData(3)]),
     ("state-copy-is-witness", SoundDataStays, &[Propose(1), Drift(1), LoseData(2)]),
     ("state-copy-of-copy-is-witness", SoundDataStays, &[Propose(1), Drift(1), LoseData(2), LoseData(1)]),
     ("state-source-confirms-copy", SoundDataStays, &[Propose(1), Drift(1), LoseData(2), Rest, Compare]),
+    ("state-confirmation-after-image", SoundDataStays, &[Propose(1), Rest, LoseData(2), Rest, Compare, Drift(2), LoseData(3)]),
+    ("state-origin-precedes-image", SoundDataStays, &[Propose(1), Rest, LoseData(2), Rest, Compare, Propose(1), LoseData(3), Drift(2)]),
+    ("state-voters-confirm-copy", SoundDataStays, &[Propose(1), Rest, Drift(1), LoseDisk(2), LoseData(3), Compare]),
+    ("state-one-witness-outvotes", SoundDataStays, &[Propose(1), Rest, Drift(1), LoseDisk(2), LoseDisk(3), Compare]),
     ("state-late-hash", SoundDataStays, &[Compare, Propose(1), Rest, LoseData(3)]),
     ("state-any-side-is-majority", DriftIsRepaired, &[Propose(1), Drift(1)]),
-];
-
-/// Scripts in which the product breaks a rule without a planted defect. The page describes each of them.
-#[rustfmt::skip]
-const KNOWN_BREACHES: &[(Rule, &[Event])] = &[
-    // A confirmation separates a replica from the copies that were made of it since its hash.
-    (SoundDataStays, &[Propose(1), Rest, LoseData(2), Rest, Compare, Drift(2), LoseData(3)]),
-    // The only two voters are a replica and its copy. They confirm that copy, and outvote a learner.
-    (SoundDataStays, &[Propose(1), Rest, Drift(1), LoseDisk(2), LoseData(3), Compare]),
-    // A replica stays aligned although a refill or a second conversion has made another side win.
-    (AlignedAtUpgrade, &[Deploy(1), Propose(1), Rest, Deploy(2), Deploy(3), Rest, Compare, LoseData(3)]),
-    (AlignedAtUpgrade, &[
-        Deploy(1), Propose(1), Rest, Deploy(2), Propose(1), Rest, Deploy(3), Rest, Compare, RollBack(2), Deploy(2),
-    ]),
-    // An old program passes the entry that begins the new version.
-    (MigrationAtOneEntry, &[Deploy(1), Deploy(2), Deploy(3), Rest, Compare, RollBackLate(3)]),
 ];
 
 /// Each kind of fault that ends a process or needs a refill, on each of `nodes`.
@@ -101,12 +90,9 @@ fn each_planted_defect_breaks_its_rule_which_holds_otherwise() {
     }
 }
 
-/// Once a breach is mended, its script belongs to a test of the rules, and its row leaves the page.
 #[test]
-fn the_known_breaches_still_exist() {
-    for &(rule, script) in KNOWN_BREACHES {
-        assert_eq!(search(script, &[rule], ""), Outcome::Broken(rule), "{script:?}");
-    }
+fn a_second_conversion_that_lets_another_side_win_is_aligned_too() {
+    check(&[SPLIT_UPGRADE, &[RollBack(2), Deploy(2)]].concat());
 }
 
 #[test]
@@ -173,9 +159,7 @@ fn commands_are_applied_once_despite_any_two_faults() {
 #[test]
 #[ignore = "takes minutes"]
 fn a_drift_is_repaired_or_reported_after_two_faults() {
-    // A lost disk and a second fault can lead to known breaches.
-    let mut faults = faults(&NODES);
-    faults.retain(|fault| !matches!(fault, LoseDisk(_)));
+    let faults = faults(&NODES);
     for &first in &faults {
         for &second in &faults {
             check(&[Propose(1), Drift(1), first, second, Compare]);

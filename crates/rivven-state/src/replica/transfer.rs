@@ -21,13 +21,13 @@ use tokio::{
 use super::{
     data::{ArrivedImage, ExpectedImage, Purpose, Replica},
     files,
-    source::copied_from,
+    source::{ReceivedImage, origin_of_image},
     types,
 };
 use crate::{
     image::{ImageReader, Mark},
     machine::{Failure, Open},
-    wire::{Describe, Image, ImageRequest, Request, SendImage},
+    wire::{DataOrigin, Describe, Image, ImageRequest, Request, SendImage},
 };
 
 /// Number of pieces that are buffered between the program and the network. The receiver buffers 32 MiB, so that the
@@ -55,15 +55,12 @@ pub(super) enum NotRefilled {
 impl Replica {
     /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
+        lock(&self.notes).begin_replacement();
         self.check_types_of(source).await?;
-        // A source that is itself a copy would otherwise pass for a further witness.
-        let Some(origin) = self.local.ask_origin(source).await else {
-            return Err(NotRefilled::There(
-                "it has not told the origin of its data".into(),
-            ));
-        };
-        let ArrivedImage { offered, done } =
-            self.request(source, lowest).await.map_err(NotRefilled::There)?;
+        let (ArrivedImage { offered, done }, origin) = self
+            .request_with_origin(source, lowest)
+            .await
+            .map_err(NotRefilled::There)?;
         let (pieces, received) = self.pipe(RECEIVED_PIECES);
         let pump = async move {
             let mut incoming = offered.accept_from(0).await;
@@ -89,9 +86,15 @@ impl Replica {
             if !mark.has_reached(lowest) {
                 return Err(NotRefilled::There("it has sent another image".into()));
             }
-            let copied_from = copied_from(source, origin, mark.index);
+            let received = ReceivedImage {
+                source,
+                origin,
+                index: mark.index,
+                is_converted: image.version < replica.local.version,
+            };
+            let origin = received.origin_of_copy();
             let created = files::create(&replica.local.dir, |dir| {
-                files::set_source(dir, copied_from).map_err(|error| Failure::of_file(dir, error))?;
+                files::set_source(dir, origin.copied_from).map_err(|error| Failure::of_file(dir, error))?;
                 replica.opener.create(dir, mark, Some(&mut image))
             });
             let machine = created.map_err(|failure| match (no_room.get(), image.error()) {
@@ -101,7 +104,7 @@ impl Replica {
             })?;
             *data = Some(Open { machine, mark });
             let is_upgrading = replica.local.is_upgrading();
-            lock(&replica.notes).refilled(copied_from, is_upgrading);
+            lock(&replica.notes).refilled(origin, is_upgrading);
             Ok(mark.index)
         });
         let installed = if self.is_simulated() {
@@ -137,6 +140,21 @@ impl Replica {
             )))),
             None => Ok(()),
         }
+    }
+
+    /// Asks `source` for an image, and for the origin of the data in it. Without that origin, a copy of a copy would pass
+    /// for a further witness.
+    async fn request_with_origin(
+        &self,
+        source: NodeId,
+        lowest: Mark,
+    ) -> Result<(ArrivedImage, DataOrigin), String> {
+        const IN_DOUBT: &str = "it has not told the origin of its image";
+        let before = self.local.ask_origin(source).await.ok_or(IN_DOUBT)?;
+        let arrived = self.request(source, lowest).await?;
+        let after = self.local.ask_origin(source).await;
+        let origin = origin_of_image(before, after).ok_or(IN_DOUBT)?;
+        Ok((arrived, origin))
     }
 
     /// Asks `source` for an image, and waits until its transfer arrives.

@@ -10,7 +10,7 @@ use rivven_cluster::NodeId;
 use crate::{
     local::Reports,
     state::planted::is_planted,
-    wire::{DataOrigin, Digest, Report},
+    wire::{Digest, Report},
 };
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,12 +28,15 @@ pub(super) enum Verdict {
 /// Hashes of the replicas that have answered.
 ///
 /// A *witness* is a replica that has computed its data itself. A copy has every fault of its source, so both are one
-/// witness until a comparison confirms the copy. Only witnesses from a majority of the voters outvote a replica.
+/// witness until a comparison confirms the copy. Only witnesses from a majority of the voters outvote a replica, and
+/// never a single witness.
 pub(super) struct Poll {
     pub(super) me: NodeId,
     /// Includes that of this node.
     pub(super) digests: BTreeMap<NodeId, Digest>,
     pub(super) voters: BTreeSet<NodeId>,
+    /// Members of the cluster. Each may have data, also while it is no member of the state's group.
+    pub(super) members: BTreeSet<NodeId>,
     /// Source of each replica that is an unconfirmed copy.
     pub(super) sources: BTreeMap<NodeId, NodeId>,
 }
@@ -55,41 +58,32 @@ impl Poll {
         }
     }
 
-    /// Judges a replica before a new version comes into use.
+    /// Nodes from which this replica must copy before a new version comes into use; `None` if it keeps its data.
     ///
     /// Each node has converted its data at another command, so all may differ, and each is as right as the others. They
     /// copy the side with the most voters, and of equal sides that with the lowest id. A copy only adds to that side, so
-    /// every later comparison chooses it too.
-    pub(super) fn align(&self) -> Verdict {
+    /// later comparisons choose it too, unless a fault intervenes.
+    pub(super) fn side_to_copy(&self) -> Option<Vec<NodeId>> {
         let rank = |side: &Vec<NodeId>| {
             let voters = side.iter().filter(|node| self.voters.contains(node)).count();
             (voters, Reverse(side.first().copied()))
         };
-        match self.sides().max_by_key(rank) {
-            Some(chosen) if !chosen.contains(&self.me) => Verdict::Outvoted(chosen),
-            Some(_) | None => Verdict::Agreed,
-        }
+        let chosen = self.sides().max_by_key(rank);
+        chosen.filter(|side| !side.contains(&self.me))
     }
 
-    /// Nodes from which this replica, whose data has `origin`, must copy before a new version comes into use.
-    ///
-    /// A replica copies only once. A state that is not deterministic differs again after each copy, and would never be
-    /// upgraded.
-    pub(super) fn side_to_copy(&self, origin: DataOrigin) -> Option<Vec<NodeId>> {
-        match self.align() {
-            Verdict::Outvoted(chosen) if !origin.is_aligned => Some(chosen),
-            Verdict::Outvoted(_) | Verdict::Agreed | Verdict::Disputed(_) | Verdict::OtherAnswers(_) => None,
-        }
-    }
-
-    /// Whether this replica counts as a witness of its own from now on: another witness agrees, or all voters do.
+    /// Whether this replica counts as a witness of its own from now on: another witness agrees, or all members do, so that
+    /// no other data is left to outvote.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
         let has_other_witness = side
             .iter()
             .any(|node| self.witness(*node) != self.witness(self.me));
         let has_any_other = side.len() > 1 && is_planted("state-source-confirms-copy");
-        has_other_witness || has_any_other || self.voters.iter().all(|voter| side.contains(voter))
+        let all_agree = |nodes: &BTreeSet<NodeId>| nodes.iter().all(|node| side.contains(node));
+        let is_unanimous =
+            all_agree(&self.voters) && (all_agree(&self.members) || is_planted("state-voters-confirm-copy"));
+        has_other_witness || has_any_other || is_unanimous
     }
 
     fn witness(&self, node: NodeId) -> NodeId {
@@ -103,7 +97,10 @@ impl Poll {
     fn is_majority(&self, nodes: &[NodeId]) -> bool {
         let voters = nodes.iter().filter(|node| self.voters.contains(node));
         let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
-        witnesses.len() > self.voters.len() / 2 || is_planted("state-any-side-is-majority")
+        // Lost disks can leave a single voter, whose data is no better than that of a learner.
+        let with_learners: BTreeSet<NodeId> = nodes.iter().map(|node| self.witness(*node)).collect();
+        let is_seconded = with_learners.len() > 1 || is_planted("state-one-witness-outvotes");
+        (witnesses.len() > self.voters.len() / 2 && is_seconded) || is_planted("state-any-side-is-majority")
     }
 
     fn sides(&self) -> impl Iterator<Item = Vec<NodeId>> {
@@ -122,8 +119,11 @@ impl Poll {
 }
 
 /// Whether the replica of `report` takes part in the comparisons of a replica with this `version` and `generation`.
-pub(super) fn is_comparable(report: &Report, version: u32, generation: u64) -> bool {
-    (report.version, report.generation) == (version, generation) && report.index.is_some()
+///
+/// In an alignment, a replica that has begun to copy still takes part, so that slower replicas choose the same side.
+pub(super) fn is_comparable(report: &Report, version: u32, generation: u64, is_alignment: bool) -> bool {
+    let takes_part = report.index.is_some() || (is_alignment && !report.is_stopped);
+    (report.version, report.generation) == (version, generation) && takes_part
 }
 
 /// Digests that `reports` have for the comparison `id`.
@@ -149,6 +149,7 @@ mod tests {
             me: 1,
             digests: (1..).zip(hashes.iter().map(digest)).collect(),
             voters: [1, 2, 3].into(),
+            members: [1, 2, 3, 4].into(),
             sources: sources.iter().copied().collect(),
         };
         (poll, digest(&hashes[0]))
@@ -180,7 +181,6 @@ mod tests {
             (&[(7, 0), (7, 0)][..], false),
             (&[(7, 0), (7, 0), (8, 0)], false),
             (&[(7, 0), (7, 0), (8, 0), (7, 0)], true),
-            (&[(7, 0), (7, 0), (7, 0)], true),
         ] {
             let (poll, own) = poll(hashes, &[(1, 2), (3, 2)]);
             assert_eq!(poll.confirms(own), expected, "{hashes:?}");
@@ -188,15 +188,39 @@ mod tests {
     }
 
     #[test]
+    fn copies_of_one_source_are_confirmed_only_if_all_members_agree() {
+        for (hashes, expected) in [
+            (&[(7, 0), (7, 0), (7, 0)][..], false),
+            (&[(7, 0), (7, 0), (7, 0), (8, 0)], false),
+            (&[(7, 0), (7, 0), (7, 0), (7, 0)], true),
+        ] {
+            let (poll, own) = poll(hashes, &[(1, 2), (3, 2), (4, 2)]);
+            assert_eq!(poll.confirms(own), expected, "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn a_single_voter_outvotes_a_learner_only_with_a_second_witness() {
+        for (hashes, expected) in [
+            (&[(8, 0), (7, 0)][..], Disputed(vec![2])),
+            (&[(8, 0), (7, 0), (7, 0)], Outvoted(vec![2, 3])),
+        ] {
+            let (mut poll, own) = poll(hashes, &[]);
+            poll.voters = [2].into();
+            assert_eq!(poll.judge(own), expected, "{hashes:?}");
+        }
+    }
+
+    #[test]
     fn before_an_upgrade_all_replicas_choose_one_side() {
         for (hashes, expected) in [
-            (&[(7, 0), (8, 0), (9, 0), (9, 0)][..], Agreed),
-            (&[(7, 0), (8, 0), (8, 0)], Outvoted(vec![2, 3])),
+            (&[(7, 0), (8, 0), (9, 0), (9, 0)][..], None),
+            (&[(7, 0), (8, 0), (8, 0)], Some(vec![2, 3])),
         ] {
             let (mut poll, _) = poll(hashes, &[(3, 2)]);
-            assert_eq!(poll.align(), expected, "{hashes:?}");
+            assert_eq!(poll.side_to_copy(), expected, "{hashes:?}");
             poll.me = 3;
-            assert_eq!(poll.align() == Agreed, expected != Agreed, "{hashes:?}");
+            assert_eq!(poll.side_to_copy().is_none(), expected.is_some(), "{hashes:?}");
         }
     }
 }

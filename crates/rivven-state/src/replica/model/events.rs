@@ -113,6 +113,7 @@ impl World {
                 let node = self.node_mut(id);
                 node.kill();
                 node.version = OLD;
+                node.was_rolled_back_late |= matches!(event, Event::RollBackLate(_));
             }
         }
     }

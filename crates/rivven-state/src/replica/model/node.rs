@@ -9,7 +9,7 @@ use super::{
 use crate::{
     machine::Failure,
     replica::interruption::Interruption,
-    wire::{DataOrigin, Digest, LogState, Report},
+    wire::{DataOrigin, Digest, LastHash, LogState, Report},
 };
 
 /// Part of a node in the state's group. Every node is a voter of the cluster.
@@ -47,8 +47,6 @@ pub(super) struct ChosenSource {
     pub(super) source: NodeId,
     /// Answer of the source to the question for its origin.
     pub(super) origin: Option<DataOrigin>,
-    /// Whether the refill aligns the replica for an upgrade.
-    pub(super) aligns: bool,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq)]
@@ -67,6 +65,10 @@ pub(super) enum Activity {
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct OpenComparison {
     pub(super) own: Digest,
+    /// Whether the version of the program was not in use at the hash.
+    pub(super) is_alignment: bool,
+    /// Whether the replica has sent an image since the hash.
+    pub(super) has_sent_image: bool,
     /// Whether the hashed data had drifted. Only the rules read that.
     pub(super) had_drifted: bool,
 }
@@ -77,6 +79,8 @@ pub(super) struct Node {
     pub(super) version: u32,
     /// Version in use, as far as the node has applied the cluster's log.
     pub(super) version_in_use: u32,
+    /// Whether the node has gone back to the old program although the new version was in use. Only the rules read that.
+    pub(super) was_rolled_back_late: bool,
     pub(super) role: Role,
     pub(super) has_log: bool,
     pub(super) position: Position,
@@ -97,6 +101,7 @@ impl Node {
         Self {
             version: OLD,
             version_in_use: OLD,
+            was_rolled_back_late: false,
             role: Role::Voter,
             has_log: true,
             position: Position::default(),
@@ -114,7 +119,7 @@ impl Node {
         self.activity = Activity::Down;
         self.position.removed = 0;
         self.data = None;
-        self.origin.is_aligned = false;
+        self.origin.last_hash = LastHash::Missing;
         self.digests.clear();
         self.comparison = None;
     }

@@ -16,10 +16,11 @@ use crate::{
     local::upgrade,
     queue::Command,
     replica::{
-        source::{ImageReceiver, copied_from},
+        source::{ImageReceiver, ReceivedImage, gives_up_alignment, origin_of_image},
         verdict::{Poll, Verdict, digests_at, is_comparable},
     },
-    wire::{DataOrigin, Digest},
+    state::planted::is_planted,
+    wire::{Digest, LastHash},
 };
 
 /// Step of one node.
@@ -32,6 +33,8 @@ pub(super) enum NodeStep {
     Ask(NodeId),
     /// The replica installs an image of its source, or gives that source up.
     Receive,
+    /// The replica has no source for an alignment, and goes on with its own data.
+    Resume,
     /// The node learns from the cluster's log that the new version is in use.
     LearnVersion,
     /// A node that was removed from the group creates an empty log.
@@ -58,7 +61,11 @@ impl World {
                         version: node.version,
                         generation: GENERATION,
                     };
-                    let sources = receiver.sources(&need.to_interruption(), &self.reports());
+                    let interruption = need.to_interruption();
+                    let sources = receiver.sources(&interruption, &self.reports());
+                    if gives_up_alignment(&interruption, node.is_upgrading(), &sources) {
+                        steps.push((id, NodeStep::Resume));
+                    }
                     steps.extend(sources.into_iter().map(|source| (id, NodeStep::Ask(source))));
                 }
                 Activity::Refilling { request: Some(_), .. } => steps.push((id, NodeStep::Receive)),
@@ -84,6 +91,7 @@ impl World {
             NodeStep::Follow => self.follow(product, id)?,
             NodeStep::Ask(source) => self.ask(id, source),
             NodeStep::Receive => self.receive(product, id)?,
+            NodeStep::Resume => self.node_mut(id).activity = Activity::Applying,
             NodeStep::LearnVersion => self.learn_version(id),
             NodeStep::Join => self.node_mut(id).has_log = true,
             NodeStep::Lead => self.lead(product, id)?,
@@ -145,7 +153,12 @@ impl World {
     /// Models `Applier::apply`.
     fn apply(&mut self, product: &Product, id: NodeId, logged: Command) {
         let program = product.programs.of(self.node(id).version);
-        self.require(Rule::KnownVersion, logged.version <= program.version);
+        let is_expected = logged.version <= program.version || self.node(id).was_rolled_back_late;
+        self.require(Rule::KnownVersion, is_expected);
+        if program.lacked_version(std::slice::from_ref(&logged)).is_some() {
+            self.node_mut(id).activity = Activity::Stopped;
+            return;
+        }
         let mut data = self.node(id).data.unwrap();
         data.index = logged.index();
         for command in program.migrations.insert_into(vec![logged], &mut data.migrated) {
@@ -171,14 +184,10 @@ impl World {
     fn ask(&mut self, id: NodeId, source: NodeId) {
         let origin = self.node(source).told_origin();
         let node = self.node_mut(id);
-        let is_upgrading = node.is_upgrading();
-        if let Activity::Refilling { need, request } = &mut node.activity {
-            let aligns = matches!(need, Need::Outvoted(_)) && is_upgrading;
-            *request = Some(ChosenSource {
-                source,
-                origin,
-                aligns,
-            });
+        node.origin.last_hash = LastHash::Missing;
+        node.comparison = None;
+        if let Activity::Refilling { request, .. } = &mut node.activity {
+            *request = Some(ChosenSource { source, origin });
         }
     }
 
@@ -192,26 +201,36 @@ impl World {
         let source = self.node(request.source);
         let image = source.data.filter(|_| source.is_applying());
         let readable = image.and_then(|image| image.read_by(node.version));
-        let Some((data, origin)) = readable.zip(request.origin) else {
+        let origin = request
+            .origin
+            .and_then(|before| origin_of_image(before, source.told_origin()));
+        let Some((data, origin)) = readable.zip(origin) else {
             self.node_mut(id).interrupt(need);
             return Some(());
         };
         if !mark(data.index).has_reached(mark(self.poll(product, id).floor)) {
             return None;
         }
+        let received = ReceivedImage {
+            source: request.source,
+            origin,
+            index: data.index,
+            is_converted: source.version < node.version,
+        };
+        // Only the confirmation of a copy depends on this, so other replicas need no further states.
+        let source = self.node_mut(request.source);
+        if let Some(comparison) = &mut source.comparison {
+            comparison.has_sent_image = source.origin.copied_from.is_some();
+        }
         let node = self.node_mut(id);
         node.activity = Activity::Applying;
         node.data = Some(data);
         // The stored image keeps the version in which it came.
         node.stored = image;
-        node.origin = DataOrigin {
-            copied_from: copied_from(request.source, origin, data.index),
-            is_aligned: request.aligns,
-        };
+        node.origin = received.origin_of_copy();
         if !node.is_upgrading() {
             node.digests.clear();
         }
-        node.comparison = None;
         Some(())
     }
 
@@ -284,7 +303,7 @@ impl World {
         let version = self.node(id).version;
         let mut reports = self.reports();
         let upgrading = upgrade::members_to_align(NODES.into(), version, &reports);
-        reports.retain(|_, report| is_comparable(report, version, GENERATION));
+        reports.retain(|_, report| is_comparable(report, version, GENERATION, comparison.is_alignment));
         let digests = digests_at(&reports, comparison.own.id);
         if digests.len() <= 1 {
             return;
@@ -296,15 +315,20 @@ impl World {
             sources: digests.keys().filter_map(source_of).collect(),
             digests,
             voters: self.voters(),
+            members: NODES.into(),
         };
         let node = self.node_mut(id);
-        if node.is_upgrading() {
-            if has_all_upgraded {
-                align(node, &poll);
+        if comparison.is_alignment {
+            if has_all_upgraded
+                && node.is_upgrading()
+                && let Some(chosen) = poll.side_to_copy()
+            {
+                outvote(node, chosen);
             }
             return;
         }
-        if node.origin.copied_from.is_some() && poll.confirms(comparison.own) {
+        let may_confirm = !comparison.has_sent_image || is_planted("state-confirmation-after-image");
+        if may_confirm && poll.confirms(comparison.own) {
             node.origin.copied_from = None;
         }
         match poll.judge(comparison.own) {
@@ -332,20 +356,16 @@ fn hash(node: &mut Node, id: u64) {
     };
     node.digests.retain(|digest| digest.id != id);
     node.digests.push(own);
+    let is_alignment = node.is_upgrading();
+    if is_alignment {
+        node.origin.last_hash = LastHash::Known { id, state: own.state };
+    }
     node.comparison = Some(OpenComparison {
         own,
+        is_alignment,
+        has_sent_image: false,
         had_drifted: data.has_drifted,
     });
-}
-
-/// Models `compare::align`.
-fn align(node: &mut Node, poll: &Poll) {
-    match poll.side_to_copy(node.origin) {
-        Some(chosen) => {
-            outvote(node, chosen);
-        }
-        None => node.origin.is_aligned = true,
-    }
 }
 
 /// Interrupts the replica if it still applies commands. Returns whether it has done so.

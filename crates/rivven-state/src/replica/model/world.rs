@@ -17,7 +17,7 @@ pub(super) enum Rule {
     EachCommandOnce,
     /// A replica has applied the migration once, at the first entry of the new version.
     MigrationAtOneEntry,
-    /// No command reaches a replica whose program lacks its version.
+    /// No command reaches a replica whose program lacks its version, unless its node was rolled back too late.
     KnownVersion,
     /// All replicas have the same conversion of the data when the new version comes into use.
     AlignedAtUpgrade,
