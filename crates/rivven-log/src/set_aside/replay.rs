@@ -2,12 +2,14 @@
 
 use std::io;
 
+use rivven_cluster::{transport::CallError, unix_ms};
 use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::MAX_READ_BYTES};
 
-/// Time by which the clocks of the target may be behind those that have dated the stored batches.
-const CLOCK_MARGIN_MS: u64 = 60_000;
+/// Time by which the clocks of the target may be behind those that have dated the stored batches. It covers a
+/// clock that was set in the wrong time zone.
+const CLOCK_MARGIN_MS: u64 = 24 * 3_600_000;
 
 /// Appends batches in *runs* of consecutive offsets. Each run has a producer of its own, whose numbers therefore mean
 /// the same records in every copy, whatever holes that has.
@@ -88,8 +90,7 @@ impl Run {
             producer: self.producer,
             number,
         };
-        // No replay can have been earlier than the batch itself.
-        let since_ms = batch.time_ms().saturating_sub(CLOCK_MARGIN_MS);
+        let since_ms = earliest_replay_ms(batch);
         match log.replay_numbered(sequence, batch.records(), since_ms).await {
             Ok(_) => {}
             Err(LogError::OutOfSequence { expected }) if expected > number => self.stored = expected,
@@ -104,6 +105,15 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Earliest time that a replay of `batch` can have in the target.
+fn earliest_replay_ms(batch: &Batch) -> u64 {
+    // A date in the future comes from a wrong clock, and says nothing about the age of the batch.
+    if batch.time_ms() > unix_ms() {
+        return 0;
+    }
+    batch.time_ms().saturating_sub(CLOCK_MARGIN_MS)
 }
 
 /// Number of the records that `producer` has appended, according to the batches since `since_ms`.
@@ -126,8 +136,13 @@ async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Resul
                 stored = stored.max(sequence.number + u64::from(header.count));
             }
         }
-        // A read is empty only at a new leader that does not know the end yet. The replay can be repeated then.
-        offset = batches.last().ok_or(LogError::ProducerForgotten)?.end();
+        // A read is empty only at a new leader that does not know the end yet.
+        let Some(last) = batches.last() else {
+            let cause =
+                "the leader changed during the search for an earlier replay; repeat the command".to_owned();
+            return Err(CallError::NotSent { cause }.into());
+        };
+        offset = last.end();
     }
     Ok(stored)
 }

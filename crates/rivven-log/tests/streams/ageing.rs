@@ -4,7 +4,7 @@ use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec, unix_ms};
-use rivven_log::{LogClient, LogError, PartitionLog, Sequence};
+use rivven_log::{LogClient, LogError, PartitionLog, Sequence, SetAside};
 
 use crate::rig::{Rig, TIMEOUT, append, check, until};
 
@@ -111,6 +111,29 @@ async fn a_replay_that_the_partition_has_forgotten_appends_only_what_is_missing(
         assert_eq!(replay().await, 20);
         assert_eq!(copy.offsets().await.unwrap(), 0..20 + 4_096);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_replay_is_found_although_its_batches_are_dated_in_the_future() {
+    let rig = Rig::plain(1).await;
+    let log = rig.create(&[]).await;
+    log.append("once").await.unwrap();
+    // The layouts of the batch and of the file are those of `docs/formats/log.md`.
+    let mut batch = log.read_batches(0, 1).await.unwrap()[0].bytes().to_vec();
+    let next_month_ms = unix_ms() + 30 * 86_400_000;
+    batch[24..32].copy_from_slice(&next_month_ms.to_le_bytes());
+    let checksum = crc32c::crc32c(&batch[8..]);
+    batch[4..8].copy_from_slice(&checksum.to_le_bytes());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let line = b"rivven-log set-aside 1 0 0 0 1 1 log\n";
+    std::fs::write(file.path(), [line.as_slice(), &batch].concat()).unwrap();
+    let file = SetAside::open(file.path()).unwrap();
+    let client = LogClient::from(rig.any());
+
+    assert_eq!(file.replay(&client).await.unwrap(), 1);
+    displace_producers(&log).await;
+    assert_eq!(file.replay(&client).await.unwrap(), 1);
+    assert_eq!(log.offsets().await.unwrap(), 0..2 + 4_096);
 }
 
 /// Appends one record for each of as many new producers as a partition remembers.
