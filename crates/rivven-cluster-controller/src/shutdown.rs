@@ -104,7 +104,10 @@ async fn drain(drainer: Drainer<'_>, raft: &RaftNode<ClusterState>, report: &mut
             drained = timeout(DRAIN_TIMEOUT, drained(drainer)) => {
                 drained.unwrap_or_else(|_| Err("some partitions did not get another leader in time".into()))
             }
-            () = quorum_lost(drainer.peers, raft) => Err("no quorum is left to move partition leaderships".into()),
+            () = quorum_lost(drainer.peers, raft) => match led(drainer) {
+                0 => Ok(()),
+                _ => Err("no quorum is left to move partition leaderships".into()),
+            },
         };
         report.warnings.extend(drained.err());
     }

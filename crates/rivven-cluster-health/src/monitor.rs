@@ -286,6 +286,9 @@ fn log_changes(facts: &Facts, reported: &mut BTreeSet<&'static str>) {
                 problem = message,
                 "a problem while the cluster starts"
             );
+        } else if facts.stage != Stage::Up {
+            // The last node of a cluster that is shut down has no quorum.
+            tracing::info!(target: LOG_TARGET, node_id, code, problem = message, "a problem while the node stops");
         } else {
             tracing::warn!(target: LOG_TARGET, node_id, code, problem = message, "a problem needs attention");
         }

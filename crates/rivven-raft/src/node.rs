@@ -532,6 +532,7 @@ impl Inner {
         async move {
             let reason = "it was shut down";
             let raft = self.raft();
+            self.scope.silence_library();
             self.source.stop(reason.into());
             if let Ok(raft) = raft {
                 raft.end().await;

@@ -96,3 +96,18 @@ async fn the_voter_with_most_links_takes_over() {
         assert_eq!((status.controller, status.term), (Some(4), term), "{how}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_node_misses_its_quorum_only_if_it_leads_partitions() {
+    for has_topic in [false, true] {
+        let lab = Lab::cluster(3).await;
+        if has_topic {
+            lab.topic(3, 1).await;
+        }
+        lab.node(1).shutdown().await;
+        lab.node(2).shutdown().await;
+        let report = lab.node(3).shutdown().await;
+        let is_named = report.warnings.iter().any(|text| text.contains("no quorum"));
+        assert_eq!(is_named, has_topic, "{report:?}");
+    }
+}

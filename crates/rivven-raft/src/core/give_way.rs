@@ -126,7 +126,7 @@ async fn ask_voters(
         if is_quorum(&members, is_heard) != reached {
             (reached, since) = (!reached, Instant::now());
             if !reached {
-                tracing::warn!(
+                tracing::info!(
                     node_id = local,
                     term,
                     "this leader reaches no quorum; giving way to another"

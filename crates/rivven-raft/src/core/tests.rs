@@ -269,3 +269,33 @@ async fn a_core_continues_after_its_disk_hung_for_longer_than_its_queue_of_timer
     });
     assert!(voted.unwrap().unwrap().vote_granted);
 }
+
+/// Log of a node whose core is asked for its state until it has ended, by a shutdown of the node or by itself.
+async fn log_at_end(filter: &str, is_shutdown: bool) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+    let subscriber = subscriber.with_ansi(false).with_env_filter(filter).finish();
+    // With a single subscriber in the process, the thread of another test could disable a line of the log for all.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let _subscribed = tracing::subscriber::set_default(subscriber);
+    let (node, _peer) = node_and_peer().await;
+    let core = node.inner().raft().unwrap();
+    let end = async {
+        match is_shutdown {
+            true => node.shutdown().await,
+            false => core.end().await,
+        }
+    };
+    tokio::join!(biased; end, async { while core.log_end().await.is_ok() {} });
+    std::fs::read_to_string(file.path()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_a_shutdown_cuts_off_are_not_logged_as_errors() {
+    for filter in ["info", "info,openraft=error"] {
+        let log = log_at_end(filter, false).await;
+        assert!(log.contains("ERROR openraft"), "{filter}: {log}");
+        let log = log_at_end(filter, true).await;
+        assert!(!log.contains("ERROR"), "{filter}: {log}");
+    }
+}

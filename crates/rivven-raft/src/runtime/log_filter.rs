@@ -17,30 +17,52 @@ const LIBRARY: &str = "openraft";
 /// with `openraft=error` or `openraft=debug`, gets what it selected, and nothing stands between it and the core.
 pub(crate) fn subscriber() -> Option<Dispatch> {
     let shows_steps = tracing::enabled!(target: LIBRARY, Level::WARN);
+    quiet(LevelFilter::ERROR, shows_steps)
+}
+
+/// Subscriber for those tasks during a shutdown, or `None` if they can keep theirs.
+///
+/// The library logs an error for each call that its core has not answered when it stops. The callers get that error too.
+pub(crate) fn subscriber_for_shutdown() -> Option<Dispatch> {
+    let shows_errors = tracing::enabled!(target: LIBRARY, Level::ERROR);
+    quiet(LevelFilter::OFF, shows_errors)
+}
+
+fn quiet(library_level: LevelFilter, is_needed: bool) -> Option<Dispatch> {
     let wants_steps = tracing::enabled!(target: LIBRARY, Level::DEBUG);
-    let quiet = || Dispatch::new(Quiet(dispatcher::get_default(Clone::clone)));
-    (shows_steps && !wants_steps).then(quiet)
+    (is_needed && !wants_steps).then(|| {
+        Dispatch::new(Quiet {
+            program: dispatcher::get_default(Clone::clone),
+            library_level,
+        })
+    })
 }
 
 /// Passes everything to the subscriber of the program, except steps of the library. Only `Span::current` finds no span.
-struct Quiet(Dispatch);
+struct Quiet {
+    program: Dispatch,
+    /// Most verbose level of the library that passes.
+    library_level: LevelFilter,
+}
 
-fn is_step(metadata: &Metadata<'_>) -> bool {
-    let target = metadata.target();
-    let is_library = target == LIBRARY || target.starts_with("openraft::");
-    is_library && *metadata.level() > Level::ERROR
+impl Quiet {
+    fn hides(&self, metadata: &Metadata<'_>) -> bool {
+        let target = metadata.target();
+        let is_library = target == LIBRARY || target.starts_with("openraft::");
+        is_library && *metadata.level() > self.library_level
+    }
 }
 
 impl Subscriber for Quiet {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        match is_step(metadata) {
+        match self.hides(metadata) {
             true => Interest::never(),
-            false => self.0.register_callsite(metadata),
+            false => self.program.register_callsite(metadata),
         }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        !is_step(metadata) && self.0.enabled(metadata)
+        !self.hides(metadata) && self.program.enabled(metadata)
     }
 
     /// The highest level of all subscribers counts, and the program's own is among them.
@@ -49,34 +71,34 @@ impl Subscriber for Quiet {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        self.0.new_span(span)
+        self.program.new_span(span)
     }
 
     fn record(&self, span: &Id, values: &Record<'_>) {
-        self.0.record(span, values);
+        self.program.record(span, values);
     }
 
     fn record_follows_from(&self, span: &Id, follows: &Id) {
-        self.0.record_follows_from(span, follows);
+        self.program.record_follows_from(span, follows);
     }
 
     fn event(&self, event: &Event<'_>) {
-        self.0.event(event);
+        self.program.event(event);
     }
 
     fn enter(&self, span: &Id) {
-        self.0.enter(span);
+        self.program.enter(span);
     }
 
     fn exit(&self, span: &Id) {
-        self.0.exit(span);
+        self.program.exit(span);
     }
 
     fn clone_span(&self, id: &Id) -> Id {
-        self.0.clone_span(id)
+        self.program.clone_span(id)
     }
 
     fn try_close(&self, id: Id) -> bool {
-        self.0.try_close(id)
+        self.program.try_close(id)
     }
 }

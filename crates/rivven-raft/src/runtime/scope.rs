@@ -2,16 +2,19 @@
 
 use std::{
     collections::hash_map::RandomState,
-    future::Future,
+    future::{Future, poll_fn},
     hash::{BuildHasher, Hasher},
-    sync::{Arc, Mutex},
+    pin::pin,
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
 use rivven_transport_rpc::{TaskGroup, internal::lock};
-use tracing::{Dispatch, instrument::WithSubscriber as _};
+use tracing::{Dispatch, dispatcher};
+
+use super::log_filter;
 
 /// Time limit for the answer to a vote request. Longer than the delays between elections, because a vote counts
 /// until the next term starts.
@@ -31,8 +34,15 @@ pub(crate) struct NodeScope {
     /// The core's time limits for votes and for heartbeats. They are recognised by their durations, which no other
     /// timeout has.
     call_ttls: Option<[Duration; 2]>,
-    /// Subscriber of the tasks, if it is not that of the program.
-    subscriber: Option<Dispatch>,
+    subscribers: Arc<Subscribers>,
+}
+
+/// Subscribers of a node's tasks, if they are not that of the program.
+#[derive(Default)]
+struct Subscribers {
+    running: Option<Dispatch>,
+    /// Takes precedence once it is set.
+    shutting_down: OnceLock<Dispatch>,
 }
 
 /// Clock speed of the running task's node; real time outside of a node.
@@ -48,7 +58,7 @@ impl NodeScope {
             random: Arc::new(Mutex::new(Pcg64::seed_from_u64(seed))),
             clock_speed: ClockSpeed::TRUE,
             call_ttls: None,
-            subscriber: None,
+            subscribers: Arc::default(),
         }
     }
 
@@ -67,8 +77,18 @@ impl NodeScope {
 
     /// Sets the subscriber of the tasks.
     pub(crate) fn with_subscriber(mut self, subscriber: Option<Dispatch>) -> Self {
-        self.subscriber = subscriber;
+        self.subscribers = Arc::new(Subscribers {
+            running: subscriber,
+            shutting_down: OnceLock::new(),
+        });
         self
+    }
+
+    /// Keeps the consensus library out of the log for good, in all tasks of the node.
+    pub(crate) fn silence_library(&self) {
+        if let Some(subscriber) = log_filter::subscriber_for_shutdown() {
+            self.subscribers.shutting_down.get_or_init(|| subscriber);
+        }
     }
 
     /// Timeout to use instead of the core's `timeout`.
@@ -95,17 +115,22 @@ impl NodeScope {
             random: Arc::clone(&self.random),
             clock_speed: self.clock_speed,
             call_ttls: self.call_ttls,
-            subscriber: self.subscriber.clone(),
+            subscribers: Arc::clone(&self.subscribers),
         }
     }
 
     /// Runs `work` so that all tasks that it spawns, directly or indirectly, belong to this node.
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
-        let work = NODE.scope(self.clone(), work);
-        match self.subscriber.clone() {
-            None => work.await,
-            Some(subscriber) => work.with_subscriber(subscriber).await,
-        }
+        let mut work = pin!(NODE.scope(self.clone(), work));
+        let Subscribers {
+            running,
+            shutting_down,
+        } = &*self.subscribers;
+        poll_fn(|context| match shutting_down.get().or(running.as_ref()) {
+            None => work.as_mut().poll(context),
+            Some(subscriber) => dispatcher::with_default(subscriber, || work.as_mut().poll(context)),
+        })
+        .await
     }
 
     pub(crate) fn next_u64(&self) -> u64 {
