@@ -19,6 +19,7 @@ mod recovery;
 mod releases;
 mod replication;
 mod reported;
+mod restart;
 mod services;
 mod speed;
 
@@ -55,6 +56,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     causes.extend(network::of(survey, group));
     speed::add_causes(survey, group, &mut causes);
     causes.extend(replication::of(survey, group));
+    restart::advise_waiting(survey, &mut causes);
     // A leader that is too far from its quorum refuses writes, and so does any if most voters are that far.
     let holds_leader = |cause: &&mut HealthFinding| {
         let leads = group.leader.is_some_and(|leader| cause.nodes.contains(&leader));
@@ -285,6 +287,9 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
                 .message("It is no longer a member. Other nodes take over its partitions.")
                 .command("rivven-node status --watch")
                 .actions([]);
+        }
+        if let Some(finding) = recovery::stopped(survey, group, node) {
+            return finding;
         }
         if let Some(reason) = survey.farewells.get(&node) {
             let finding = reported::with_cause_of_stop(finding, node, reason);

@@ -182,6 +182,27 @@ fn nodes_on_both_sides_of_a_recovery_are_the_headline_whatever_else_is_wrong() {
 }
 
 #[test]
+fn a_recovered_node_is_to_be_reset_before_it_starts_beside_the_old_history() {
+    let mut survey = healthy();
+    survey.kill(3);
+    survey.change(2, |report| report.sides.stopped_recovered = [3].into());
+    let health = judge(&survey, NOW_S);
+    assert_eq!(
+        health.summary,
+        "DEGRADED · node 3 does not answer, and last ran with a recovered history · on node 3 (10.0.0.3:9093): \
+         rivven-node reset --data-dir DIR # if the recovery was a mistake"
+    );
+    assert_eq!(health.findings[0].code, "member-unreachable");
+    assert_eq!(health.findings[0].actions, []);
+
+    // An old minority cannot go on, so the recovered node has the copy that counts.
+    survey.kill(2);
+    survey.change(1, |report| report.sides.stopped_recovered = [2, 3].into());
+    let summary = judge(&survey, NOW_S).summary;
+    assert!(summary.contains("rivven-node run"), "{summary}");
+}
+
+#[test]
 fn a_healthy_cluster_says_what_it_survives() {
     check(
         |_| {},
@@ -204,7 +225,8 @@ fn a_healthy_cluster_says_what_it_survives() {
 fn dead_nodes_are_named_with_the_command_that_starts_them() {
     check(
         |survey| survey.kill(3),
-        "DEGRADED · node 3 does not answer · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
+        "DEGRADED · node 3 does not answer · on node 3 (10.0.0.3:9093): rivven-node run --config \
+         FILE # or your own program",
         &["member-unreachable"],
     );
     check(
@@ -216,7 +238,8 @@ fn dead_nodes_are_named_with_the_command_that_starts_them() {
                 (raft.leader, raft.no_quorum) = (None, Some("no leader is elected".into()));
             });
         },
-        "UNHEALTHY · no quorum: nodes 2, 3 do not take part · on node 2 (10.0.0.2:9093): rivven-node run --config FILE",
+        "UNHEALTHY · no quorum: nodes 2, 3 do not take part · on node 2 (10.0.0.2:9093): rivven-node run --config \
+         FILE # or your own program",
         &["no-quorum>member-unreachable>member-unreachable>partitions-leaderless"],
     );
 }
@@ -232,7 +255,8 @@ fn a_node_that_stops_in_order_is_no_failure() {
             survey.report_problem(3, "raft-stopped", "it was shut down");
             survey.relieve(3);
         },
-        "DEGRADED · node 3 is stopping · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
+        "DEGRADED · node 3 is stopping · on node 3 (10.0.0.3:9093): rivven-node run --config \
+         FILE # or your own program",
         &["member-stopping"],
     );
 }
@@ -249,7 +273,7 @@ fn an_election_is_no_alarm_until_it_fails() {
         // The followers have not noticed yet that their leader is gone.
         |survey| survey.lose(2, "its port is closed"),
         "UNHEALTHY · node 2 does not answer, so 4 partitions have no leader · on node 2 (10.0.0.2:9093): rivven-node run \
-         --config FILE",
+         --config FILE # or your own program",
         &["member-unreachable>election>partitions-leaderless"],
     );
     check(
@@ -381,7 +405,7 @@ fn partitions_and_followers_that_are_behind_are_counted() {
             });
         },
         "UNHEALTHY · node 3 does not answer, so 1 partition has no leader · on node 3 (10.0.0.3:9093): rivven-node run \
-         --config FILE",
+         --config FILE # or your own program",
         &["member-unreachable>partitions-leaderless"],
     );
     check(
@@ -456,7 +480,7 @@ fn a_founder_that_never_came_has_a_row() {
     assert_eq!(
         health.summary,
         "UNHEALTHY · the cluster is not founded: no node answers at node3:9093 · on node3:9093: rivven-node run --config \
-         FILE"
+         FILE # or your own program"
     );
     let absent = health.nodes.last().unwrap();
     assert_eq!((absent.node_id, absent.answers), (None, false));

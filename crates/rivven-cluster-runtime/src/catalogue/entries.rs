@@ -63,7 +63,8 @@ macro_rules! catalogue {
     (@impairs $impairs:expr) => { $impairs };
 }
 
-const START: &str = "rivven-node run --config FILE";
+/// The asked node cannot know whether a silent node is embedded in a program.
+const START: &str = "rivven-node run --config FILE # or your own program";
 const CHECK_CONFIG: &str = "rivven-node config check FILE";
 const WATCH: &str = "rivven-node status --watch";
 const REPLACE: &str = "rivven-node member replace {node}";

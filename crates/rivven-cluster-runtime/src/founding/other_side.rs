@@ -22,6 +22,8 @@ pub struct Sides {
     pub abandoned: BTreeSet<NodeId>,
     /// Running peers of a recovered cluster that gave up the history of this node.
     pub recovered: BTreeSet<NodeId>,
+    /// Such recovered peers that have stopped since. Empty from an earlier release.
+    pub stopped_recovered: BTreeSet<NodeId>,
 }
 
 impl Sides {
@@ -49,6 +51,8 @@ pub(super) struct OtherSide {
     abandoned: BTreeMap<NodeId, Instant>,
     /// Recovered peers, with their last contact. Stopping them undoes a recovery.
     recovered: BTreeMap<NodeId, Instant>,
+    /// Recovered peers that have stopped, until their next contact.
+    stopped_recovered: BTreeSet<NodeId>,
 }
 
 impl OtherSide {
@@ -56,6 +60,7 @@ impl OtherSide {
     pub(super) fn note(&mut self, peer: NodeId, views: (&View, &View), now: Instant) {
         self.abandoned.remove(&peer);
         self.recovered.remove(&peer);
+        self.stopped_recovered.remove(&peer);
         let (View::Accepted(mine), View::Accepted(theirs)) = views else {
             return;
         };
@@ -75,7 +80,11 @@ impl OtherSide {
             .filter(|(_, heard)| now - **heard >= STOPPED_AFTER);
         let stopped: Vec<NodeId> = silent.map(|(peer, _)| *peer).collect();
         self.abandoned.retain(|peer, _| !stopped.contains(peer));
-        self.recovered.retain(|peer, _| !stopped.contains(peer));
+        for peer in &stopped {
+            if self.recovered.remove(peer).is_some() {
+                self.stopped_recovered.insert(*peer);
+            }
+        }
         stopped
     }
 
@@ -83,6 +92,7 @@ impl OtherSide {
         Sides {
             abandoned: self.abandoned.keys().copied().collect(),
             recovered: self.recovered.keys().copied().collect(),
+            stopped_recovered: self.stopped_recovered.clone(),
         }
     }
 }

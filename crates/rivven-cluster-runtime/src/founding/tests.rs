@@ -92,8 +92,14 @@ fn a_peer_on_the_other_side_of_a_recovery_is_forgotten_once_it_stops() {
     peers.note(3, (&old, &new), later(1));
     assert!(peers.take_stopped(later(29)).is_empty());
     assert_eq!(peers.take_stopped(later(30)), [1]);
-    let Sides { abandoned, recovered } = peers.sides();
+    let Sides {
+        abandoned, recovered, ..
+    } = peers.sides();
     assert_eq!((abandoned, recovered), ([].into(), [3].into()));
     assert_eq!(peers.take_stopped(later(31)), [3]);
     assert_eq!(peers.sides().abandonment(), None);
+    // The data directory of the recovered peer is remembered until the peer returns with another one.
+    assert_eq!(peers.sides().stopped_recovered, [3].into());
+    peers.note(3, (&old, &View::Looking), later(40));
+    assert_eq!(peers.sides(), Sides::default());
 }

@@ -52,7 +52,8 @@ pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Optio
     let gossips = own.gossip.get(&node).is_some_and(|state| state == "alive");
     (gossips && own.unheard_ms.get(&node) >= Some(&GOSSIP_VERDICT_MS)).then(|| {
         let finding = finding.title(format!("node {node} answers gossip, but no call")).message(format!(
-            "{cause}. The node runs. Either a firewall blocks this UDP port, or the path drops large packets. {RAISE_MTU}"
+            "{cause}. The node runs. Wait if it has just started. Otherwise a firewall blocks this UDP port, or the path \
+             drops large packets. {RAISE_MTU}"
         ));
         finding.command("ip link && nft list ruleset").run_on(survey.machine(node))
     })

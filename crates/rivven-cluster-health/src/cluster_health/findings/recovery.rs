@@ -5,7 +5,12 @@ use std::collections::BTreeSet;
 use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, founding::Sides};
 use rivven_types::NodeId;
 
-use crate::cluster_health::{HealthFinding, finding::nodes, survey::Survey};
+use crate::cluster_health::{
+    HealthFinding,
+    finding::{command_of, nodes},
+    group::Group,
+    survey::Survey,
+};
 
 /// Finding if a recovery has given up the history of the asked node. Everything else concerns that history.
 pub(super) fn abandoned(survey: &Survey) -> Option<HealthFinding> {
@@ -59,6 +64,28 @@ pub(super) fn name_returned(survey: &Survey, causes: &mut Vec<HealthFinding>) {
         .actions(returned.iter().copied().map(reset));
     causes.retain(|cause| !is_recovery(cause));
     causes.insert(0, finding);
+}
+
+/// Finding about a silent `node` that last ran with a recovered history, while the old history serves again.
+///
+/// It has no actions, because only a person knows whether the recovery was a mistake.
+pub(super) fn stopped(survey: &Survey, group: &Group, node: NodeId) -> Option<HealthFinding> {
+    let stopped = other_side(survey, |sides| &sides.stopped_recovered)?;
+    // Without a leader the old history cannot replace a member.
+    if !stopped.contains(&node) || group.leader.is_none() {
+        return None;
+    }
+    let reset = command_of(&reset(node));
+    let finding = survey
+        .finding(ProblemKind::MemberUnreachable, &[node])
+        .title(format!("node {node} does not answer, and last ran with a recovered history"))
+        .message(format!(
+            "If it starts with that data, this side stops serving again. To keep this side, run `{reset}` there, which \
+             keeps its records, start it, and run `rivven-node member replace {node}`. To keep the recovered history \
+             instead, start it as it is, and reset the nodes of this side."
+        ));
+    let finding = finding.command(format!("{reset} # if the recovery was a mistake"));
+    Some(finding.run_on(survey.machine(node)).actions([]))
 }
 
 /// Makes a finding about two histories the headline, whatever else is wrong. `findings` are sorted, the worst first.

@@ -120,8 +120,8 @@ fn no_progress(
         .finding(ProblemKind::FollowerStalled, &[node])
         .title(format!("node {node} makes no progress"))
         .message(format!(
-            "It has {verb} none of {entries} waiting entries for {seconds} s. Repair its disk, or its link to the leader; \
-             wait if it receives a snapshot."
+            "It has {verb} none of {entries} waiting entries for {seconds} s. Wait if it has just started, or receives a \
+             snapshot. Otherwise repair its disk, or its link to the leader."
         ))
 }
 

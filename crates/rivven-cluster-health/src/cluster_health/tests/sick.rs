@@ -91,7 +91,8 @@ fn voters_that_need_a_sick_one_for_a_quorum_wait_for_those_that_are_down() {
     assert_eq!(
         first_line(true, "log-refilling"),
         "UNHEALTHY · no quorum: the voters elect no leader; node 3: its damaged log is being refilled; node 2 does not \
-         answer · on node 2 (10.0.0.2:9093): rivven-node run --config FILE"
+         answer · on node 2 (10.0.0.2:9093): rivven-node run --config \
+         FILE # or your own program"
     );
     assert_eq!(
         first_line(false, "link-too-slow"),
@@ -115,7 +116,8 @@ fn a_node_that_others_hear_is_not_taken_for_dead() {
     );
     check(
         |survey| heard(survey, 3_300),
-        "DEGRADED · node 3 does not answer · on node 3 (10.0.0.3:9093): rivven-node run --config FILE",
+        "DEGRADED · node 3 does not answer · on node 3 (10.0.0.3:9093): rivven-node run --config \
+         FILE # or your own program",
         &["member-unreachable"],
     );
 }
@@ -443,5 +445,51 @@ fn a_thin_link_is_named_although_calls_get_lost_on_it() {
             &["bandwidth-low>member-unreachable"],
         );
         assert_eq!(survives(change).1, "2 of 3 voters, 2 must agree");
+    }
+}
+
+#[test]
+fn a_node_that_has_just_started_is_given_five_seconds_to_catch_up() {
+    let symptoms: [fn(&mut Survey); 6] = [
+        |survey| survey.change(2, |report| report.stalls.members = [(1, STALL)].into()),
+        |survey| survey.change(1, |report| report.raft = None),
+        |survey| survey.report_problem(1, "peer-unreachable", "no answer"),
+        |survey| cut(survey, 1, 3),
+        |survey| cut(survey, 2, 1),
+        |survey| [2, 3].into_iter().for_each(|node| cut(survey, node, 1)),
+    ];
+    for (number, symptom) in symptoms.into_iter().enumerate() {
+        let at_age = |age_s| {
+            let mut survey = healthy();
+            survey.relieve(1);
+            survey.change(1, |report| report.age_s = age_s);
+            symptom(&mut survey);
+            judge(&survey, NOW_S)
+        };
+        let early = at_age(4);
+        let summary = "DEGRADED · node 1 has just started · rivven-node status --watch";
+        assert_eq!(early.summary, summary, "symptom {number}");
+        let late = at_age(5);
+        assert_eq!(late.findings, at_age(3_600).findings, "symptom {number}");
+        assert_eq!(early.tolerance, late.tolerance, "symptom {number}");
+        assert_eq!(early.findings[0].code, late.findings[0].code);
+        assert!(early.findings[0].message.ends_with(&late.findings[0].message));
+    }
+}
+
+#[test]
+fn the_start_of_a_node_explains_no_other_fault() {
+    let faults: [fn(&mut Survey); 4] = [
+        |survey| survey.kill(3),
+        |survey| cut(survey, 2, 3),
+        |survey| [1, 2].into_iter().for_each(|peer| cut(survey, 3, peer)),
+        |survey| survey.report_problem(1, "disk-hung", "a write has not returned"),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut survey = healthy();
+        fault(&mut survey);
+        let expected = judge(&survey, NOW_S).findings;
+        survey.change(1, |report| report.age_s = 4);
+        assert_eq!(judge(&survey, NOW_S).findings, expected, "fault {number}");
     }
 }

@@ -19,7 +19,7 @@ fn commands(dir: &Path, found: &mut BTreeSet<String>) {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         for line in Vec::from_iter(lines).join("\n").split("rivven-node ").skip(1) {
-            let command = line.split(['"', '`']).next().unwrap_or_default();
+            let command = line.split(['"', '`', '#']).next().unwrap_or_default();
             let command = command.replace("NEW_ID", "1").replace(" ID", " 1");
             let words = command.split_whitespace().map(|word| match word.split_once('{') {
                 Some((before, _)) => format!("{before}1"),
