@@ -102,13 +102,22 @@ impl Samples {
         Ok(())
     }
 
-    fn median(&self, system: &str, case: impl ToString, value: fn(&Sample) -> f64) -> f64 {
+    fn rounds(&self, system: &str, case: impl ToString) -> impl Iterator<Item = &Sample> {
         let case = case.to_string();
         let same = self
             .0
             .iter()
-            .filter(|(of, name, _)| *of == system && *name == case);
-        median(same.map(|(_, _, sample)| value(sample)))
+            .filter(move |(of, name, _)| *of == system && *name == case);
+        same.map(|(_, _, sample)| sample)
+    }
+
+    fn median(&self, system: &str, case: impl ToString, value: fn(&Sample) -> f64) -> f64 {
+        median(self.rounds(system, case).map(value))
+    }
+
+    fn worst_rate(&self, system: &str, case: impl ToString) -> f64 {
+        let rates = self.rounds(system, case).map(|sample| sample.per_second);
+        rates.fold(f64::NAN, f64::min)
     }
 }
 
@@ -153,6 +162,10 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
         add("p99", "us", |of| of.p99_us, &[JETSTREAM, FILES, PUT], None);
         add("cpu", "us each", |of| of.cpu_us, &[JETSTREAM, PUT], None);
         add("client cpu", "us each", |of| of.client_cpu_us, &[JETSTREAM], None);
+        let worst = samples.worst_rate(OURS, load.name());
+        let beside =
+            [JETSTREAM, WITH_TLS].map(|system| (system, samples.worst_rate(system, load.in_flight())));
+        report.add(load.name(), "worst rate", (worst, "1/s"), &beside);
     }
     Ok(())
 }

@@ -28,12 +28,13 @@ const LOAD_FACTOR: u32 = 5;
 
 pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
     let counts = [1, setup.sizes.partitions / 100, setup.sizes.partitions / 10].map(|count| count.max(1));
-    let mut samples = counts.map(|_| Vec::new());
+    let mut samples = counts.map(|_| Vec::<[f64; 4]>::new());
     for _ in 0..setup.sizes.rounds {
         for (count, samples) in counts.into_iter().zip(&mut samples) {
             samples.push(Box::pin(sample(setup, count, LOAD_FACTOR * setup.sizes.load)).await?);
         }
     }
+    let case = |count| format!("append, {IN_FLIGHT} in flight, {count} partitions");
     let metrics = [
         ("rate", "1/s"),
         ("rate, new topic", "1/s"),
@@ -45,9 +46,17 @@ pub(super) async fn measure(setup: &Setup, report: &mut Report) -> Result<()> {
             .each_ref()
             .map(|of| median(of.iter().flat_map(|sample| sample.get(index)).copied()));
         for (count, value) in counts.into_iter().skip(1).zip(many) {
-            let case = format!("append, {IN_FLIGHT} in flight, {count} partitions");
-            report.add(case, metric, (value, unit), &[("one partition", one)]);
+            report.add(case(count), metric, (value, unit), &[("one partition", one)]);
         }
+    }
+    let [one, many @ ..] = samples.map(|of| of.iter().map(|[rate, ..]| *rate).fold(f64::NAN, f64::min));
+    for (count, worst) in counts.into_iter().skip(1).zip(many) {
+        report.add(
+            case(count),
+            "worst rate",
+            (worst, "1/s"),
+            &[("one partition", one)],
+        );
     }
     Ok(())
 }

@@ -71,6 +71,9 @@ pub(crate) struct Args {
     /// Number of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: Option<u32>,
+    /// Duration of each measurement of puts and reads. The bytes written need 60, to include snapshots. Default: 2.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=60))]
+    load_seconds: Option<u64>,
     /// Duration for which idle members and clients are measured. Default: 15.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     idle_seconds: Option<u64>,
@@ -246,7 +249,7 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
             connections: args.references.connections,
             settle: Duration::from_millis(settle_ms),
             idle: Duration::from_secs(args.idle_seconds.unwrap_or(idle_s)),
-            load: Duration::from_millis(load_ms),
+            load: Duration::from_millis(args.load_seconds.map_or(load_ms, |seconds| seconds * 1_000)),
             reclaim: Duration::from_secs(reclaim_s),
         },
         peers,

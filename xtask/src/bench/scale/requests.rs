@@ -170,6 +170,7 @@ impl Entrant {
                 let (results, cost) = trial.cost(&pids, peak()).await?;
                 add_results(&mut trial, &results);
                 trial.add_each(cost, results.requests());
+                trial.add_memory(&pids);
             }
             Pace::PerSecond(rate) => {
                 let (results, failed) = load::at_rate(rate.into(), setup.load, request()).await;
