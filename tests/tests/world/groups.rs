@@ -250,6 +250,10 @@ fn a_join_that_began_at_a_silent_coordinator_is_answered_by_the_next() {
         let group = groups.group("late").unwrap();
         silent.pause();
         let join = tokio::spawn(async move { group.join(Subscription::shards(1)).await });
+        // Without a quorum nobody takes over, until the join has as many attempts in flight as it may.
+        nodes[1].pause();
+        sleep(3 * SECOND).await;
+        nodes[1].resume();
         let kv = nodes[0].cluster().unwrap().kv();
         let is_replaced = async || {
             let head = kv.get("rivven/group-coordinator", Consistency::Stale).await;

@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// Number of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: Option<u32>,
-    /// Duration of each measurement of puts and reads. The bytes written need 60, to include snapshots. Default: 2.
+    /// Duration of each measurement under load. The bytes written need 60, to include snapshots. Default: 2.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=60))]
     load_seconds: Option<u64>,
     /// Duration for which idle members and clients are measured. Default: 15.

@@ -29,6 +29,9 @@ const GAIN: f64 = 1.03;
 const STEADY_LOADS: u32 = 4;
 const MAX_WARM_LOADS: u32 = 40;
 
+/// Fewest loads of ZooKeeper's warm-up, about a minute. Its rate can rest for a while as Java compiles.
+const MIN_JAVA_LOADS: u32 = 24;
+
 /// Multiple of a system's own peak rate that an overload offers.
 const OVERLOAD: f64 = 3.0;
 
@@ -137,7 +140,11 @@ impl Entrant {
         let mut best = 0.0;
         let mut steady = 0;
         let mut loads = 0;
-        while setup.rounds > 1 && steady < STEADY_LOADS && loads < MAX_WARM_LOADS {
+        let min_loads = match self.system {
+            Some(System::ZooKeeper) => MIN_JAVA_LOADS,
+            Some(System::Etcd | System::Floor) | None => 0,
+        };
+        while setup.rounds > 1 && (steady < STEADY_LOADS || loads < min_loads) && loads < MAX_WARM_LOADS {
             let rate = closed_loop(&sessions, Shape::WARM_UP, setup.load)
                 .await?
                 .per_second();
