@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `network`, `peer`, `route`, `outbound` | choose the connection for a call, and replace it |
 //! | `dial`, `reach`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
-//! | `admission`, `source_pace`, `accept`, `greet`, `hello` | admit handshakes, and exchange hellos or refuse |
+//! | `accept`, `greet`, `hello` | exchange hellos, or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `served_limits`, `read` | receive calls and send answers |
@@ -20,7 +20,6 @@
 
 mod accept;
 mod addresses;
-mod admission;
 mod buffers;
 mod call_stream;
 mod callers_runtime;
@@ -65,7 +64,6 @@ mod serve;
 mod served_limits;
 mod shared;
 mod socket;
-mod source_pace;
 mod standby;
 mod tcp;
 mod tcp_dial;
@@ -407,7 +405,6 @@ impl QuicTransportBuilder {
             .or_else(|| tcp_client.is_some().then(|| callers.clone()));
         let (runtime, io, drivers) = select_runtimes(given, &callers, (ticks, pace.standby))?;
         let standby = drivers.standby();
-        let crowded = config::crowded_server(&server);
         // An operator or client accepts connections only if it was given an address.
         let server = (is_member || self.bind.is_some()).then_some(server);
         let sockets = match tcp_client {
@@ -435,8 +432,6 @@ impl QuicTransportBuilder {
             upkeep: TaskGroup::new(callers.clone()),
             streams: TaskGroup::new(callers.clone()),
             last_queue: Mutex::default(),
-            #[cfg(test)]
-            begun: Mutex::default(),
             callers: TaskGroup::new(callers),
             in_flight: TaskTracker::new(),
             client,
@@ -466,7 +461,7 @@ impl QuicTransportBuilder {
             revoked: guard::Revoked::new(Arc::default()),
             presented: Mutex::default(),
         });
-        spawn_tasks(&shared, endpoint, crowded);
+        spawn_tasks(&shared, endpoint);
         if let Some((socket, tls)) = tcp {
             shared
                 .tasks
@@ -533,7 +528,7 @@ fn tcp_server(trust: &Arc<trust::Trust>) -> Result<rustls::ServerConfig, BindErr
 }
 
 /// Starts the tasks that last as long as the endpoint.
-fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<quinn::ServerConfig>) {
+fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>) {
     let identity = shared.trust.watch().clone();
     shared.upkeep.spawn(remind(identity.clone()));
     if identity.has_files() {
@@ -542,7 +537,7 @@ fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<qu
     if let Some(endpoint) = endpoint {
         shared
             .tasks
-            .spawn(admission::accept_loop(Arc::clone(shared), endpoint, crowded));
+            .spawn(accept::accept_loop(Arc::clone(shared), endpoint));
     }
     shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
 }

@@ -2,7 +2,6 @@
 
 mod calls;
 mod connections;
-mod crowd;
 mod handover;
 mod identity;
 mod join_server;
