@@ -199,7 +199,7 @@ fn a_recovered_node_is_to_be_reset_before_it_starts_beside_the_old_history() {
     survey.kill(2);
     survey.change(1, |report| report.sides.stopped_recovered = [2, 3].into());
     let summary = judge(&survey, NOW_S).summary;
-    assert!(summary.contains("rivven-node run"), "{summary}");
+    assert!(summary.contains("rivven-node run --config FILE"), "{summary}");
 }
 
 #[test]
