@@ -65,7 +65,7 @@ pub use self::{
     reader::RedbLogReader,
     salvage::{is_refillable, salvage},
 };
-pub(crate) use self::{paths::journal_path, progress::progress_path};
+pub(crate) use self::{journal::max_journal_bytes, paths::journal_path, progress::progress_path};
 
 /// Raft log in one redb file.
 ///

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::{
     batch_bytes::BatchBytes,
     checkpoint::{Checkpoint, begin_journal, end_journal, put_journal},
-    journal::{FIRST_BLOCKS, Frames, Journal, Share},
+    journal::{FIRST_BLOCKS, Frames, Journal, Share, max_journal_bytes},
     options::WriterMode,
     shared::Shared,
     tables::{LOG, apply},
 };
-use crate::{error::StoreError, node_dir::ballast::max_journal_bytes};
+use crate::error::StoreError;
 
 /// Smallest file that is compacted unless the log is nearly empty.
 /// A log under steady writes with a small state stays below it.

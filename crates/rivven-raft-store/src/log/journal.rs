@@ -9,7 +9,7 @@
 
 mod file;
 
-use std::{collections::VecDeque, io, sync::Arc};
+use std::{collections::VecDeque, io, path::Path, sync::Arc};
 
 use self::file::{BLOCK, blocks_of};
 pub(super) use self::file::{FIRST_BLOCKS, JournalFile, Position};
@@ -24,6 +24,20 @@ const MIN_BLOCKS: u64 = 32;
 
 /// Largest part in blocks, 4 MiB. It is also the most that is left for new frames when a checkpoint begins.
 const MAX_PART_BLOCKS: u64 = 8_192;
+
+/// Largest journals on a large volume, and on any other. To open a log after a crash or a full disk, redb needs room for
+/// the entries of the journal. Only the ballast of a large volume has that room for the large journal.
+const LARGE_JOURNAL_BYTES: u64 = 48 << 20;
+const SMALL_JOURNAL_BYTES: u64 = 8 << 20;
+const LARGE_VOLUME_BYTES: u64 = 4 << 30;
+
+/// Size to which a journal may grow on the volume of `path`.
+pub(crate) fn max_journal_bytes(path: &Path) -> u64 {
+    match rivven_disk::space(path) {
+        Ok(space) if space.size >= LARGE_VOLUME_BYTES => LARGE_JOURNAL_BYTES,
+        Ok(_) | Err(_) => SMALL_JOURNAL_BYTES,
+    }
+}
 
 /// Journal in use: its file as a ring of frames.
 #[derive(Debug)]

@@ -6,14 +6,11 @@ use std::{io, path::Path};
 
 use rivven_disk::Ballast;
 
-/// Sizes of the ballast. The smallest has room for the log's journal twice, both while the node runs and at a start.
+use crate::log::max_journal_bytes;
+
+/// Sizes of the ballast. Each has room for the log's journal twice, both while the node runs and at a start.
 const MIN_BYTES: u64 = 32 << 20;
 const MAX_BYTES: u64 = 256 << 20;
-
-/// Largest journals of a log: on a volume with the largest ballast, and on any other. To open a log after a crash or a
-/// full disk, redb needs room for the entries of the journal.
-const LARGE_JOURNAL_BYTES: u64 = 48 << 20;
-const SMALL_JOURNAL_BYTES: u64 = 8 << 20;
 
 /// Smallest rest of the ballast with which a start can write its files.
 const MIN_KEPT_BYTES: u64 = 128 << 10;
@@ -26,14 +23,6 @@ pub(crate) fn hold(dir: &Path) -> io::Result<()> {
 /// freed space.
 pub(super) fn release_for_log(dir: &Path) -> bool {
     release(dir, 2 * max_journal_bytes(dir))
-}
-
-/// Size to which a journal may grow on the volume of `path`.
-pub(crate) fn max_journal_bytes(path: &Path) -> u64 {
-    match rivven_disk::space(path) {
-        Ok(space) if bytes_on(space.size) == MAX_BYTES => LARGE_JOURNAL_BYTES,
-        Ok(_) | Err(_) => SMALL_JOURNAL_BYTES,
-    }
 }
 
 /// Releases most of the ballast, if the volume has less free space than that. A program that goes on filling the volume
