@@ -16,7 +16,7 @@ pub(super) struct Purge {
     pub(super) record: Vec<u8>,
 }
 
-/// What a checkpoint does about purges before it applies its frames.
+/// Purge that a checkpoint applies ahead of its frames, and the entries that it therefore skips.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Purged {
     /// Purge to apply first.
