@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `network`, `peer`, `route`, `outbound` | choose the connection for a call, and replace it |
 //! | `dial`, `reach`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
-//! | `accept`, `greet`, `hello` | exchange hellos, or refuse |
+//! | `admission`, `source_pace`, `accept`, `greet`, `hello` | admit handshakes, and exchange hellos or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `served_limits`, `read` | receive calls and send answers |
@@ -20,6 +20,7 @@
 
 mod accept;
 mod addresses;
+mod admission;
 mod buffers;
 mod call_stream;
 mod callers_runtime;
@@ -64,6 +65,7 @@ mod serve;
 mod served_limits;
 mod shared;
 mod socket;
+mod source_pace;
 mod standby;
 mod tcp;
 mod tcp_dial;
@@ -405,6 +407,7 @@ impl QuicTransportBuilder {
             .or_else(|| tcp_client.is_some().then(|| callers.clone()));
         let (runtime, io, drivers) = select_runtimes(given, &callers, (ticks, pace.standby))?;
         let standby = drivers.standby();
+        let crowded = config::crowded_server(&server);
         // An operator or client accepts connections only if it was given an address.
         let server = (is_member || self.bind.is_some()).then_some(server);
         let sockets = match tcp_client {
@@ -432,6 +435,8 @@ impl QuicTransportBuilder {
             upkeep: TaskGroup::new(callers.clone()),
             streams: TaskGroup::new(callers.clone()),
             last_queue: Mutex::default(),
+            #[cfg(test)]
+            begun: Mutex::default(),
             callers: TaskGroup::new(callers),
             in_flight: TaskTracker::new(),
             client,
@@ -461,7 +466,7 @@ impl QuicTransportBuilder {
             revoked: guard::Revoked::new(Arc::default()),
             presented: Mutex::default(),
         });
-        spawn_tasks(&shared, endpoint);
+        spawn_tasks(&shared, endpoint, crowded);
         if let Some((socket, tls)) = tcp {
             shared
                 .tasks
@@ -528,7 +533,7 @@ fn tcp_server(trust: &Arc<trust::Trust>) -> Result<rustls::ServerConfig, BindErr
 }
 
 /// Starts the tasks that last as long as the endpoint.
-fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>) {
+fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<quinn::ServerConfig>) {
     let identity = shared.trust.watch().clone();
     shared.upkeep.spawn(remind(identity.clone()));
     if identity.has_files() {
@@ -537,7 +542,7 @@ fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>) {
     if let Some(endpoint) = endpoint {
         shared
             .tasks
-            .spawn(accept::accept_loop(Arc::clone(shared), endpoint));
+            .spawn(admission::accept_loop(Arc::clone(shared), endpoint, crowded));
     }
     shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
 }

@@ -379,8 +379,18 @@ impl Search {
     async fn ask_leader(&self, node: NodeId) {
         let asked = Instant::now();
         let was_connected = self.transport.status(node) == PeerStatus::Up;
-        let ctx = CallCtx::timeout(ASK_TIMEOUT + self.routes.borrow().handshake_delay());
-        let answer = self.transport.call::<Members>(node, &(), ctx).await;
+        let until = asked + ASK_TIMEOUT + self.routes.borrow().handshake_delay();
+        let ask = |deadline| {
+            self.transport
+                .call::<Members>(node, &(), CallCtx::until(deadline))
+        };
+        let first_deadline = if was_connected { until } else { asked + ASK_TIMEOUT };
+        let mut answer = ask(first_deadline).await;
+        // The handshake may wait behind those of other clients. A node that is down gets no further time.
+        let is_late = answer.is_err() && (first_deadline..until).contains(&Instant::now());
+        if is_late && self.transport.status(node) != PeerStatus::Down {
+            answer = ask(until).await;
+        }
         let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
         self.routes.send_if_modified(|routes| {
             match answer {
@@ -440,5 +450,40 @@ fn cause_at(node: NodeId, error: &CallError) -> String {
             format!("node {node} is starting, or is not a member yet")
         }
         error => format!("node {node}: {error}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, Router};
+    use rivven_types::{BootEpoch, ClusterId, InstanceId};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_of_a_crowd_waits_long_for_a_busy_member_but_not_for_a_dead_one() {
+        let network = MemoryNetwork::new();
+        let join = |node| {
+            let identity = LocalIdentity {
+                cluster: ClusterId::from_bytes([1; 16]),
+                node,
+                instance: InstanceId::from_bytes([2; 16]),
+                boot_epoch: BootEpoch(1),
+            };
+            let router = Router::new();
+            router.register::<Members, _, _>(|_, ()| std::future::pending());
+            network.join(identity, router).unwrap()
+        };
+        let [client, _busy, _dead] = [1, 2, 3].map(join);
+        network.partition(&[1], &[3]);
+        sleep(Duration::from_secs(10)).await;
+        let search = Search::start(client, TaskGroup::current(), &[], BTreeMap::new());
+        let queue = Duration::from_secs(2);
+        search.routes.send_modify(|routes| routes.expect_queue(queue));
+        for (node, seconds) in [(2, 11), (3, 3)] {
+            let began = Instant::now();
+            search.ask_leader(node).await;
+            assert_eq!(began.elapsed().as_secs(), seconds, "node {node}");
+        }
     }
 }

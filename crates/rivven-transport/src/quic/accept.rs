@@ -2,9 +2,9 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
-use quinn::{ConnectionError, Endpoint, VarInt};
-use rivven_transport_rpc::{FairPermit, Source, internal::Dialler, plain_addr};
+use futures_util::future::BoxFuture;
+use quinn::{ConnectionError, VarInt};
+use rivven_transport_rpc::{FairPermit, internal::Dialler, plain_addr};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -17,43 +17,10 @@ use super::{
     hello_exchange::{HelloError, broken, receive_hello, report},
     inbound::{self, Admitted, Inbound},
     join_server,
-    limits::{BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, RETRY_ABOVE},
     shared::Shared,
     trust::Side,
 };
 use crate::identity::Subject;
-
-/// Accepts connections until the endpoint is closed.
-pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint) {
-    while let Some(incoming) = endpoint.accept().await {
-        // Before the permit, so that a forged address never takes the place of a real peer.
-        let busy = shared.incoming.handshakes.in_use() >= RETRY_ABOVE;
-        if busy && !incoming.remote_address_validated() && incoming.may_retry() {
-            // Fails only without `may_retry`.
-            let _ = incoming.retry();
-            continue;
-        }
-        let source = Source::from(incoming.remote_address().ip());
-        let Some(permit) = shared.incoming.handshakes.try_acquire(source) else {
-            Dialler::Peer.handshake_failed("too-many-handshakes");
-            incoming.refuse();
-            continue;
-        };
-        let remote = plain_addr(incoming.remote_address());
-        let handshake = async { Ok(Connection::Quic(incoming.accept()?.await?)) };
-        let arrival = Arrival {
-            remote,
-            permit,
-            time_limit: if busy {
-                BUSY_HANDSHAKE_TIMEOUT
-            } else {
-                HELLO_TIMEOUT
-            },
-            handshake: handshake.boxed(),
-        };
-        shared.tasks.spawn(serve(Arc::clone(&shared), arrival));
-    }
-}
 
 /// Connection of either carrier, before its handshake.
 pub(super) struct Arrival {

@@ -17,8 +17,9 @@ use super::{
     congestion::ShortQueue,
     keys::QuicKeys,
     limits::{
-        BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS, MAX_HANDSHAKES,
-        MAX_STREAMS, MIN_BULK_WINDOW, Pace, RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
+        BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, CROWDED_RTT, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS,
+        MAX_HANDSHAKES, MAX_STREAMS, MAX_WAITING_BYTES, MAX_WAITING_HANDSHAKES, MIN_BULK_WINDOW, Pace,
+        RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
@@ -60,7 +61,8 @@ pub(super) fn build(
     server
         .transport_config(Arc::new(transport(MAX_STREAMS, CLIENT_PACE.idle_timeout)))
         .migration(false)
-        .max_incoming(MAX_HANDSHAKES);
+        .max_incoming(MAX_WAITING_HANDSHAKES + MAX_HANDSHAKES)
+        .incoming_buffer_size(MAX_WAITING_BYTES);
     let certificate: Arc<dyn ResolvesClientCert> = Arc::clone(&trust) as _;
     let client = client_config(Arc::clone(&trust) as _, Some(certificate), provider, (ALPN, pace))?;
     Ok(Configs {
@@ -69,6 +71,25 @@ pub(super) fn build(
         client,
         trust,
     })
+}
+
+/// `server` for a handshake among many others, whose packets are repeated later.
+pub(super) fn crowded_server(server: &quinn::ServerConfig) -> Arc<quinn::ServerConfig> {
+    let mut transport = transport(MAX_STREAMS, CLIENT_PACE.idle_timeout);
+    transport.initial_rtt(CROWDED_RTT);
+    let mut server = server.clone();
+    server.transport_config(Arc::new(transport));
+    Arc::new(server)
+}
+
+/// `client` for a handshake after the loss of a node with this `queue`. The longer the queue, the later packets are
+/// repeated.
+pub(super) fn crowded_client(client: &quinn::ClientConfig, queue: Duration) -> quinn::ClientConfig {
+    let mut transport = dialling_transport(CLIENT_PACE);
+    transport.initial_rtt((queue / 8).clamp(INITIAL_RTT, CROWDED_RTT));
+    let mut client = client.clone();
+    client.transport_config(Arc::new(transport));
+    client
 }
 
 /// Limits the unacknowledged data on a bulk connection to what its path holds at [`BULK_RATE`], so that the packets of
@@ -130,10 +151,14 @@ pub(super) fn client_config(
 ) -> Result<quinn::ClientConfig, String> {
     let config = client_tls(verifier, certificate, provider, protocol).map_err(|error| error.to_string())?;
     let mut client = provider.quic_client(config).map_err(|error| error.to_string())?;
+    client.transport_config(Arc::new(dialling_transport(pace)));
+    Ok(client)
+}
+
+fn dialling_transport(pace: Pace) -> TransportConfig {
     let mut transport = transport(0, pace.idle_timeout);
     transport.keep_alive_interval(Some(pace.keep_alive));
-    client.transport_config(Arc::new(transport));
-    Ok(client)
+    transport
 }
 
 pub(super) fn client_tls(

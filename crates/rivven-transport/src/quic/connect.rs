@@ -13,7 +13,7 @@ use rivven_transport_rpc::{
     plain_addr,
 };
 use rivven_types::{NodeId, PeerAddr};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     carrier::Connection,
@@ -30,7 +30,7 @@ use super::{
     route::DialError,
     shared::Shared,
     trust::Side,
-    version_probe::starts_listening,
+    version_probe::{Listens, listens},
 };
 
 /// Addresses tried in the last attempt.
@@ -128,7 +128,7 @@ pub(super) async fn reach_until(
     let mut is_mtu_too_small = false;
     let reached = tokio::select! {
         biased;
-        reached = timeout_at(until, reach(shared, remote, probes)) => reached.ok(),
+        reached = timeout_at(until, reach(shared, remote, probes)) => reached.ok().and_then(Result::transpose),
         () = async {
             // A client probes only its seeds. Thousands of them may find a member late at the same time.
             if shared.is_member() || probes.is_none() {
@@ -145,11 +145,13 @@ pub(super) async fn reach_until(
 
 /// Performs a handshake with the node at `remote`. If `probes` is set, version probes detect that a peer starts
 /// to listen later; then a second handshake starts, and the first one to complete is used.
+///
+/// Returns `None` if not even a probe is answered within [`DIAL_TIMEOUT`]. Only a busy node is worth a longer wait.
 async fn reach(
     shared: &Shared,
     remote: SocketAddr,
     probes: Option<Duration>,
-) -> Result<Connection, DialError> {
+) -> Result<Option<Connection>, DialError> {
     let begin = || {
         shared
             .connect(remote, SERVER_NAME)
@@ -159,31 +161,35 @@ async fn reach(
     let answered = tokio::select! {
         biased;
         answered = &mut first => answered,
-        () = starts_listening_at(shared, remote, probes) => {
-            let second = begin()?;
-            tokio::select! {
-                biased;
-                answered = second => answered,
-                answered = first => answered,
+        probed = timeout(DIAL_TIMEOUT, probe(shared, remote, probes)) => match probed {
+            Ok(Listens::Already) => first.await,
+            Ok(Listens::Newly) => {
+                let second = begin()?;
+                tokio::select! {
+                    biased;
+                    answered = second => answered,
+                    answered = first => answered,
+                }
             }
-        }
+            Err(_) => return Ok(None),
+        },
     };
     answered
-        .map(Connection::Quic)
+        .map(|connection| Some(Connection::Quic(connection)))
         .map_err(|error| failed(shared, remote, None, &error.into()))
 }
 
-/// Resolves when a process starts to listen at `remote`. Never resolves for peers beyond
+/// Resolves when a process answers a version probe at `remote`. Never resolves for peers beyond
 /// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next
 /// attempt.
-async fn starts_listening_at(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) {
-    match (interval, shared.version_probes.try_acquire()) {
-        (Some(interval), Ok(_permit)) => {
-            let peers = shared.is_member().then(|| shared.allowed_peers());
-            starts_listening(shared.local_addr, remote, interval * probe_slowdown(peers)).await;
+async fn probe(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) -> Listens {
+    if let (Some(interval), Ok(_permit)) = (interval, shared.version_probes.try_acquire()) {
+        let peers = shared.is_member().then(|| shared.allowed_peers());
+        if let Some(since) = listens(shared.local_addr, remote, interval * probe_slowdown(peers)).await {
+            return since;
         }
-        _ => pending().await,
     }
+    pending().await
 }
 
 /// Resolves when a process starts to listen at an address of the last attempt.
@@ -191,11 +197,14 @@ pub(super) async fn returns(shared: &Shared, tried: &Tried) {
     let remotes = lock(tried).clone();
     let remotes = remotes.into_iter().take(MAX_PEER_ADDRESSES);
     let mut probes: FuturesUnordered<_> = remotes
-        .map(|remote| starts_listening_at(shared, remote, Some(SLOW_PROBE_INTERVAL)))
+        .map(|remote| probe(shared, remote, Some(SLOW_PROBE_INTERVAL)))
         .collect();
-    if probes.next().await.is_none() {
-        pending().await
+    while let Some(since) = probes.next().await {
+        if since == Listens::Newly {
+            return;
+        }
     }
+    pending().await
 }
 
 /// Interval of version probes during an attempt.

@@ -162,11 +162,16 @@ pub(super) const CLIENT_PACE: Pace = Pace {
     max_busy_pause: Duration::from_secs(1),
 };
 
-/// Shortest time between two stateless resets, by which a restarted node tells its clients to connect again.
-pub(super) const RESET_INTERVAL: Duration = Duration::from_millis(1);
+/// Shortest time between two stateless resets, by which a restarted node tells its clients to connect again. Thousands
+/// of them may send at the same moment. A reset is shorter than the packet that causes it.
+pub(super) const RESET_INTERVAL: Duration = Duration::from_micros(20);
 
 /// Round-trip time assumed before the first measurement.
 pub(super) const INITIAL_RTT: Duration = Duration::from_millis(20);
+
+/// [`INITIAL_RTT`] of a handshake in a crowd, where a late answer is more likely than a lost packet. The first packets are
+/// repeated after three times as long.
+pub(super) const CROWDED_RTT: Duration = Duration::from_millis(150);
 
 /// Round trips after which a packet counts as lost if a later one was acknowledged. The number of later packets is
 /// ignored, as in RACK (RFC 8985): a path that reorders would otherwise carry many packets twice.
@@ -176,12 +181,29 @@ pub(super) const LOSS_AFTER_ROUND_TRIPS: f32 = 1.5;
 pub(super) const MAX_HANDSHAKES: usize = 256;
 
 /// Shares of the incoming handshakes: a source has half of them. The protected time is that of a handshake over a slow
-/// path. Without a permit, a handshake is refused unread.
+/// path. Without a permit, a handshake [waits](super::admission) unread.
 pub(super) const HANDSHAKES: FairShare = FairShare {
     permits: MAX_HANDSHAKES,
     per_source: MAX_HANDSHAKES / 2,
     protected: Duration::from_millis(250),
 };
+
+/// Further shares for handshakes from the known addresses of members. Each needs two connections, and may dial twice.
+pub(super) const MEMBER_HANDSHAKES: FairShare = FairShare {
+    permits: 64,
+    per_source: 4,
+    ..HANDSHAKES
+};
+
+/// Maximum number of handshakes that wait for a permit: the work of a few seconds. Beyond it the oldest is dropped.
+pub(super) const MAX_WAITING_HANDSHAKES: usize = 2_048;
+
+/// Bytes of further packets that are kept for a waiting handshake: its repetitions, and the close frame of a peer that
+/// gives up.
+pub(super) const MAX_WAITING_BYTES: u64 = 16 << 10;
+
+/// Interval at which waiting handshakes look for permits.
+pub(super) const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Shares of the peers that have proven their certificates, and have not sent their hellos yet: a holder has half.
 ///

@@ -275,9 +275,15 @@ impl Network for QuicNetwork {
     }
 
     fn status(&self, node: NodeId) -> PeerStatus {
-        self.shared
-            .peer(node)
-            .map_or(PeerStatus::Unknown, |peer| peer.status())
+        let Some(peer) = self.shared.peer(node) else {
+            return PeerStatus::Unknown;
+        };
+        let status = peer.status();
+        // A client waits for a node that is only busy, and turns to another one after a failed attempt.
+        let has_failed = status == PeerStatus::Unknown
+            && peer.route(Purpose::Main).is_retrying()
+            && !self.shared.is_member();
+        if has_failed { PeerStatus::Down } else { status }
     }
 
     fn path(&self, node: NodeId) -> Option<PathStats> {

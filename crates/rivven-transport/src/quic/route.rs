@@ -194,6 +194,11 @@ impl Route {
         matches!(&*self.link.borrow(), Link::Failed(_))
     }
 
+    /// Whether an attempt is in progress that follows a failed one.
+    pub(super) fn is_retrying(&self) -> bool {
+        matches!(&*self.link.borrow(), Link::Dialing(Some(_)))
+    }
+
     /// Records the state of the task that dials, unless a connection is in use.
     pub(super) fn note(&self, state: Link) {
         self.link.send_if_modified(|link| {

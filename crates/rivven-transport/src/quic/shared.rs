@@ -27,6 +27,7 @@ use tracing::{debug, warn};
 use super::{
     addresses::Addresses,
     carrier::Connection,
+    config::crowded_client,
     connection_limits::{ConnectionLimits, ConnectionPermit, IncomingLimits, Kind},
     explain::Explained,
     guard::{Certified, Denied, Refused, Revoked, guard},
@@ -57,6 +58,9 @@ pub(super) struct Shared {
     /// Queue that a node has last announced to this client. Its other clients lose it at the same time, and each of their
     /// handshakes takes as long as several calls.
     pub(super) last_queue: Mutex<Duration>,
+    /// Number of QUIC handshakes that this endpoint has begun.
+    #[cfg(test)]
+    pub(super) begun: Mutex<usize>,
     /// Tasks for certificates and log reports, on the runtime that started the transport.
     pub(super) upkeep: TaskGroup,
     /// Calls and handlers in flight. A shutdown waits for them.
@@ -131,10 +135,20 @@ impl Shared {
     }
 
     pub(super) fn connect(&self, remote: SocketAddr, name: &str) -> Result<quinn::Connecting, String> {
+        #[cfg(test)]
+        {
+            *lock(&self.begun) += 1;
+        }
+        let queue = *lock(&self.last_queue);
+        let config = if queue.is_zero() {
+            self.client.clone()
+        } else {
+            crowded_client(&self.client, queue)
+        };
         let endpoint = lock(&self.endpoint);
         let endpoint = endpoint.as_ref().ok_or("this node is shut down")?;
         endpoint
-            .connect_with(self.client.clone(), remote, name)
+            .connect_with(config, remote, name)
             .map_err(|error| format!("cannot dial {remote}: {error}"))
     }
 

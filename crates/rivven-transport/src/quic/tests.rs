@@ -2,6 +2,7 @@
 
 mod calls;
 mod connections;
+mod crowd;
 mod handover;
 mod identity;
 mod join_server;

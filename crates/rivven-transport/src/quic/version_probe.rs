@@ -65,19 +65,20 @@ impl Ids {
     }
 }
 
-/// Sends a probe from the host address of `local` every `interval`, and resolves when `remote` answers although it did
-/// not answer the first one: it has started to listen. Never resolves otherwise.
-///
-/// Cancel safe; the caller limits the time.
-pub(super) async fn starts_listening(local: SocketAddr, remote: SocketAddr, interval: Duration) {
-    if probe(local, remote, interval).await.is_none() {
-        std::future::pending().await
-    }
+/// Time since which a peer answers probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listens {
+    /// It has answered the first probe.
+    Already,
+    /// It has answered only a later one.
+    Newly,
 }
 
-/// Sends probes until one after the first is answered. `None` if the first one was answered, or no socket can be
+/// Sends a probe from the host address of `local` every `interval`, until `remote` answers one. `None` if no socket can be
 /// created.
-async fn probe(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Option<()> {
+///
+/// Cancel safe; the caller limits the time.
+pub(super) async fn listens(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Option<Listens> {
     let socket = connect_udp_from(local, remote).await.ok()?;
     let ids = Ids(random_bytes().ok()?);
     let mut answer = [0; MAX_ANSWER];
@@ -90,8 +91,8 @@ async fn probe(local: SocketAddr, remote: SocketAddr, interval: Duration) -> Opt
                 Ok(Ok(len)) => match ids.answered_number(answer.get(..len)?) {
                     // The peer was listening from the start, even if its answer took longer than one
                     // interval.
-                    Some(0) => return None,
-                    Some(_) => return Some(()),
+                    Some(0) => return Some(Listens::Already),
+                    Some(_) => return Some(Listens::Newly),
                     None => {}
                 },
                 // The host reports a closed port, once for each probe.

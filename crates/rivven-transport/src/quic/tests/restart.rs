@@ -4,7 +4,7 @@ use rivven_transport_rpc::internal::{IDLE_TIMEOUT, MAX_IN_FLIGHT};
 use tokio::time::timeout;
 
 use super::*;
-use crate::quic::version_probe::starts_listening;
+use crate::quic::version_probe::{Listens, listens};
 
 /// Node 2, restarted repeatedly on the same port.
 struct Restarting {
@@ -406,17 +406,21 @@ async fn a_port_is_free_as_soon_as_its_transport_is_shut_down() {
 async fn the_version_probe_reports_only_a_peer_that_starts_to_listen() {
     let ca = authority();
     let two = Restarting::new(&ca);
-    let waits = starts_listening(two.addr, two.addr, limits::PROBE_INTERVAL);
+    let waits = listens(two.addr, two.addr, limits::PROBE_INTERVAL);
     let coming = async {
         // The first probe gets no answer.
         two.wait_for_packet().await;
         two.start(1, two.keys.clone()).await
     };
-    let ((), running) = timeout(Duration::from_secs(10), async { tokio::join!(waits, coming) })
+    let (since, running) = timeout(Duration::from_secs(10), async { tokio::join!(waits, coming) })
         .await
         .unwrap();
-    let again = starts_listening(two.addr, running.local_addr().unwrap(), limits::PROBE_INTERVAL);
-    assert!(timeout(20 * limits::PROBE_INTERVAL, again).await.is_err());
+    assert_eq!(since, Some(Listens::Newly));
+    let again = listens(two.addr, running.local_addr().unwrap(), limits::PROBE_INTERVAL);
+    assert_eq!(
+        timeout(Duration::from_secs(10), again).await,
+        Ok(Some(Listens::Already))
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,91 @@
+//! Tests of more handshakes at once than a node admits.
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::*;
+
+/// Client that has lost a node with 2,000 connections, and knows node 1 at `addr`.
+pub(super) fn client_of_a_crowd(identity: &NodeIdentity, addr: SocketAddr) -> (Transport, Arc<Shared>) {
+    let settings = quic(identity.clone()).runtime(Handle::current());
+    let network = settings.start_network().unwrap();
+    let shared = Arc::clone(&network.shared);
+    *lock(&shared.last_queue) = Duration::from_secs(2);
+    let client = Transport::new(network);
+    client.set_address(1, addr.into());
+    (client, shared)
+}
+
+/// Takes all permits for handshakes from the address of the tests. None of them can be replaced.
+fn occupy(node: &Node) -> Vec<rivven_transport_rpc::FairPermit> {
+    let source = node.local_addr().unwrap().ip().into();
+    let permits = std::iter::from_fn(|| node.shared.incoming.handshakes.try_acquire(source));
+    permits.inspect(|permit| permit.set_idle(false)).collect()
+}
+
+#[tokio::test]
+async fn each_client_of_a_crowd_needs_one_handshake() {
+    const CLIENTS: usize = 32;
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let many = identity_of(&ca, &client("many"));
+    let addr = one.local_addr().unwrap();
+    let clients: Vec<_> = (0..CLIENTS).map(|_| client_of_a_crowd(&many, addr)).collect();
+    let begun = || clients.iter().map(|(_, shared)| *lock(&shared.begun));
+    let permits = occupy(&one);
+    let calls = join_all(clients.iter().map(|(client, _)| echo(client, 1, ctx(60_000))));
+    let releasing = async {
+        until("all handshakes", || begun().all(|count| count > 0)).await;
+        sleep(Duration::from_secs(1)).await;
+        drop(permits);
+    };
+    let (answers, ()) = tokio::join!(calls, releasing);
+    // The node has answered each, although the method is for members.
+    for answer in answers {
+        assert_eq!(answer.unwrap_err().code(), "role-not-allowed");
+    }
+    let begun: usize = begun().sum();
+    assert!(begun < 2 * CLIENTS, "{begun} handshakes");
+}
+
+#[tokio::test]
+async fn a_client_connects_while_silent_strangers_hold_all_permits() {
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let strangers = (0..=u8::MAX).map(|host| std::net::IpAddr::from([127, 1, 0, host]));
+    let handshakes = &one.shared.incoming.handshakes;
+    let _permits: Vec<_> = strangers
+        .map(|ip| handshakes.try_acquire(ip.into()).unwrap())
+        .collect();
+    let client = start(identity_of(&ca, &client("one")));
+    let addr = one.local_addr().unwrap();
+    client.set_address(1, addr.into());
+    let answer = echo(&client, 1, ctx(30_000)).await;
+    assert_eq!(answer.unwrap_err().code(), "role-not-allowed");
+}
+
+#[tokio::test]
+async fn a_member_connects_while_clients_at_its_address_hold_all_permits() {
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let two = start(identity(&ca, 2));
+    introduce(&one, &two);
+    introduce(&two, &one);
+    let _permits = occupy(&one);
+    echo(&two, 1, ctx(10_000)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_of_a_crowd_waits_for_a_busy_node_but_not_for_a_dead_one() {
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let _permits = occupy(&one);
+    let dead = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let many = identity_of(&ca, &client("many"));
+    let (of_busy, _) = client_of_a_crowd(&many, one.local_addr().unwrap());
+    let (of_dead, _) = client_of_a_crowd(&many, dead.local_addr().unwrap());
+    let calls = join_all([&of_busy, &of_dead].map(|client| echo(client, 1, ctx(60_000))));
+    timeout(3 * limits::DIAL_TIMEOUT, calls).await.unwrap_err();
+    assert!(matches!(of_dead.status(1), PeerStatus::Down));
+    assert!(!matches!(of_busy.status(1), PeerStatus::Down));
+}
