@@ -17,7 +17,7 @@ pub use crate::{
     },
     mutex::lock,
     network::{TransportParts, tls::AcceptTls},
-    router::{Dispatch, NOT_ALLOWED},
+    router::{Dispatch, FIRST_FREE_ID, Handling, NOT_ALLOWED},
     stream::{
         frame::Frame,
         pipe::{Broken, FrameReader, FrameWriter, transfer_pipe},

@@ -43,8 +43,8 @@ const LOG_TARGET: &str = "rivven_transport::router";
 /// Rejection code: the role in the caller's certificate does not allow the method.
 pub const NOT_ALLOWED: &str = "role-not-allowed";
 
-/// Lowest id that no method of this project has.
-const FIRST_FREE_ID: u16 = 0x0800;
+/// Lowest id that no method of this project has. Handlers below it never compute for long, and never block.
+pub const FIRST_FREE_ID: u16 = 0x0800;
 
 type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
 

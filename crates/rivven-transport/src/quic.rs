@@ -11,7 +11,7 @@
 //! | `admission`, `source_pace`, `accept`, `greet`, `hello` | admit handshakes, and exchange hellos or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
-//! | `inbound`, `serve`, `served_limits`, `read` | receive calls and send answers |
+//! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
 //! | `carrier`, `tcp`, `tcp_dial`, `tcp_listener` | the same streams over TLS and TCP, for clients |
 //! | `tls_server`, `tls_client` | TLS over TCP, for the HTTP API |
@@ -40,6 +40,7 @@ mod driver;
 mod explain;
 mod frame;
 mod guard;
+mod handlers;
 mod hello;
 mod hello_exchange;
 mod inbound;

@@ -71,6 +71,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
     let _counted = Dialler::Peer.connected(purpose.label());
     let tasks = AbortOnDrop(TaskGroup::current());
     let handlers = AbortOnDrop(shared.callers.sibling());
+    let streams = AbortOnDrop(shared.streams.child());
     tasks.0.spawn(control_inbound(
         Arc::clone(&shared),
         connection.clone(),
@@ -86,6 +87,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
         expired,
         principal,
         handlers: &handlers.0,
+        streams: &streams.0,
     };
     let error = served.accept_streams(purpose).await;
     if is_logged {
@@ -101,7 +103,10 @@ struct Served<'a> {
     subject: &'a Subject,
     expired: bool,
     principal: Option<Arc<Principal>>,
+    /// Tasks that receive transfers, or run the handlers of a program.
     handlers: &'a TaskGroup,
+    /// Tasks that serve the call streams.
+    streams: &'a TaskGroup,
 }
 
 impl Served<'_> {
@@ -147,7 +152,7 @@ impl Served<'_> {
             let stream = ServedStream::new(self.shared, caller, class, self.handlers);
             let stream = stream.sent_by(self.principal.clone());
             let serving = stream.run(self.connection.clone(), send, recv);
-            self.shared.streams.spawn(serving);
+            self.streams.spawn(serving);
         }
     }
 }

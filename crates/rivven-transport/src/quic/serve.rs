@@ -1,32 +1,35 @@
-//! Call stream, answering side: reads the requests of one class, and runs their handlers.
+//! Call stream, answering side: one loop reads the requests of a class, polls their handlers, and writes the answers.
 
 use std::{
-    collections::BTreeMap,
-    panic::AssertUnwindSafe,
-    sync::{Arc, Mutex},
-    task::{Context, Poll, Waker},
-    thread,
+    future::{pending, poll_fn},
+    panic::resume_unwind,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, future::Either};
-use quinn::VarInt;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, Either},
+};
+use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{Dispatch as _, NOT_ALLOWED, failures, lock, max_frame, refused},
+    internal::{Dispatch as _, FIRST_FREE_ID, Handling, NOT_ALLOWED, failures, max_frame, refused},
 };
-use tokio::{
-    task::AbortHandle,
-    time::{Instant, timeout_at},
-};
-use tracing::{debug, error, warn};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{error, warn};
 
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     class::priority,
+    driver::send_now,
     frame::{Decoder, FrameError, Head, Kind, Part},
+    handlers::{Ended, Handlers},
     limits::READ_CHUNKS,
     read::StreamError,
     served_limits::{ServedLimits, ServedPermit},
@@ -45,22 +48,40 @@ pub(super) struct ServedStream {
     /// The peer as sender of requests, unless it is a member.
     principal: Option<Arc<Principal>>,
     class: Class,
-    handlers: TaskGroup,
-    running: Arc<Running>,
+    /// Tasks for the handlers of a program.
+    tasks: TaskGroup,
     limits: Arc<ServedLimits>,
 }
-
-/// Handlers that had to wait, by call number.
-#[derive(Default)]
-struct Running(Mutex<BTreeMap<u64, AbortHandle>>);
 
 /// Request whose body is being read.
 struct Begun {
     deadline: Instant,
     trace: Option<TraceContext>,
+    call: Call,
+}
+
+/// What a call holds until its handler has ended.
+struct Call {
+    head: Head,
     permit: ServedPermit,
-    /// Memory of a client's request, which is kept until its handler has ended.
-    memory: Option<MemoryPermit>,
+    /// Memory of a client's request.
+    _memory: Option<MemoryPermit>,
+}
+
+type Answer = Result<Bytes, Rejection>;
+
+type Handler = Either<Handling, BoxFuture<'static, Answer>>;
+
+/// Reason why a stream is served no further, other than the end of its connection.
+enum Broken {
+    Requests(StreamError),
+    Answers(WriteError),
+}
+
+impl From<FrameError> for Broken {
+    fn from(error: FrameError) -> Self {
+        Self::Requests(error.into())
+    }
 }
 
 impl ServedStream {
@@ -68,7 +89,7 @@ impl ServedStream {
         shared: &Arc<Shared>,
         (peer, role, expired): (&PeerIdentity, Role, bool),
         class: Class,
-        handlers: &TaskGroup,
+        tasks: &TaskGroup,
     ) -> Self {
         Self {
             shared: Arc::clone(shared),
@@ -77,8 +98,7 @@ impl ServedStream {
             expired,
             principal: None,
             class,
-            handlers: handlers.clone(),
-            running: Arc::default(),
+            tasks: tasks.clone(),
             limits: Arc::default(),
         }
     }
@@ -88,62 +108,60 @@ impl ServedStream {
         Self { principal, ..self }
     }
 
-    /// Serves until the stream ends.
-    ///
-    /// Requests are read on the runtime of the handlers. Each handler is polled once by the reading task, and only one
-    /// that has to wait gets a task of its own; the answers of the others are sent in one write.
+    /// Serves until the connection ends. Runs on the runtime of the handlers, and drops them when it is dropped.
     pub(super) async fn run(self, connection: Connection, send: SendStream, recv: RecvStream) {
         send.set_priority(priority(self.class));
-        let outbox = Arc::new(Outbox::new(send));
-        let writer = Arc::clone(&outbox);
-        let writing = connection.clone();
-        let peer = self.peer.node;
-        self.shared.streams.spawn(async move {
-            let Err(error) = writer.run().await else {
-                return;
-            };
-            debug!(%error, "stopped writing answers");
-            // Otherwise the peer would continue to call, and each call would wait for its deadline.
-            if writing.close_reason().is_none() {
-                warn!(peer, %error, "closing connection: its peer takes no more answers");
-                writing.close(
-                    VarInt::from_u32(super::close::PROTOCOL),
-                    b"an answer stream ended",
-                );
-            }
-        });
-        let _close = CloseOnDrop(&outbox);
-        match self.read_loop(recv, &outbox).await {
-            // The remaining requests are answered until the connection ends.
-            Ok(()) => drop(connection.closed().await),
-            Err(error) if connection.close_reason().is_none() => {
-                warn!(peer = self.peer.node, %error, "closing connection: its peer breaks the protocol");
-                connection.close(VarInt::from_u32(super::close::PROTOCOL), b"protocol error");
-            }
-            Err(_) => {}
+        let mut calls = Calls {
+            handlers: Handlers::new(),
+            outbox: Outbox::new(send),
+            has_unsent: false,
+            is_quiet: true,
+        };
+        let served = async {
+            self.read_loop(recv, &mut calls).await?;
+            // The remaining requests are still answered.
+            calls.answer_until(connection.closed()).await
+        };
+        let Err(broken) = served.await else {
+            return;
+        };
+        // A second close would replace the reason of the first one.
+        if connection.close_reason().is_some() {
+            return;
         }
+        let peer = self.peer.node;
+        let reason: &[u8] = match broken {
+            Broken::Requests(error) => {
+                warn!(peer, %error, "closing connection: its peer breaks the protocol");
+                b"protocol error"
+            }
+            // Otherwise the peer would continue to call, and each call would wait for its deadline.
+            Broken::Answers(error) => {
+                warn!(peer, %error, "closing connection: its peer takes no more answers");
+                b"an answer stream ended"
+            }
+        };
+        connection.close(VarInt::from_u32(super::close::PROTOCOL), reason);
     }
 
-    async fn read_loop(&self, mut stream: RecvStream, outbox: &Arc<Outbox>) -> Result<(), StreamError> {
+    async fn read_loop(&self, mut stream: RecvStream, calls: &mut Calls) -> Result<(), Broken> {
         let mut decoder = Decoder::new(max_frame(self.class));
         let mut chunks = [const { Bytes::new() }; READ_CHUNKS];
         let mut begun = None;
-        while let Some(read) = stream.read_chunks(&mut chunks).await? {
+        loop {
+            let read = calls.answer_until(stream.read_chunks(&mut chunks)).await?;
+            let Some(read) = read.map_err(|error| Broken::Requests(error.into()))? else {
+                return Ok(decoder.finish()?);
+            };
             let now = Instant::now();
+            calls.is_quiet = read == 1;
             for chunk in chunks.iter_mut().take(read) {
                 decoder.push(std::mem::take(chunk));
-                self.requests(&mut decoder, now, &mut begun, outbox).await?;
-            }
-            // After a single packet, its answers are sent from this thread.
-            if read == 1 {
-                outbox.send();
-            } else {
-                outbox.flush();
+                self.requests(&mut decoder, now, &mut begun, calls).await?;
             }
             // Lets other tasks run if the peer sends without a pause.
             tokio::task::coop::consume_budget().await;
         }
-        Ok(decoder.finish()?)
     }
 
     /// Processes the requests that `decoder` contains, received at `now`.
@@ -152,13 +170,13 @@ impl ServedStream {
         decoder: &mut Decoder,
         now: Instant,
         begun: &mut Option<Begun>,
-        outbox: &Arc<Outbox>,
-    ) -> Result<(), FrameError> {
+        calls: &mut Calls,
+    ) -> Result<(), Broken> {
         while let Some(part) = decoder.next()? {
             match part {
                 Part::Head(head) => match head.kind {
                     Kind::Request { deadline_ms, trace } => {
-                        let permit = self.acquire(head.len, outbox).await;
+                        let permit = self.acquire(head.len, calls).await?;
                         let remaining = Duration::from_millis(deadline_ms.into()).min(MAX_CALL_TIME);
                         let memory = match self.admit(head.method, head.len) {
                             Ok(memory) => memory,
@@ -166,27 +184,31 @@ impl ServedStream {
                                 decoder.skip();
                                 refused(self.class.name(), &rejection);
                                 self.report_refusal(head.method, &rejection);
-                                let outcome = Ok(Err(rejection));
-                                answer(outbox, head, outcome, permit);
+                                calls.queue(answer_frame(head, Ok(Err(rejection)), permit));
                                 continue;
                             }
                         };
                         *begun = Some(Begun {
                             deadline: now + remaining,
                             trace,
-                            permit,
-                            memory,
+                            call: Call {
+                                head,
+                                permit,
+                                _memory: memory,
+                            },
                         });
                     }
                     Kind::Cancel => {
                         decoder.skip();
-                        self.running.cancel(head.call);
+                        calls.handlers.cancel(head.call);
                     }
-                    Kind::Response | Kind::Rejection | Kind::Lost => return Err(FrameError::Direction),
+                    Kind::Response | Kind::Rejection | Kind::Lost => {
+                        return Err(FrameError::Direction.into());
+                    }
                 },
-                Part::Body(head, body) => {
+                Part::Body(_, body) => {
                     if let Some(begun) = begun.take() {
-                        self.start(head, body, begun, outbox)?;
+                        self.start(body, begun, calls)?;
                     }
                 }
             }
@@ -196,14 +218,12 @@ impl ServedStream {
 
     /// Waits until the limits allow a request of `len` bytes. Until then nothing is read, so flow control stops the
     /// peer.
-    async fn acquire(&self, len: usize, outbox: &Outbox) -> ServedPermit {
-        let token = self.shared.in_flight.token();
-        if let Some(permit) = self.limits.try_acquire(len, token.clone()) {
-            return permit;
+    async fn acquire(&self, len: usize, calls: &mut Calls) -> Result<ServedPermit, Broken> {
+        let token = || self.shared.in_flight.token();
+        match self.limits.try_acquire(len, token()) {
+            Some(permit) => Ok(permit),
+            None => calls.answer_until(self.limits.acquire(len, token())).await,
         }
-        // Queued answers may hold the permits.
-        outbox.flush();
-        self.limits.acquire(len, token).await
     }
 
     /// Checks a request before its body is read, and takes the memory for that of a client.
@@ -245,16 +265,16 @@ impl ServedStream {
     }
 
     /// Starts the handler of a request, and runs it until it has to wait.
-    fn start(&self, head: Head, body: Bytes, begun: Begun, outbox: &Arc<Outbox>) -> Result<(), FrameError> {
-        if self.running.has(head.call) {
-            return Err(FrameError::DuplicateCall);
-        }
+    fn start(&self, body: Bytes, begun: Begun, calls: &mut Calls) -> Result<(), FrameError> {
         let Begun {
             deadline,
             trace,
-            permit,
-            memory,
+            call,
         } = begun;
+        let head = call.head;
+        if calls.handlers.contains(head.call) {
+            return Err(FrameError::DuplicateCall);
+        }
         // The request may have waited for its permit until its deadline.
         if deadline <= Instant::now() {
             return Ok(());
@@ -265,72 +285,86 @@ impl ServedStream {
             deadline,
             trace,
         };
-        let handler = self.shared.router.begin(caller, head.method, body);
-        let handler = match &self.principal {
-            Some(principal) => Either::Left(Box::pin(Arc::clone(principal).scope(handler))),
-            None => Either::Right(handler),
+        let handling = self.shared.router.begin(caller, head.method, body);
+        let mut handler = match &self.principal {
+            Some(principal) => Either::Right(Arc::clone(principal).scope(handling).boxed()),
+            None => Either::Left(handling),
         };
-        let mut handler = AssertUnwindSafe(handler).catch_unwind();
-        // A handler that has to wait is polled again by its own task, whose waker it then registers.
-        match handler.poll_unpin(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(outcome) => answer(outbox, head, outcome, permit),
-            Poll::Pending => {
-                let running = Arc::clone(&self.running);
-                let outbox = Arc::clone(outbox);
-                let work = async move {
-                    let outcome = timeout_at(deadline, handler).await;
-                    drop(memory);
-                    running.remove(head.call);
-                    if let Ok(outcome) = outcome {
-                        answer(&outbox, head, outcome, permit);
-                        outbox.wake_writer();
-                    }
-                };
-                self.running
-                    .insert(head.call, || self.handlers.spawn(work).abort_handle());
-            }
+        if head.method >= FIRST_FREE_ID {
+            handler = Either::Right(on_own_task(handler, self.tasks.clone()).boxed());
+        }
+        if let Some(ended) = calls.handlers.start(head.call, deadline, handler, call) {
+            calls.queue(frame_of(ended));
         }
         Ok(())
     }
 }
 
-impl Running {
-    fn has(&self, call: u64) -> bool {
-        lock(&self.0).contains_key(&call)
+/// Polls the handler of a program once, and moves it to a task if it has to wait.
+///
+/// Such a handler may compute for long. It must then not hold up the other calls of its stream, and should use all cores.
+async fn on_own_task(mut handler: Handler, tasks: TaskGroup) -> Answer {
+    // The task polls the handler again, which then registers the waker of that task.
+    if let Some(answer) = (&mut handler).now_or_never() {
+        return answer;
+    }
+    match AbortOnDropHandle::new(tasks.spawn(handler)).await {
+        Ok(Some(answer)) => answer,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The connection or the runtime has ended.
+        Ok(None) | Err(_) => pending().await,
+    }
+}
+
+/// Calls of a stream whose answers are not written yet.
+struct Calls {
+    handlers: Handlers<Handler, Call>,
+    outbox: Outbox,
+    has_unsent: bool,
+    /// Whether the last read had a single packet. Answers are then sent from this thread, instead of by the task of the
+    /// connection.
+    is_quiet: bool,
+}
+
+impl Calls {
+    /// Awaits `event`, and meanwhile polls the handlers and writes their answers.
+    async fn answer_until<T>(&mut self, event: impl Future<Output = T>) -> Result<T, Broken> {
+        let mut event = pin!(event);
+        poll_fn(|cx| {
+            self.advance(cx).map_err(Broken::Answers)?;
+            event.as_mut().poll(cx).map(Ok)
+        })
+        .await
     }
 
-    /// Adds the handler that `spawn` starts. The lock ensures that the handler is removed only afterwards.
-    fn insert(&self, call: u64, spawn: impl FnOnce() -> AbortHandle) {
-        let mut handlers = lock(&self.0);
-        handlers.insert(call, spawn());
-    }
-
-    fn remove(&self, call: u64) -> Option<AbortHandle> {
-        lock(&self.0).remove(&call)
-    }
-
-    fn cancel(&self, call: u64) {
-        if let Some(handler) = self.remove(call) {
-            handler.abort();
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
+        self.handlers.poll(cx, |ended| {
+            self.has_unsent |= self.outbox.push(frame_of(ended)).is_ok();
+        });
+        if !self.has_unsent {
+            return Ok(());
         }
+        let mut write = || self.outbox.poll_write(cx);
+        let written = if self.is_quiet { send_now(write) } else { write() };
+        if let Poll::Ready(written) = written {
+            self.has_unsent = false;
+            written?;
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, frame: Outgoing) {
+        self.has_unsent |= self.outbox.push(frame).is_ok();
     }
 }
 
-/// Closes the stream when dropped.
-struct CloseOnDrop<'a>(&'a Outbox);
-
-impl Drop for CloseOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.close();
-    }
+fn frame_of(ended: Ended<Answer, Call>) -> Outgoing {
+    answer_frame(ended.kept.head, ended.outcome, ended.kept.permit)
 }
 
-/// Result of a handler. An error if it panicked.
-type Handled = thread::Result<Result<Bytes, Rejection>>;
-
-/// Queues the answer to the request of `head`.
-fn answer(outbox: &Outbox, head: Head, handled: Handled, mut permit: ServedPermit) {
-    let (kind, body) = match handled {
+/// Answer to the request of `head`. `outcome` is an error if its handler has panicked.
+fn answer_frame(head: Head, outcome: std::thread::Result<Answer>, mut permit: ServedPermit) -> Outgoing {
+    let (kind, body) = match outcome {
         Ok(Ok(response)) => (Kind::Response, response),
         Ok(Err(rejection)) => match failures::encode(rejection) {
             Some(body) => (Kind::Rejection, body),
@@ -342,7 +376,5 @@ fn answer(outbox: &Outbox, head: Head, handled: Handled, mut permit: ServedPermi
         }
     };
     permit.answered(body.len());
-    let frame = Outgoing::new(kind, head.method, head.call, body).holding(permit);
-    // Fails only if the stream is closed; then the connection and its calls have ended.
-    drop(outbox.push(frame));
+    Outgoing::new(kind, head.method, head.call, body).holding(permit)
 }

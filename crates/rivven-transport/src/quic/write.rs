@@ -63,7 +63,8 @@ impl Outgoing {
 /// Write queue of a stream.
 ///
 /// [`Self::push`] queues a frame. Then either [`Self::wake_writer`] wakes the task that runs [`Self::run`], which
-/// writes all frames queued until its turn; or [`Self::flush`] writes them immediately.
+/// writes all frames queued until its turn; or [`Self::send`] writes them immediately. A queue that only one task uses
+/// needs no writer: that task calls [`Self::poll_write`].
 #[derive(Debug)]
 pub(super) struct Outbox {
     queue: Mutex<Queue>,
@@ -156,7 +157,7 @@ impl Outbox {
     }
 
     /// Writes the queued frames immediately, as far as flow control allows. The writer writes the rest.
-    pub(super) fn flush(&self) {
+    fn flush(&self) {
         let mut writing = match self.writing.try_lock() {
             Ok(writing) => writing,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -172,6 +173,11 @@ impl Outbox {
         if matches!(written, Poll::Ready(Err(_))) {
             self.wake_writer();
         }
+    }
+
+    /// Writes the queued frames. If flow control stops that, the task of `cx` is woken later.
+    pub(super) fn poll_write(&self, cx: &mut Context<'_>) -> Poll<Result<(), WriteError>> {
+        lock(&self.writing).write(&self.queue, cx)
     }
 
     /// Writes frames whenever it is woken, until the stream fails or is closed.

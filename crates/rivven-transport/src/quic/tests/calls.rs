@@ -29,6 +29,71 @@ async fn concurrent_calls_are_answered_in_any_order() {
 }
 
 methods! {
+    /// Waits, and then panics or returns. It has an id of this project.
+    Core = 0x07ff, "core", Client, 16 => 16, bool => ();
+    /// Waits, and then blocks its thread until the test releases it.
+    Blocks = 0x8013, "blocks", Client, 16 => 16, () => ();
+}
+
+#[tokio::test]
+async fn the_handlers_of_this_project_need_no_task_and_a_panic_ends_only_its_call() {
+    let ca = authority();
+    let [one, two] = [1, 2].map(|node| Node::start(identity(&ca, node)));
+    introduce(&one, &two);
+    let tasks = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&tasks);
+    two.router.register::<Core, _, _>(move |_, panics| {
+        let seen = Arc::clone(&seen);
+        async move {
+            sleep(Duration::from_millis(10)).await;
+            lock(&seen).push(tokio::task::id());
+            assert!(!panics, "planted");
+            Ok(())
+        }
+    });
+    let requests = [false, true, false];
+    let answers = join_all(
+        requests
+            .iter()
+            .map(|panics| one.call::<Core>(2, panics, ctx(30_000))),
+    )
+    .await;
+    let codes = answers
+        .iter()
+        .map(|answer| answer.as_ref().err().map(CallError::code));
+    assert!(codes.eq([None, Some("maybe-executed"), None]));
+    lock(&tasks).dedup();
+    assert_eq!(lock(&tasks).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_of_a_program_that_computes_after_a_wait_holds_up_no_other_call() {
+    let ca = authority();
+    let [one, two] = [1, 2].map(|node| Node::start(identity(&ca, node)));
+    introduce(&one, &two);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = Arc::new(Mutex::new(released));
+    let blocking = Arc::clone(&released);
+    two.router.register::<Blocks, _, _>(move |_, ()| {
+        let released = Arc::clone(&blocking);
+        async move {
+            sleep(Duration::from_millis(10)).await;
+            // Blocks this task, and lets the other tasks of its thread go on.
+            tokio::task::block_in_place(|| lock(&released).recv().unwrap_err());
+            Ok(())
+        }
+    });
+    let other = async {
+        until("the handler blocks", || released.try_lock().is_err()).await;
+        let answer = echo(&one, 2, ctx(10_000)).await;
+        drop(release);
+        answer.unwrap();
+    };
+    let (blocked, ()) = tokio::join!(one.call::<Blocks>(2, &(), ctx(60_000)), other);
+    blocked.unwrap();
+}
+
+methods! {
     /// [`Echo`] with a longer request, as a peer of another release may have it.
     LongEcho = Echo::ID, "long-echo", Client, 4 << 20 => 1 << 20, String => (NodeId, String);
     /// [`Echo`] with a shorter response.
