@@ -27,4 +27,5 @@ pub use crate::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
         ticks::Ticks,
     },
+    udp::connect_std_udp,
 };

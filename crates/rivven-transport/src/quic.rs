@@ -10,6 +10,7 @@
 //! | `dial`, `reach`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
 //! | `admission`, `source_pace`, `accept`, `greet`, `hello` | admit handshakes, and exchange hellos or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
+//! | `congestion`, `jumbo`, `mtu_probe` | the rate and the size of packets |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
@@ -47,6 +48,7 @@ mod inbound;
 mod join_attempts;
 mod join_client;
 mod join_server;
+mod jumbo;
 mod keys;
 mod limits;
 mod lookup;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quinn::{IdleTimeout, TransportConfig, VarInt};
+use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use rivven_crypto::Provider;
 use rivven_transport_pki::internal::WallClock;
@@ -15,11 +15,12 @@ use rustls::{
 use super::{
     carrier::Connection,
     congestion::ShortQueue,
+    jumbo::MAX_PACKET,
     keys::QuicKeys,
     limits::{
         BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, CROWDED_RTT, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS,
-        MAX_HANDSHAKES, MAX_STREAMS, MAX_WAITING_BYTES, MAX_WAITING_HANDSHAKES, MIN_BULK_WINDOW, Pace,
-        RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
+        MAX_HANDSHAKES, MAX_STREAMS, MAX_WAITING_BYTES, MAX_WAITING_HANDSHAKES, MEMBER_PACE, MIN_BULK_WINDOW,
+        Pace, RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
     },
     trust::{JOIN_ALPN, Trust},
 };
@@ -51,6 +52,12 @@ pub(super) fn build(
     let mut endpoint = provider.quic_endpoint(&keys.reset());
     endpoint.min_reset_interval(RESET_INTERVAL);
     endpoint.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_ids)));
+    // Only members send larger packets, and only to members. The buffer for reads grows with this size.
+    if identity.current().name().subject.is_member() {
+        endpoint
+            .max_udp_payload_size(MAX_PACKET)
+            .map_err(|error| error.to_string())?;
+    }
     let trust =
         Trust::new(identity, router.clone(), renewable_for, provider).map_err(|error| error.to_string())?;
     let server = server_tls(&trust, provider).map_err(|error| error.to_string())?;
@@ -87,6 +94,17 @@ pub(super) fn crowded_server(server: &quinn::ServerConfig) -> Arc<quinn::ServerC
 pub(super) fn crowded_client(client: &quinn::ClientConfig, queue: Duration) -> quinn::ClientConfig {
     let mut transport = dialling_transport(CLIENT_PACE);
     transport.initial_rtt((queue / 8).clamp(INITIAL_RTT, CROWDED_RTT));
+    let mut client = client.clone();
+    client.transport_config(Arc::new(transport));
+    client
+}
+
+/// `client` for a member whose route may carry packets of this size.
+pub(super) fn jumbo_client(client: &quinn::ClientConfig, largest_packet: u16) -> quinn::ClientConfig {
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(largest_packet);
+    let mut transport = dialling_transport(MEMBER_PACE);
+    transport.mtu_discovery_config(Some(discovery));
     let mut client = client.clone();
     client.transport_config(Arc::new(transport));
     client

@@ -28,6 +28,10 @@ const PACKET: f64 = 1_452.0;
 /// Smallest window. A connection with less in flight causes no queue worth measuring.
 const MIN_WINDOW: f64 = 4.0 * PACKET;
 
+/// Smallest window in packets, if those are jumbo frames. QUIC sends nothing unless a whole packet fits, and a single
+/// packet in flight waits for a delayed acknowledgement.
+const MIN_JUMBO_PACKETS: u64 = 3;
+
 /// First window (RFC 9002, section 7.2).
 const INITIAL_WINDOW: f64 = 10.0 * PACKET;
 
@@ -107,6 +111,8 @@ struct Window {
     used: Instant,
     next_drain: Instant,
     drain: Option<Drain>,
+    /// Size of a packet, once QUIC has found one.
+    mtu: u16,
 }
 
 /// Drain in progress.
@@ -155,6 +161,7 @@ impl Window {
             used: now,
             next_drain: next_drain(epoch, now),
             drain: None,
+            mtu: 0,
         }
     }
 
@@ -284,10 +291,13 @@ impl Controller for Window {
         }
     }
 
-    fn on_mtu_update(&mut self, _mtu: u16) {}
+    fn on_mtu_update(&mut self, mtu: u16) {
+        self.mtu = mtu;
+    }
 
     fn window(&self) -> u64 {
-        self.drain.map_or(self.size, |drain| drain.window.min(self.size)) as u64
+        let window = self.drain.map_or(self.size, |drain| drain.window.min(self.size)) as u64;
+        window.max(MIN_JUMBO_PACKETS * u64::from(self.mtu))
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {

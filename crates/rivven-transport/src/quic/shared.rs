@@ -27,13 +27,13 @@ use tracing::{debug, warn};
 use super::{
     addresses::Addresses,
     carrier::Connection,
-    config::crowded_client,
+    config::{crowded_client, jumbo_client},
     connection_limits::{ConnectionLimits, ConnectionPermit, IncomingLimits, Kind},
     explain::Explained,
     guard::{Certified, Denied, Refused, Revoked, guard},
     hello::{Hello, Purpose, Refusal, Versions},
-    limits::Pace,
-    limits::{HELLO_TIMEOUT, MAX_PEERS},
+    jumbo::largest_packet,
+    limits::{HELLO_TIMEOUT, MAX_PEERS, Pace},
     lookup::Lookups,
     peer::Peer,
     presented::Presented,
@@ -140,10 +140,11 @@ impl Shared {
             *lock(&self.begun) += 1;
         }
         let queue = *lock(&self.last_queue);
-        let config = if queue.is_zero() {
-            self.client.clone()
-        } else {
-            crowded_client(&self.client, queue)
+        let largest_packet = self.is_member().then(|| largest_packet(self.local_addr, remote));
+        let config = match largest_packet.flatten() {
+            Some(bytes) => jumbo_client(&self.client, bytes),
+            None if queue.is_zero() => self.client.clone(),
+            None => crowded_client(&self.client, queue),
         };
         let endpoint = lock(&self.endpoint);
         let endpoint = endpoint.as_ref().ok_or("this node is shut down")?;

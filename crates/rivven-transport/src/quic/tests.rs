@@ -8,6 +8,8 @@ mod identity;
 mod join_server;
 mod load;
 mod names;
+#[cfg(target_os = "linux")]
+mod packet_sizes;
 mod providers;
 mod raw;
 mod removal;
@@ -20,7 +22,10 @@ mod transfers;
 use std::{
     net::{SocketAddr, UdpSocket},
     ops::Deref,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -86,4 +91,41 @@ impl Node {
 /// Two nodes of one cluster that know each other's address.
 fn pair() -> (Transport, Transport) {
     on_loopback([(); 2].map(|()| router(&Events::default()))).into()
+}
+
+/// Returns a port that passes packets on to `to`, and a limit in bytes above which it silently drops them.
+async fn path_to(to: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
+    let socket = tokio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .unwrap();
+    let socket = Arc::new(socket);
+    let addr = socket.local_addr().unwrap();
+    let limit = Arc::new(AtomicUsize::new(usize::MAX));
+    let max_bytes = Arc::clone(&limit);
+    TaskGroup::current().spawn(async move {
+        let mut packet = vec![0; 64 << 10];
+        // Each sender gets a port of its own towards `to`, so that its answers find their way back.
+        let mut onward = BTreeMap::new();
+        while let Ok((len, from)) = socket.recv_from(&mut packet).await {
+            let onward = onward.entry(from).or_insert_with(|| {
+                let onward = rivven_transport_rpc::internal::connect_std_udp(addr, to).unwrap();
+                onward.set_nonblocking(true).unwrap();
+                let onward = Arc::new(tokio::net::UdpSocket::from_std(onward).unwrap());
+                let back = pass_back(Arc::clone(&onward), Arc::clone(&socket), from);
+                TaskGroup::current().spawn(back);
+                onward
+            });
+            if len <= max_bytes.load(Ordering::Relaxed) {
+                onward.send(&packet[..len]).await.unwrap();
+            }
+        }
+    });
+    (addr, limit)
+}
+
+async fn pass_back(from: Arc<tokio::net::UdpSocket>, through: Arc<tokio::net::UdpSocket>, to: SocketAddr) {
+    let mut packet = vec![0; 64 << 10];
+    while let Ok(len) = from.recv(&mut packet).await {
+        through.send_to(&packet[..len], to).await.unwrap();
+    }
 }

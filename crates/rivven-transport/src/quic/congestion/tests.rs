@@ -45,6 +45,16 @@ struct Sender {
     delivered: f64,
 }
 
+/// QUIC would otherwise never send again.
+#[test]
+fn the_smallest_window_has_room_for_jumbo_frames() {
+    let now = tokio::time::Instant::now().into_std();
+    let mut window = Window::new(now, now);
+    window.on_mtu_update(6_500);
+    window.on_congestion_event(now, now, true, 6_500);
+    assert!(window.window() > 2 * 6_500);
+}
+
 fn run(path: Path) -> Outcome {
     let ms = Duration::from_millis;
     let start = tokio::time::Instant::now().into_std();
