@@ -108,12 +108,10 @@ use crate::{
     issuer::RENEWABLE_FOR,
 };
 use buffers::enlarge_buffers;
-use callers_runtime::CallersRuntime;
 use config::Configs;
 use network::QuicNetwork;
 use runtime::IoRuntime;
 use shared::{Shared, TcpClient};
-use standby::Standby;
 
 pub use buffers::UdpBuffers;
 pub use carrier::Carrier;
@@ -367,7 +365,7 @@ impl QuicTransportBuilder {
     /// pings. It also takes over the packets while the runtime is blocked or after it has ended. So a handler
     /// that blocks its thread delays packets by 20 to 120 ms, and the requests behind it in its class, but no
     /// pings and no other peers. Up to four more threads resolve host names, and exist only while they have
-    /// work.
+    /// work. Clients without an address of their own share these threads if the same thread has started them.
     ///
     /// # Panics
     /// If I/O or time of the calling task's runtime is not enabled.
@@ -408,11 +406,17 @@ impl QuicTransportBuilder {
         let given = self
             .runtime
             .or_else(|| tcp_client.is_some().then(|| callers.clone()));
-        let (runtime, io, drivers) = select_runtimes(given, &callers, (ticks, pace.standby))?;
+        // An operator or client accepts connections only if it was given an address.
+        let accepts = is_member || self.bind.is_some();
+        let runtime = match given {
+            Some(handle) => IoRuntime::borrowed(handle),
+            None if accepts => IoRuntime::start().map_err(BindError::Threads)?,
+            None => IoRuntime::of_clients().map_err(BindError::Threads)?,
+        };
+        let drivers = runtime.drivers(&callers, ticks, pace.standby);
         let standby = drivers.standby();
         let crowded = config::crowded_server(&server);
-        // An operator or client accepts connections only if it was given an address.
-        let server = (is_member || self.bind.is_some()).then_some(server);
+        let server = accepts.then_some(server);
         let sockets = match tcp_client {
             Some(_) => None,
             None => Some(Sockets::bind(addr, self.has_tcp_clients)?),
@@ -434,7 +438,7 @@ impl QuicTransportBuilder {
             local: self.local,
             local_addr,
             router: self.router,
-            tasks: TaskGroup::new(io),
+            tasks: runtime.new_group(),
             upkeep: TaskGroup::new(callers.clone()),
             streams: TaskGroup::new(callers.clone()),
             last_queue: Mutex::default(),
@@ -548,23 +552,6 @@ fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<qu
             .spawn(admission::accept_loop(Arc::clone(shared), endpoint, crowded));
     }
     shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
-}
-
-/// Selects the runtimes for connections and packets: the one that was `given`, or else the transport's own
-/// thread, with packets on the runtime of the `callers`.
-fn select_runtimes(
-    given: Option<Handle>,
-    callers: &Handle,
-    (ticks, quiet_interval): (Ticks, Duration),
-) -> Result<(IoRuntime, Handle, CallersRuntime), BindError> {
-    if let Some(handle) = given {
-        let (runtime, io) = IoRuntime::borrowed(handle);
-        return Ok((runtime, io.clone(), CallersRuntime::new(io, None)));
-    }
-    let (runtime, io) = IoRuntime::start().map_err(BindError::Threads)?;
-    let standby = Standby::new(io.clone());
-    TaskGroup::new(io.clone()).spawn(standby::watch(Arc::clone(&standby), ticks, quiet_interval));
-    Ok((runtime, io, CallersRuntime::new(callers.clone(), Some(standby))))
 }
 
 /// Reloads the identity whenever its files change.

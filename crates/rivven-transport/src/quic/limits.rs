@@ -13,6 +13,9 @@ pub(super) use rivven_transport_rpc::internal::MAX_IN_FLIGHT;
 /// Host names resolved concurrently, each on a thread that exists only while there is work.
 pub(super) const MAX_LOOKUPS: usize = 4;
 
+/// [`MAX_LOOKUPS`] of all clients that share a thread.
+pub(super) const MAX_CLIENT_LOOKUPS: usize = 64;
+
 /// Longest encoded rejection in bytes.
 pub(super) const MAX_REJECTION: usize = 16 << 10;
 
