@@ -8,7 +8,8 @@ pub use crate::{
     },
     identity::access::InCertificate,
     limits::{
-        IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, keyed::KeyedLimits,
+        IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, handshake_delay,
+        keyed::KeyedLimits,
     },
     method::max_frame,
     metrics::{

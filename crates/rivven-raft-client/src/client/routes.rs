@@ -18,7 +18,7 @@ mod tests;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_raft_proto::wire::WireMembers;
-use rivven_transport_rpc::CallError;
+use rivven_transport_rpc::{CallError, internal::handshake_delay};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -208,7 +208,7 @@ impl Routes {
 
     /// Time by which the handshakes of the other clients may delay a new connection.
     pub(super) fn handshake_delay(&self) -> Duration {
-        4 * self.queue.min(MAX_AWAITED_QUEUE)
+        handshake_delay(self.queue)
     }
 
     /// Time after which a request that has just been sent is late.

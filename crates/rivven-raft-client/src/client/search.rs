@@ -173,10 +173,15 @@ impl Search {
     pub(super) async fn replaced(self: &Arc<Self>, route: Route) {
         // A relay notices a change of the leader by itself.
         if route.is_relayed() {
-            return self.bypassed(route.node).await;
+            return Box::pin(self.bypassed(route.node)).await;
         }
         let late_after = self.routes.borrow().late_after();
         sleep(late_after).await;
+        // Boxed, because most requests are answered by now, and their futures should be small.
+        Box::pin(self.replaced_when_late(route)).await;
+    }
+
+    async fn replaced_when_late(self: &Arc<Self>, route: Route) {
         let mut answers = self.routes.subscribe();
         loop {
             let is_connected = self.is_connected(route.node);
@@ -380,17 +385,19 @@ impl Search {
         let asked = Instant::now();
         let was_connected = self.transport.status(node) == PeerStatus::Up;
         let until = asked + ASK_TIMEOUT + self.routes.borrow().handshake_delay();
-        let ask = |deadline| {
-            self.transport
-                .call::<Members>(node, &(), CallCtx::until(deadline))
+        let answer = loop {
+            let deadline = match was_connected {
+                true => until,
+                false => until.min(Instant::now() + ASK_TIMEOUT),
+            };
+            let ctx = CallCtx::until(deadline);
+            let answer = self.transport.call::<Members>(node, &(), ctx).await;
+            // The handshake may wait behind those of other clients. A node that is down gets no further time.
+            let is_late = answer.is_err() && (deadline..until).contains(&Instant::now());
+            if !is_late || self.transport.status(node) == PeerStatus::Down {
+                break answer;
+            }
         };
-        let first_deadline = if was_connected { until } else { asked + ASK_TIMEOUT };
-        let mut answer = ask(first_deadline).await;
-        // The handshake may wait behind those of other clients. A node that is down gets no further time.
-        let is_late = answer.is_err() && (first_deadline..until).contains(&Instant::now());
-        if is_late && self.transport.status(node) != PeerStatus::Down {
-            answer = ask(until).await;
-        }
         let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
         self.routes.send_if_modified(|routes| {
             match answer {
@@ -480,7 +487,7 @@ mod tests {
         let search = Search::start(client, TaskGroup::current(), &[], BTreeMap::new());
         let queue = Duration::from_secs(2);
         search.routes.send_modify(|routes| routes.expect_queue(queue));
-        for (node, seconds) in [(2, 11), (3, 3)] {
+        for (node, seconds) in [(2, 35), (3, 3)] {
             let began = Instant::now();
             search.ask_leader(node).await;
             assert_eq!(began.elapsed().as_secs(), seconds, "node {node}");

@@ -28,8 +28,8 @@ use super::{
     accept::{Arrival, serve},
     carrier::Connection,
     limits::{
-        ADMISSION_INTERVAL, BUSY_HANDSHAKE_TIMEOUT, HANDSHAKES, HELLO_TIMEOUT, MAX_WAITING_HANDSHAKES,
-        MEMBER_HANDSHAKES, RETRY_ABOVE,
+        ADMISSION_INTERVAL, BUSY_HANDSHAKE_TIMEOUT, CLIENT_PACE, HANDSHAKES, HELLO_TIMEOUT,
+        MAX_WAITING_HANDSHAKES, MEMBER_HANDSHAKES, RETRY_ABOVE,
     },
     shared::Shared,
     source_pace::SourcePace,
@@ -109,7 +109,8 @@ impl Admission {
 
     /// Begins the waiting handshakes that get a permit.
     fn begin_waiting(&mut self) {
-        let is_expired = |waiting: &Waiting| waiting.since.elapsed() >= BUSY_HANDSHAKE_TIMEOUT;
+        // By then, every peer has given its attempt up.
+        let is_expired = |waiting: &Waiting| waiting.since.elapsed() >= CLIENT_PACE.idle_timeout;
         self.drop_oldest(self.waiting.partition_point(is_expired));
         let mut full = Vec::new();
         let mut held_back = Vec::new();

@@ -22,12 +22,12 @@ use super::{
     hello::Refusal,
     hello_exchange::{failed, unanswered},
     limits::{
-        BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES,
-        MAX_PROBE_SLOWDOWN, PROBE_INTERVAL, QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
+        DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
+        QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
     },
     mtu_probe,
     peer::Peer,
-    route::DialError,
+    route::{DialError, Route},
     shared::Shared,
     trust::Side,
     version_probe::{Listens, listens},
@@ -36,15 +36,25 @@ use super::{
 /// Addresses tried in the last attempt.
 pub(super) type Tried = Mutex<Vec<SocketAddr>>;
 
+/// Version probes that accompany a handshake.
+#[derive(Clone, Copy)]
+pub(super) struct Probes<'a> {
+    interval: Duration,
+    /// Learns of their answer.
+    route: &'a Route,
+}
+
 /// Connects to `peer` at the address that answers first: the one announced last, earlier ones, or the one it
 /// connected from. Its certificate distinguishes it from other nodes that use these addresses by now.
 pub(super) async fn reach_peer(
     shared: &Arc<Shared>,
     peer: &Peer,
+    route: &Route,
     (attempt, tried): (u32, &Tried),
 ) -> Result<Connection, DialError> {
-    let until = Instant::now() + (DIAL_TIMEOUT + 4 * *lock(&shared.last_queue)).min(BUSY_HANDSHAKE_TIMEOUT);
-    let limits = (Some(probe_interval(attempt)), until);
+    let until = Instant::now() + DIAL_TIMEOUT + shared.handshake_delay();
+    let interval = probe_interval(attempt);
+    let limits = (Some(Probes { interval, route }), until);
     lock(tried).clear();
     let reach_name = |addr: PeerAddr| async move {
         let remotes = resolve(shared, &addr, until).await?;
@@ -96,7 +106,7 @@ async fn reach_node(
     shared: &Shared,
     remote: SocketAddr,
     node: NodeId,
-    (probes, until): (Option<Duration>, Instant),
+    (probes, until): (Option<Probes<'_>>, Instant),
 ) -> Result<Connection, DialError> {
     expect_node(shared, reach_until(until, shared, remote, probes).await?, node)
 }
@@ -123,7 +133,7 @@ pub(super) async fn reach_until(
     until: Instant,
     shared: &Shared,
     remote: SocketAddr,
-    probes: Option<Duration>,
+    probes: Option<Probes<'_>>,
 ) -> Result<Connection, DialError> {
     let mut is_mtu_too_small = false;
     let reached = tokio::select! {
@@ -146,24 +156,32 @@ pub(super) async fn reach_until(
 /// Performs a handshake with the node at `remote`. If `probes` is set, version probes detect that a peer starts
 /// to listen later; then a second handshake starts, and the first one to complete is used.
 ///
-/// Returns `None` if not even a probe is answered within [`DIAL_TIMEOUT`]. Only a busy node is worth a longer wait.
+/// Returns `None` if probes stay unanswered for [`DIAL_TIMEOUT`]. Only a busy node is worth a longer wait.
 async fn reach(
     shared: &Shared,
     remote: SocketAddr,
-    probes: Option<Duration>,
+    probes: Option<Probes<'_>>,
 ) -> Result<Option<Connection>, DialError> {
     let begin = || {
         shared
             .connect(remote, SERVER_NAME)
             .map_err(DialError::Unreachable)
     };
+    let probing = async {
+        let Some(Probes { interval, route }) = probes else {
+            return pending().await;
+        };
+        let since = probe(shared, remote, interval).await;
+        route.note_answer();
+        since
+    };
     let mut first = begin()?;
     let answered = tokio::select! {
         biased;
         answered = &mut first => answered,
-        probed = timeout(DIAL_TIMEOUT, probe(shared, remote, probes)) => match probed {
-            Ok(Listens::Already) => first.await,
-            Ok(Listens::Newly) => {
+        probed = timeout(DIAL_TIMEOUT, probing) => match probed {
+            // In a crowd the first probe may have been lost, and a second handshake would double the work of the node.
+            Ok(Listens::Newly) if shared.handshake_delay().is_zero() => {
                 let second = begin()?;
                 tokio::select! {
                     biased;
@@ -171,6 +189,11 @@ async fn reach(
                     answered = first => answered,
                 }
             }
+            Ok(Listens::Already | Listens::Newly) => tokio::select! {
+                biased;
+                answered = first => answered,
+                () = falls_silent(shared, remote) => return Ok(None),
+            },
             Err(_) => return Ok(None),
         },
     };
@@ -179,11 +202,24 @@ async fn reach(
         .map_err(|error| failed(shared, remote, None, &error.into()))
 }
 
+/// Resolves when the node at `remote` no longer answers probes, because it has died while a handshake waits there.
+async fn falls_silent(shared: &Shared, remote: SocketAddr) {
+    loop {
+        sleep(2 * DIAL_TIMEOUT).await;
+        if timeout(DIAL_TIMEOUT, probe(shared, remote, PROBE_INTERVAL))
+            .await
+            .is_err()
+        {
+            return;
+        }
+    }
+}
+
 /// Resolves when a process answers a version probe at `remote`. Never resolves for peers beyond
 /// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next
 /// attempt.
-async fn probe(shared: &Shared, remote: SocketAddr, interval: Option<Duration>) -> Listens {
-    if let (Some(interval), Ok(_permit)) = (interval, shared.version_probes.try_acquire()) {
+async fn probe(shared: &Shared, remote: SocketAddr, interval: Duration) -> Listens {
+    if let Ok(_permit) = shared.version_probes.try_acquire() {
         let peers = shared.is_member().then(|| shared.allowed_peers());
         if let Some(since) = listens(shared.local_addr, remote, interval * probe_slowdown(peers)).await {
             return since;
@@ -197,7 +233,7 @@ pub(super) async fn returns(shared: &Shared, tried: &Tried) {
     let remotes = lock(tried).clone();
     let remotes = remotes.into_iter().take(MAX_PEER_ADDRESSES);
     let mut probes: FuturesUnordered<_> = remotes
-        .map(|remote| probe(shared, remote, Some(SLOW_PROBE_INTERVAL)))
+        .map(|remote| probe(shared, remote, SLOW_PROBE_INTERVAL))
         .collect();
     while let Some(since) = probes.next().await {
         if since == Listens::Newly {

@@ -90,8 +90,9 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
                 continue;
             }
         }
-        route.note(Link::Dialing(last_error.take()));
-        match connect(&shared, &peer, purpose, (failures, &tried)).await {
+        route.begin_attempt(last_error.take());
+        // Boxed, so that a connection does not keep the memory of its handshake.
+        match Box::pin(connect(&shared, &peer, purpose, (failures, &tried))).await {
             Ok(()) => connected = Some(Instant::now()),
             Err(error) => {
                 debug!(peer = peer.node, ?purpose, ?error, failures, "no connection");
@@ -121,8 +122,8 @@ async fn connect(
 ) -> Result<(), DialError> {
     let own = shared.trust.watch().current();
     let connection = match &shared.tcp_client {
-        Some(client) => tcp_dial::reach_peer(shared, client, peer).await?,
-        None => reach_peer(shared, peer, (attempt, tried)).await?,
+        Some(client) => tcp_dial::reach_peer(shared, client, peer, peer.route(purpose)).await?,
+        None => reach_peer(shared, peer, peer.route(purpose), (attempt, tried)).await?,
     };
     // The node has just answered. A client that gave up now would waste that handshake.
     let time_limit = if shared.is_member() {

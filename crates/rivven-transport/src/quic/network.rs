@@ -281,7 +281,7 @@ impl Network for QuicNetwork {
         let status = peer.status();
         // A client waits for a node that is only busy, and turns to another one after a failed attempt.
         let has_failed = status == PeerStatus::Unknown
-            && peer.route(Purpose::Main).is_retrying()
+            && peer.route(Purpose::Main).is_retrying_in_silence()
             && !self.shared.is_member();
         if has_failed { PeerStatus::Down } else { status }
     }

@@ -33,6 +33,8 @@ pub(super) struct Route {
     pub(super) retry: Notify,
     /// True while the task that dials runs.
     started: AtomicBool,
+    /// Whether a process has answered during the present attempt. Its handshake may still wait behind others.
+    has_answered: AtomicBool,
     /// Queue that the peer has [told of](super::crowd) on the newest connection.
     pub(super) queue: Mutex<Duration>,
     /// Number of connections that have been in use.
@@ -103,6 +105,7 @@ impl Route {
             wanted: Notify::new(),
             retry: Notify::new(),
             started: AtomicBool::new(false),
+            has_answered: AtomicBool::new(false),
             queue: Mutex::default(),
             #[cfg(test)]
             used: Mutex::default(),
@@ -160,8 +163,13 @@ impl Route {
 
     /// Connection in use, if it is open.
     pub(super) fn current(&self) -> Option<Connection> {
+        self.open().map(|outbound| outbound.connection.clone())
+    }
+
+    /// [`Self::current`] with its call streams.
+    pub(super) fn open(&self) -> Option<Arc<Outbound>> {
         match &*self.link.borrow() {
-            Link::Up(up) => up.is_open().then(|| up.connection.clone()),
+            Link::Up(up) => up.is_open().then(|| Arc::clone(up)),
             Link::Leaving(_) | Link::Idle | Link::Dialing(_) | Link::Failed(_) => None,
         }
     }
@@ -194,9 +202,20 @@ impl Route {
         matches!(&*self.link.borrow(), Link::Failed(_))
     }
 
-    /// Whether an attempt is in progress that follows a failed one.
-    pub(super) fn is_retrying(&self) -> bool {
-        matches!(&*self.link.borrow(), Link::Dialing(Some(_)))
+    /// Whether an attempt is in progress that follows a failed one, and has had no sign of the peer yet.
+    pub(super) fn is_retrying_in_silence(&self) -> bool {
+        matches!(&*self.link.borrow(), Link::Dialing(Some(_))) && !self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// Records the start of an attempt, and the error of the one before.
+    pub(super) fn begin_attempt(&self, last_error: Option<DialError>) {
+        self.has_answered.store(false, Ordering::Relaxed);
+        self.note(Link::Dialing(last_error));
+    }
+
+    /// Records that a process listens at an address of the present attempt.
+    pub(super) fn note_answer(&self) {
+        self.has_answered.store(true, Ordering::Relaxed);
     }
 
     /// Records the state of the task that dials, unless a connection is in use.

@@ -12,7 +12,7 @@ use quinn::{Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, bind_udp,
-    internal::{Ticks, lock},
+    internal::{Ticks, handshake_delay, lock},
     plain_addr,
 };
 use rivven_types::{AddrScope, ClusterId, NodeId};
@@ -128,6 +128,11 @@ impl Shared {
     /// Whether this endpoint is that of a member, and not of a client or operator.
     pub(super) fn is_member(&self) -> bool {
         self.trust.watch().current().name().subject.is_member()
+    }
+
+    /// Time for which the handshakes of the other clients of a lost node may delay one of this client.
+    pub(super) fn handshake_delay(&self) -> Duration {
+        handshake_delay(*lock(&self.last_queue))
     }
 
     pub(super) fn is_closing(&self) -> bool {

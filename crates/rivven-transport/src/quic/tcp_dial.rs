@@ -28,7 +28,7 @@ use super::{
     hello_exchange::failed,
     limits::{BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT},
     peer::Peer,
-    route::DialError,
+    route::{DialError, Route},
     shared::{Shared, TcpClient},
     tcp::connection::connection_error,
 };
@@ -42,6 +42,7 @@ pub(super) async fn reach_peer(
     shared: &Shared,
     client: &TcpClient,
     peer: &Peer,
+    route: &Route,
 ) -> Result<Connection, DialError> {
     let entries = lock(&client.entries).all().to_vec();
     let mut addrs = peer.addrs();
@@ -58,15 +59,17 @@ pub(super) async fn reach_peer(
     let mut causes = Vec::new();
     loop {
         let is_queued = Arc::new(AtomicBool::new(false));
-        attempts.extend(
-            addrs
-                .next()
-                .map(|addr| reach_node(shared, client, addr, peer.node, Arc::clone(&is_queued))),
-        );
+        let queued = Arc::clone(&is_queued);
+        let on_queued = move || {
+            queued.store(true, Ordering::Relaxed);
+            route.note_answer();
+        };
+        let attempt = |addr| reach_node(shared, client, addr, peer.node, on_queued);
+        attempts.extend(addrs.next().map(attempt));
         let stagger = async {
             sleep(DIAL_STAGGER).await;
             if is_queued.load(Ordering::Relaxed) {
-                sleep(QUEUED_STAGGER).await;
+                sleep(QUEUED_STAGGER + shared.handshake_delay()).await;
             }
         };
         tokio::select! {
@@ -81,12 +84,13 @@ pub(super) async fn reach_peer(
     }
 }
 
+/// Calls `on_queued` once the host at `addr` has taken the connection.
 async fn reach_node(
     shared: &Shared,
     client: &TcpClient,
     addr: PeerAddr,
     node: NodeId,
-    is_queued: Arc<AtomicBool>,
+    on_queued: impl FnOnce(),
 ) -> Result<Connection, DialError> {
     let until = Instant::now() + DIAL_TIMEOUT;
     let remotes = resolve(shared, &addr, until).await?;
@@ -94,7 +98,7 @@ async fn reach_node(
         Ok((connect(remote, until).await?, remote))
     })
     .await?;
-    is_queued.store(true, Ordering::Relaxed);
+    on_queued();
     expect_node(
         shared,
         handshake(shared, client, socket, remote, dns_name(node)).await?,
@@ -145,7 +149,8 @@ async fn handshake(
         let (socket, tls) = client.tls.connect(name, socket).await?.into_inner();
         shared.tcp.adopt(socket, tls.into(), &shared.streams)
     };
-    match timeout(BUSY_HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
+    let time_limit = BUSY_HANDSHAKE_TIMEOUT + shared.handshake_delay();
+    match timeout(time_limit, Box::pin(handshake)).await {
         Ok(Ok(connection)) => Ok(Connection::Tcp(connection)),
         Ok(Err(error)) => Err(failed(shared, remote, None, &connection_error(&error).into())),
         Err(_) => {

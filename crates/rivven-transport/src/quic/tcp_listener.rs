@@ -3,13 +3,13 @@
 //! A client behind a load balancer or a tunnel cannot choose the node that it reaches. So it names the wanted one as the
 //! server name of TLS, and this node relays the bytes. TLS stays between the client and that node, which applies all guards.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, mem::MaybeUninit, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use rivven_transport_rpc::{FairLimit, FairPermit, FairShare, Source, plain_addr};
 use rivven_types::NodeId;
 use rustls::server::{Accepted, Acceptor};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{
@@ -140,10 +140,14 @@ impl Listener {
         shared.tasks.spawn(accept::serve(Arc::clone(&shared), arrival));
     }
 
-    /// Returns the connection if it is for this node, and starts its relay otherwise.
+    /// Returns the connection if it is for this node and still open. Starts its relay if it is for another node.
     async fn route(&self, mut stream: TcpStream) -> io::Result<Option<StartHandshake<TcpStream>>> {
         stream.set_nodelay(true)?;
         let (accepted, bytes) = read_client_hello(&mut stream).await?;
+        // Handshakes for clients that have given up in the queue would make the later ones give up too.
+        if has_hung_up(&stream) {
+            return Ok(None);
+        }
         let wanted = accepted.client_hello().server_name().and_then(node_named);
         let Some(node) =
             wanted.filter(|node| *node != self.shared.local.node && bytes.first() != Some(&RELAYED))
@@ -213,6 +217,11 @@ async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<
             return Ok((accepted, bytes));
         }
     }
+}
+
+fn has_hung_up(stream: &TcpStream) -> bool {
+    // Asks the system, because the runtime may not have seen any event of a new socket yet.
+    matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(0))
 }
 
 /// Node with this [`dns_name`].

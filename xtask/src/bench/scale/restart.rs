@@ -36,7 +36,10 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
     });
     let connected = connected.buffer_unordered(BUSY_CLIENTS).try_collect::<Vec<_>>();
     let (clients, first) = trial.cost(&[], connected).await?;
+    let count = f64::from(trial.size);
     trial.add("first: all served", first.seconds, "s");
+    trial.add("first: client cpu", first.client_cpu_us / count, "us each");
+    trial.add("first: packets", first.packets / count, "each");
     let leader = vec![nodes.leader().await?];
     for (metrics, killed) in [
         (
@@ -53,7 +56,6 @@ pub(super) async fn clients(trial: &mut Trial<'_>) -> Result<()> {
             .cost(&[], restart(trial, &mut nodes, &killed, &clients))
             .await?;
         let [served, cpu, packets] = metrics;
-        let count = f64::from(trial.size);
         trial.add(served, cost.seconds, "s");
         trial.add(cpu, cost.client_cpu_us / count, "us each");
         trial.add(packets, cost.packets / count, "each");

@@ -24,6 +24,11 @@ impl Routes {
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
+        // A crowd spreads its handshakes over the members, and some of it meets the leader at once.
+        if !self.queue.is_zero() {
+            let first = self.lot.checked_rem(order.len() as u64).unwrap_or(0);
+            order.rotate_left(usize::try_from(first).unwrap_or(0));
+        }
         // Members that have failed come last, the least recently asked first.
         order.sort_by_key(|(_, member)| {
             (member.failure().is_some() || member.is_silent(now, silence_timeout)).then_some(member.asked)

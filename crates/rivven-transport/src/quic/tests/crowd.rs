@@ -89,3 +89,46 @@ async fn a_client_of_a_crowd_waits_for_a_busy_node_but_not_for_a_dead_one() {
     assert!(matches!(of_dead.status(1), PeerStatus::Down));
     assert!(!matches!(of_busy.status(1), PeerStatus::Down));
 }
+
+#[tokio::test]
+async fn a_client_of_a_crowd_stops_waiting_when_the_busy_node_dies() {
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let _permits = occupy(&one);
+    let (path, max_bytes) = path_to(one.local_addr().unwrap()).await;
+    let (client, shared) = client_of_a_crowd(&identity_of(&ca, &client("many")), path);
+    let dying = async {
+        sleep(limits::DIAL_TIMEOUT).await;
+        max_bytes.store(0, Ordering::Relaxed);
+        until("the node counts as down", || client.status(1) == PeerStatus::Down).await;
+    };
+    // QUIC itself gives a handshake up only after its idle timeout.
+    let time_limit = shared.pace.idle_timeout * 4 / 5;
+    tokio::select! {
+        biased;
+        answer = echo(&client, 1, CallCtx::timeout(time_limit)) => panic!("the client has waited on: {answer:?}"),
+        () = dying => {}
+    }
+}
+
+/// As after a restart: the first attempt finds no process, and the next one waits in the queue of the listener.
+#[tokio::test]
+async fn a_tcp_client_of_a_crowd_takes_a_node_that_is_back_for_busy_and_not_for_dead() {
+    let ca = authority();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let many = quic(identity_of(&ca, &client("many"))).carrier(Carrier::Tcp);
+    let client = many.start().unwrap();
+    client.set_address(1, socket.local_addr().unwrap().into());
+    let is_down = || matches!(client.status(1), PeerStatus::Down);
+    let restart = async {
+        until("a failed attempt", is_down).await;
+        let _listener = socket.listen(16).unwrap();
+        until("an attempt that waits", || !is_down()).await;
+    };
+    tokio::select! {
+        biased;
+        answer = echo(&client, 1, ctx(60_000)) => panic!("no node runs: {answer:?}"),
+        () = restart => {}
+    }
+}

@@ -52,6 +52,26 @@ async fn mirror(from: &Transport, to: NodeId, wait_ms: u64, bytes: usize) -> Res
     Ok(())
 }
 
+#[tokio::test]
+async fn a_client_that_has_given_up_in_the_queue_costs_no_handshake() {
+    let ca = authority();
+    // The node runs on this thread, so it accepts nothing before the test waits.
+    let one = node(&ca, 1).runtime(Handle::current()).start().unwrap();
+    let tls = quic(identity_of(&ca, &client("app"))).carrier(Carrier::Tcp);
+    let tls = tls.start_network().unwrap();
+    let config = tls.shared.tcp_client.as_ref().unwrap().tls.config();
+    let name = config::SERVER_NAME.try_into().unwrap();
+    let mut hello = rustls::ClientConnection::new(Arc::clone(config), name).unwrap();
+    let mut socket = std::net::TcpStream::connect(one.local_addr().unwrap()).unwrap();
+    hello.write_tls(&mut socket).unwrap();
+    socket.shutdown(std::net::Shutdown::Write).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let mut answer = Vec::new();
+    let mut socket = TcpStream::from_std(socket).unwrap();
+    socket.read_to_end(&mut answer).await.unwrap();
+    assert_eq!(answer.len(), 0);
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
     /// The present connections pass no further byte, and stay open.
