@@ -8,7 +8,7 @@ mod search;
 mod spread;
 mod watches;
 
-use std::{collections::BTreeMap, fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -392,8 +392,8 @@ impl Proposer for Inner {
                 &self.forwarder
             };
             let sent = Instant::now();
-            let call = forwarder.forward(node, proposals, deadline, self.search.replaced(route));
-            let responses = call.await;
+            let is_replaced = pin!(self.search.replaced(route));
+            let responses = forwarder.forward(node, proposals, deadline, is_replaced).await;
             self.search.spread().note_change();
             let Some(responses) = responses else {
                 return Ok(replaced(node, proposals.len()));

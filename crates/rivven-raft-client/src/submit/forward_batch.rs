@@ -226,7 +226,8 @@ impl BatchForwarder {
             }
         }
         let is_bulk = permit.is_some();
-        let sent = self.exchange(Destination { node, is_bulk }, proposals, deadline);
+        // Pinned here, because an argument of an `async fn` takes its size twice.
+        let sent = pin!(self.exchange(Destination { node, is_bulk }, proposals, deadline));
         let responses = unless_replaced(sent, replaced).await?;
         if let (Some(permit), Ok([ProposeResponse::Done { .. }, ..])) = (permit, responses.as_deref()) {
             permit.complete();
@@ -248,7 +249,7 @@ impl BatchForwarder {
         };
         for response in &mut responses {
             if let ProposeResponse::Held { ticket } = *response {
-                *response = self.fetch_held(to.node, ticket, deadline).await;
+                *response = Box::pin(self.fetch_held(to.node, ticket, deadline)).await;
             }
         }
         Ok(responses)

@@ -262,7 +262,7 @@ impl Inner {
         if !proposals.iter().any(Proposal::finalizes) || self.leader().ok().flatten() != Some(self.node_id) {
             return Vec::new();
         }
-        self.ask_levels().await
+        Box::pin(self.ask_levels()).await
     }
 
     /// Log command for a proposal, after checking that every member understands it.

@@ -68,7 +68,7 @@ pub(super) async fn propose_many(
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
     if via == Via::Relay
-        && let Err(response) = relay::learn_level(&node, caller.deadline).await
+        && let Err(response) = relay::learn_level(&node, caller.deadline).boxed().await
     {
         return Ok(vec![response; proposals.len()]);
     }

@@ -397,7 +397,10 @@ impl StatusSource {
         if metrics.state != ServerState::Leader {
             return None;
         }
-        if metrics.membership_config.voter_ids().eq([metrics.id]) {
+        // Every proposal asks this, so no set of the voters is built.
+        let configs = metrics.membership_config.membership().get_joint_config();
+        let mut voters = configs.iter().flatten().peekable();
+        if voters.peek().is_some() && voters.all(|voter| *voter == metrics.id) {
             return Some(Duration::ZERO);
         }
         Some(match metrics.last_quorum_acked {

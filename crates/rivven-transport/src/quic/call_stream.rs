@@ -235,7 +235,7 @@ impl CallStream {
     /// Ends calls at their deadline, until the stream is closed.
     ///
     /// All calls share one timer, set to the earliest deadline, so calls that are answered in time do not change it.
-    /// While calls start, it is set to a tick soon, so that a heartbeat does not wake this thread.
+    /// While the calls of a member start, it is set to the next tick, so that a heartbeat does not wake this thread.
     async fn monitor_deadlines(&self, ticks: Ticks, pace: Pace) {
         let mut wakers = Vec::new();
         let mut started = 0;
@@ -248,7 +248,8 @@ impl CallStream {
                 }
                 let earliest = pending.expire(Instant::now(), &mut wakers);
                 let is_used = std::mem::replace(&mut started, self.started()) != started;
-                let soon = is_used.then(|| pending.expire_by(ticks.next(pace.max_busy_pause)));
+                let is_ticking = is_used && pace.checks_deadlines_at_ticks;
+                let soon = is_ticking.then(|| pending.expire_by(ticks.next(Ticks::INTERVAL)));
                 soon.or(earliest)
             };
             for waker in wakers.drain(..) {

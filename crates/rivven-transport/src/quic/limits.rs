@@ -132,6 +132,9 @@ pub(super) struct Pace {
     pub(super) standby: Duration,
     /// Longest pause between two checks of a connection whose calls are answered.
     pub(super) max_busy_pause: Duration,
+    /// Whether the deadlines of calls are checked at every tick while calls start. Otherwise a call with the earliest
+    /// deadline wakes the check, which for a member would be every heartbeat.
+    pub(super) checks_deadlines_at_ticks: bool,
 }
 
 impl Pace {
@@ -151,6 +154,7 @@ pub(super) const MEMBER_PACE: Pace = Pace {
     max_unused: Duration::from_secs(30),
     standby: PING_INTERVAL,
     max_busy_pause: PING_INTERVAL,
+    checks_deadlines_at_ticks: true,
 };
 
 /// Timers of a client or operator. A node may have thousands of them, whose watches wait for long.
@@ -163,6 +167,7 @@ pub(super) const CLIENT_PACE: Pace = Pace {
     max_unused: Duration::MAX,
     standby: Duration::from_secs(1),
     max_busy_pause: Duration::from_secs(1),
+    checks_deadlines_at_ticks: false,
 };
 
 /// Shortest time between two stateless resets, by which a restarted node tells its clients to connect again. Thousands

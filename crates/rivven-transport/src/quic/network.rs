@@ -68,9 +68,13 @@ impl QuicNetwork {
         let purpose = purpose(method.class);
         let mut gone = None;
         loop {
-            let outbound = self
-                .connection(&peer, purpose, gone.as_ref(), ctx.deadline)
-                .await?;
+            let outbound = match peer.route(purpose).open().filter(|_| gone.is_none()) {
+                Some(outbound) => outbound,
+                // Boxed, so that the future of a call stays small.
+                None => Box::pin(self.connection(&peer, purpose, gone.as_ref(), ctx.deadline)).await?,
+            };
+            // A connection that a client has kept from a discovery is replaced by this task too.
+            keep_connected(&self.shared, &peer, purpose);
             let Some(stream) = outbound.stream(method.class).cloned() else {
                 return Err(no_address(to));
             };
@@ -88,7 +92,7 @@ impl QuicNetwork {
 
     /// Peer with a known address that is not denied.
     fn dialable(&self, node: NodeId) -> Result<Arc<Peer>, CallError> {
-        let peer = self.shared.peer(node).filter(|peer| !peer.addrs().is_empty());
+        let peer = self.shared.peer(node).filter(|peer| peer.has_addr());
         let peer = peer.ok_or_else(|| no_address(node))?;
         if self.shared.is_denied(node) {
             let cause = Refusal::Removed(Subject::Node(node)).to_string();
@@ -190,7 +194,7 @@ impl Network for QuicNetwork {
                 return Err(CallError::NotSent { cause });
             }
             if to == self.shared.local.node {
-                self.call_self(method, body, ctx).await
+                Box::pin(self.call_self(method, body, ctx)).await
             } else {
                 self.call_peer(to, method, body, ctx).await
             }

@@ -64,6 +64,10 @@ impl Peer {
         lock(&self.known).addrs.all().to_vec()
     }
 
+    pub(super) fn has_addr(&self) -> bool {
+        !lock(&self.known).addrs.all().is_empty()
+    }
+
     /// See [`Addresses::set`].
     pub(super) fn set_addr(&self, addr: PeerAddr) {
         let moved = lock(&self.known).addrs.set(addr);

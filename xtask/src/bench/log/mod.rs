@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PATH")]
     nats: Option<PathBuf>,
     /// Carrier of our client: quic or tcp.
-    #[arg(long, value_name = "NAME", default_value_t)]
+    #[arg(long, value_name = "NAME", default_value = "tcp")]
     carrier: rivven_transport::Carrier,
     /// Directory for up to 10 GB of files, on the disk to measure. Default: `target` in the workspace.
     #[arg(long, value_name = "DIR")]

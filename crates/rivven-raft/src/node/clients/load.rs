@@ -40,7 +40,9 @@ const MAX_CLIENTS: usize = 10_000;
 
 /// Loads by the name of the client. Idle clients are forgotten.
 #[derive(Debug, Default)]
-pub(crate) struct ClientLoads(Mutex<BTreeMap<String, Load>>);
+pub(crate) struct ClientLoads(Mutex<Loads>);
+
+type Loads = BTreeMap<Arc<str>, Load>;
 
 #[derive(Debug)]
 struct Load {
@@ -96,7 +98,7 @@ fn time_of(cost: usize, per_second: u32) -> Duration {
 #[derive(Debug)]
 pub(crate) struct InFlight<'a> {
     loads: &'a ClientLoads,
-    client: String,
+    client: Arc<str>,
     proposals: usize,
     bytes: usize,
     watches: usize,
@@ -253,7 +255,7 @@ impl ClientLoads {
         load.proposals += proposals;
         load.bytes += bytes;
         load.watches += watches;
-        let client = counted_as(&loads, client).to_owned();
+        let client = counted_as(&loads, client);
         drop(loads);
         Some(InFlight {
             loads: self,
@@ -266,23 +268,26 @@ impl ClientLoads {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Load>> {
+    fn lock(&self) -> MutexGuard<'_, Loads> {
         // No critical section can leave the loads inconsistent.
         lock(&self.0)
     }
 }
 
 /// Name under which a client is counted.
-fn counted_as<'a>(loads: &BTreeMap<String, Load>, client: &'a str) -> &'a str {
-    let known = loads.contains_key(client) || loads.len() < MAX_CLIENTS;
-    if known { client } else { "" }
+fn counted_as(loads: &Loads, client: &str) -> Arc<str> {
+    match loads.get_key_value(client) {
+        Some((known, _)) => Arc::clone(known),
+        None if loads.len() < MAX_CLIENTS => client.into(),
+        None => "".into(),
+    }
 }
 
-fn load_of<'a>(loads: &'a mut BTreeMap<String, Load>, client: &str, now: Instant) -> &'a mut Load {
+fn load_of<'a>(loads: &'a mut Loads, client: &str, now: Instant) -> &'a mut Load {
     if loads.len() >= MAX_CLIENTS && !loads.contains_key(client) {
         loads.retain(|_, load| !load.is_idle(now));
     }
-    let client = counted_as(loads, client).to_owned();
+    let client = counted_as(loads, client);
     loads.entry(client).or_insert_with(|| Load::new(now))
 }
 
