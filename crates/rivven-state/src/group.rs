@@ -1,8 +1,8 @@
 //! This node's part in the Raft group of one state.
 //!
-//! The group follows the cluster's own Raft group: it has the same members and, if it can, the same leader. While both have
-//! the same leader, the group relies on the cluster's heartbeats to detect a dead leader, so an idle group sends almost
-//! nothing.
+//! The state's group mirrors the cluster's own Raft group: it has the same members and, if possible, the same leader.
+//! While both groups have the same leader, the state's group relies on the cluster's heartbeats to detect a dead
+//! leader. An idle group therefore sends almost nothing.
 
 mod election;
 pub(crate) mod founding;
@@ -39,33 +39,33 @@ use crate::{
     wire::{GroupId, LogState, MayJoin},
 };
 
-/// Timing of the Raft node in milliseconds. It is slow, because the module `election` notices a dead leader and stands.
-/// The Raft node's own elections are only the last resort.
+/// Heartbeat interval and election timeout of the Raft node, in milliseconds. Both are long, because the module
+/// `election` detects a dead leader and starts the election. The Raft node's own elections are only the last resort.
 const HEARTBEAT_MS: u64 = 5_000;
 const ELECTION_MS: std::ops::Range<u64> = 30_000..60_000;
 
-/// Pauses between attempts to take part.
+/// Backoff between this node's attempts to take part in the Raft group.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
-/// Number of failures in a row after which a log is given up.
+/// After this many consecutive failures, the node gives up its Raft log and asks a leader for an empty one.
 const MAX_FAILURES: u32 = 3;
 
-/// Time that the Raft node must run for earlier failures to be forgotten.
+/// If the Raft node has run for longer than this, its earlier failures no longer count.
 const STEADY_TIME: Duration = Duration::from_secs(60);
 
-/// End of one attempt to take part in a group.
+/// Result of one attempt to take part in a state's Raft group.
 ///
-/// A voter must never forget a vote or an entry. So a node never replaces its log by itself: it asks a leader, which first
-/// removes the node from the group, and adds it again as a new member.
+/// A voter must never forget a vote or an entry, so a node never replaces its log on its own. It asks a leader for
+/// permission. The leader first removes the node from the group, and then adds the node again as a new member.
 ///
-/// | End | Next step |
+/// | Result | Next step |
 /// |---|---|
 /// | `Stopped` | start the Raft node again at once |
 /// | `NoLog` | ask a leader for an empty log |
 /// | `Failed` | try again after a pause; after [`MAX_FAILURES`] in a row, ask a leader for an empty log |
 /// | `Failed`, because the leader lacks entries of this log | keep the log, and wait until the group is replaced |
 enum AttemptEnd {
-    /// The Raft node has run, and this node has stopped it.
+    /// The Raft node ran without a failure, and was stopped on purpose.
     Stopped,
     NoLog,
     /// The log cannot be opened, or the Raft node has failed, for this reason.
@@ -73,7 +73,7 @@ enum AttemptEnd {
 }
 
 impl Group {
-    /// Takes part in the group of the state, and in each group that replaces it. Never returns.
+    /// Takes part in the Raft group of the state, and in each later group that replaces the current one. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             let record = self.local.begun().await;
@@ -85,7 +85,7 @@ impl Group {
         }
     }
 
-    /// Returns when the group of `record` is replaced.
+    /// Takes part in the Raft group that `record` names. Returns when a new group replaces it.
     async fn take_part(&self, record: &StateRecord) {
         let local = &self.local;
         let dir = LogDir::new(&self.local, record);
@@ -94,7 +94,8 @@ impl Group {
         let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
-            // The founder creates its log only once. A second empty log would forget what the first has accepted.
+            // The node that founds the group creates its log only once. Creating the log again would discard what the
+            // first log has accepted.
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
             has_begun |= begins;
             let began = Instant::now();
@@ -117,7 +118,8 @@ impl Group {
             }
             let is_ready = match end {
                 AttemptEnd::Stopped => true,
-                // This log may be the last copy of acknowledged commands.
+                // The leader lacks entries of this log. Keep the log, because it may be the last copy of acknowledged
+                // commands.
                 AttemptEnd::Failed(cause) if cause.contains(KEEPS_ENTRIES) => {
                     self.view.send_modify(|view| view.contradiction = Some(cause));
                     return local.replaced(record.generation).await;
@@ -152,8 +154,8 @@ impl Group {
         }
     }
 
-    /// Publishes why the node takes no part; without a `cause`, it has no log. A leader removes a member whose `log` is
-    /// [`LogState::Missing`].
+    /// Publishes why this node does not take part in the group. A `cause` of `None` means that the node has no log. If
+    /// `log` is [`LogState::Missing`], the leader will remove this node from the group.
     fn note_log_failure(&self, cause: Option<String>, log: LogState) {
         let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
@@ -173,8 +175,9 @@ impl Group {
         });
     }
 
-    /// Replaces the log by an empty one, if a leader confirms that this node is no longer a member. No vote or entry of the
-    /// earlier log counts then. Returns whether the node has a new log.
+    /// Asks the leader to confirm that this node is no longer a member of the group. If the leader confirms, replaces
+    /// the log by an empty one. That is safe, because the votes and entries of a removed member no longer count.
+    /// Returns whether the node has a new log.
     async fn join(&self, record: &StateRecord, dir: &LogDir) -> bool {
         let local = &self.local;
         let reports = local.ask_all().await;
@@ -183,7 +186,8 @@ impl Group {
             .find(|(node, report)| report.leader == Some(**node));
         let leader = leads.map(|(node, _)| *node);
         self.view.send_modify(|view| view.leader = leader);
-        // A node that the cluster does not accept, such as an old copy, must not replace a log.
+        // Replace the log only after this node has caught up with the cluster. A node that the cluster rejects, for
+        // example because it runs on an outdated copy of its data directory, must keep its log.
         let Some(leader) = leader.filter(|_| local.node.context.has_caught_up()) else {
             return false;
         };
@@ -207,7 +211,7 @@ impl Group {
             .is_ok()
     }
 
-    /// Runs the Raft node until it must be started again, or is no longer needed.
+    /// Runs the Raft node until it must be restarted or is no longer needed.
     async fn run_node(&self, record: &StateRecord, log: NodeDir, begins: bool) -> Result<(), String> {
         let raft = self.start(record, log).await?;
         self.view.send_modify(|view| {

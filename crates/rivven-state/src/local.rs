@@ -31,19 +31,19 @@ use crate::{
 /// Directory in the data directory with a subdirectory for each state.
 pub(crate) const STATES_DIR: &str = "states";
 
-/// Time for which a command may wait for a replica before that counts as behind.
+/// A replica counts as lagging if a command waits in its queue for this long.
 pub(crate) const MAX_DELAY: Duration = Duration::from_secs(3);
 
-/// Interval of the checks of an idle state. They send nothing.
+/// Interval of the periodic checks while a state is idle. These checks send no messages.
 pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time limit for the report of another node.
+/// Timeout for a request for the report of another node.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports of the nodes that have answered and run the state.
 pub(crate) type Reports = BTreeMap<NodeId, Report>;
 
-/// Whether a node that is asked for its report also checks its leader.
+/// Whether a request for a node's report also asks that node to check the leader of its Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderCheck {
     Request,
@@ -53,19 +53,20 @@ pub(crate) enum LeaderCheck {
 /// Activity of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It loads its data.
+    /// The replica loads its data.
     #[default]
     Opening,
-    /// It has gone back to its durable data, and looks for the command at which it has failed.
+    /// After a failure, the replica has reopened its last durable data, and looks for the command that caused the
+    /// failure.
     Searching,
     Applying,
-    /// It needs an image, for this reason.
+    /// The replica needs a full copy of the data (an image) from another replica, for this reason.
     Refilling(String),
     Stopped {
         cause: String,
-        /// Command that it cannot apply.
+        /// Index of the command that the replica cannot apply.
         index: Option<u64>,
-        /// Whether other replicas go on.
+        /// Whether only this replica has stopped, while other replicas continue.
         is_alone: bool,
     },
 }
@@ -105,7 +106,8 @@ pub(crate) struct Local {
     pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Generation of the group that this process has claimed as its founder; 0 if none.
+    /// Generation of the Raft group that this process has claimed the right to start, as its founder; 0 if there is
+    /// none.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -142,12 +144,12 @@ impl Local {
         self.node.context.local.node
     }
 
-    /// Record of the state, as far as this node has applied the cluster's log.
+    /// The cluster's record of this state, as of the last entry of the cluster's log that this node has applied.
     pub(crate) fn record(&self) -> Option<StateRecord> {
         self.node.published.states().records.get(&self.name).cloned()
     }
 
-    /// Waits until `look` finds something in the record.
+    /// Calls `look` with the cluster's record of this state after each change, until `look` returns `Some`.
     pub(crate) async fn await_record<T>(&self, look: impl Fn(Option<&StateRecord>) -> Option<T>) -> T {
         let mut list = self.node.published.subscribe_states();
         loop {
@@ -160,20 +162,20 @@ impl Local {
         }
     }
 
-    /// Waits until a founder has claimed a Raft group for the state.
+    /// Waits until some node has claimed the right to start a Raft group for the state. Returns the state's record.
     pub(crate) async fn begun(&self) -> StateRecord {
         self.await_record(|record| record.filter(|record| record.founder.is_some()).cloned())
             .await
     }
 
-    /// Waits until the state no longer has the group of `generation`.
+    /// Waits until the Raft group of `generation` is no longer the state's current group.
     pub(crate) async fn replaced(&self, generation: u64) {
         let is_same = |record: &StateRecord| record.generation == generation && record.founder.is_some();
         self.await_record(|record| (!record.is_some_and(is_same)).then_some(()))
             .await;
     }
 
-    /// Whether the replica applies the commands of `generation` without delay.
+    /// Whether the replica applies the commands of the group of `generation`, and is not lagging.
     pub(crate) fn serves(&self, generation: u64) -> bool {
         let progress = self.progress.borrow();
         progress.is_applying(generation) && self.queue.delay() < MAX_DELAY
@@ -196,7 +198,8 @@ impl Local {
         Some((node, report.ok()??))
     }
 
-    /// Origin of the data of `node`. A node of release 0.1.3 does not know the call.
+    /// Asks `node` for the origin of its data: whether the data is a copy, and its last hash during an upgrade. A node
+    /// of release 0.1.3 lacks this call, and gets the hash `LastHash::Untold`.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
@@ -209,18 +212,18 @@ impl Local {
         }
     }
 
-    /// Whether this program has a version that is not in use yet.
+    /// Whether this program has a newer version of the state than the one that the cluster uses.
     pub(crate) fn is_upgrading(&self) -> bool {
         self.record().is_some_and(|record| record.version < self.version)
     }
 
-    /// Members whose data must be equal before the version of this program comes into use: all that have not stopped.
-    /// `None` while a member is silent or has another version.
+    /// Members that must have equal data before the version of this program comes into use. These are all members whose
+    /// replica has not stopped. Returns `None` if any member has not reported, or runs another version.
     pub(crate) fn upgrading_members(&self, reports: &Reports) -> Option<BTreeSet<NodeId>> {
         upgrade::members_to_align(self.members(), self.version, reports)
     }
 
-    /// Whether `members` have the same data, as far as an upgrade needs that.
+    /// Whether `members` had the same data at their last comparison, as an upgrade requires.
     pub(crate) async fn are_aligned(&self, members: &BTreeSet<NodeId>) -> bool {
         if members.len() <= 1 {
             return true;
@@ -235,7 +238,8 @@ impl Local {
         members.unwrap_or_default().into_keys().collect()
     }
 
-    /// Reports of all members of the cluster that gossip has not given up, and of this node.
+    /// Asks all members of the cluster for their reports, including this node. Skips members that gossip considers
+    /// down.
     pub(crate) async fn ask_all(&self) -> Reports {
         let asked = self
             .members()
@@ -248,7 +252,7 @@ impl Local {
             .await
     }
 
-    /// Whether gossip knows that `node` does not run.
+    /// Whether gossip considers `node` down.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
         let member = self.node.context.swim.member(node);
         node != self.me() && member.is_some_and(|member| !member.state.is_live())
@@ -259,7 +263,7 @@ impl Local {
         match self.node.tasks.blocking(work).await {
             Ok(result) => result,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime ends.
+            // The task was cancelled, because the runtime is shutting down.
             Err(_) => pending().await,
         }
     }

@@ -1,18 +1,20 @@
-//! Checks of the leader of a state's Raft group, and elections.
+//! Leader checks and elections in the Raft group of a state.
 //!
 //! A node may run many groups, so their Raft nodes send few heartbeats and have election timeouts of many seconds. This
-//! module replaces a dead leader about as fast as the cluster does.
+//! module nevertheless replaces a dead leader about as fast as the cluster's own Raft group does.
 //!
 //! # Terms
 //!
 //! - A *check* is a read barrier. It succeeds if the group's leader proves that it has a quorum.
 //! - The *controller* is the leader of the cluster's own Raft group.
-//! - A node is *current* once a check has told it where the group's log ends, and that log lacks no known command.
+//! - A node is *current* if a check has told it where the group's log ends, and that log contains every command that
+//!   the group is known to have had.
 //! - A *pre-vote* asks the other voters whether they would elect this node, without raising the term.
 //!
 //! # When a node checks
 //!
-//! Every change of leadership, in the group or in the cluster, causes a check. Besides:
+//! Every change of leadership, in the group or in the cluster, causes a check. Further checks depend on the result of
+//! the last one:
 //!
 //! | Result of the last check | Next check |
 //! |---|---|
@@ -20,13 +22,14 @@
 //! | the node is current, and another node leads | after two election timeouts of the cluster |
 //! | the node is not current, or there is no leader | after a pause that grows, see [`PAUSES`] |
 //!
-//! The first row is the usual one. It needs no timer, because the cluster's heartbeats detect the death of that same node.
+//! The first row is the usual case. It needs no timer: the group's leader is also the controller, so the cluster's
+//! heartbeats detect its death.
 //!
-//! # When a node stands
+//! # When a node stands for election
 //!
 //! A voter stands for election if its check has failed, its [`ElectionTimer`] is due, and it wins a pre-vote
-//! ([`Candidate`]). The other voters grant the real vote even within the lease of their leader, so only the pre-vote keeps a
-//! node that is cut off from deposing a working leader.
+//! ([`Candidate`]). The other voters grant the real vote even while the lease of their leader lasts. The pre-vote is
+//! therefore the only thing that keeps an isolated node from deposing a working leader.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -47,16 +50,17 @@ use crate::{
     wire::{LogEnd, LogState},
 };
 
-/// Pauses between the checks of a group without a leader.
+/// Backoff between leader checks while the group has no leader, or this node does not know yet that the log is
+/// complete.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Upper bound for the growth of [`ElectionTimer::candidate_timeout`].
 const MAX_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time that a pre-vote waits for a further answer once it has one, besides four round trips.
+/// After one voter has answered a pre-vote, the candidate waits this long, plus four round trips, for the next answer.
 const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Keeps the leader in the group's view current, and stands for election when the leader is gone. Never returns.
+/// Tracks the group's leader in the shared `View`, and stands for election when the leader is gone. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let local = &group.local;
     let group_watch = raft.watch();
@@ -65,7 +69,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let mut pauses = PAUSES;
     let mut timer = None::<ElectionTimer>;
     loop {
-        // Both are read, and the request is cleared, before the check. So any event during the check causes another.
+        // Read both leaderships and clear the request before the check. Any change or request during the check then
+        // triggers another check.
         let group_leadership = group_watch.leadership();
         let cluster_leadership = cluster_watch.leadership();
         group.leader_check.take();
@@ -107,11 +112,12 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     }
 }
 
-/// Records in the cluster's log how far the group has been, if only this replica's data shows that it has lost commands.
-/// The other replicas then notice the loss, and stop too.
+/// Reports a loss of commands that only this replica can see, because its data is ahead of both the group's log and the
+/// cluster's record. Writes the replica's index to the cluster's log, so that the other replicas notice the loss and
+/// stop too.
 async fn report_loss(group: &Group) {
     let local = &group.local;
-    // One borrow, so that the loss belongs to this generation.
+    // Read both fields under one borrow, so that the loss and the generation belong to the same group.
     let (generation, lost) = {
         let view = group.view.borrow();
         (view.generation, view.lost)
@@ -121,14 +127,16 @@ async fn report_loss(group: &Group) {
     };
     if local.record().is_some_and(|record| record.reached < known) {
         let reach = StateChange::Reach(generation, known);
-        // After a failure, the next check repeats it.
+        // If this write fails, it is retried after the next leader check.
         drop(local.node.raft.change_state(&local.name, reach).await);
     }
 }
 
-/// Waits until a check of the leader is requested, or the cluster records a command that has not arrived here.
+/// Waits until a leader check is requested, or the cluster's log records a command index that this node has not
+/// received.
 ///
-/// Waits at least `pause`, because every caller with an overdue answer requests a check.
+/// Always waits at least `pause`. This limits the rate of checks, because every caller with an overdue answer requests
+/// one.
 async fn leader_check_requested(group: &Group, pause: Duration) {
     sleep(pause).await;
     let local = &group.local;
@@ -144,7 +152,8 @@ async fn leader_check_requested(group: &Group, pause: Duration) {
     }
 }
 
-/// Has the leader prove its quorum, and publishes the result. Returns the leader if it has done so.
+/// Runs a read barrier, by which the leader proves that it has a quorum, and publishes the result. Returns the leader
+/// if the proof has succeeded.
 async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> Option<NodeId> {
     let local = &group.local;
     let status = raft.status();
@@ -154,16 +163,16 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .map(|voter| local.node.context.round_trip(*voter))
         .max();
     let within = within + slowest.unwrap_or_default() * 4;
-    // Read before the barrier, so that an intact log contains this command once the barrier has passed.
+    // Read the highest known index before the barrier. After the barrier, an intact log must then contain that index.
     let known = known_index(group);
-    // The first check of a new group has nobody to wait for.
+    // A new group has no leader and no other voter, so its first check does not wait for an answer.
     let is_alone = status.leader.is_none() && status.voters.len() <= 1;
     let result = raft
         .read_barrier(if is_alone { Duration::ZERO } else { within })
         .await;
 
-    // `Behind` means that the leader has its quorum, but this node has not applied its entries yet. So it proves the
-    // leader, and says nothing about the end of the log.
+    // `Behind` means that the leader has its quorum, but this node has not applied the leader's entries yet. That
+    // result confirms the leader, but does not tell where the log ends.
     let is_proven = matches!(result, Ok(()) | Err(ReadError::Behind { .. }));
     let leader = raft.watch().leadership().leader.filter(|_| is_proven);
     let extent = known.filter(|_| result.is_ok()).map(|known| LogExtent {
@@ -174,7 +183,8 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
     leader
 }
 
-/// Puts the result of a check into the view. Wakes its readers if the leader or the start index has changed.
+/// Puts the result of a leader check into the view. Wakes the readers of the view if the leader or the start index has
+/// changed.
 fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
     let local = &group.local;
     group.view.send_if_modified(|view| {
@@ -195,7 +205,8 @@ fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
             Some(extent) => {
                 view.lost = None;
                 let start_index = *view.start_index.get_or_insert(extent.end);
-                // An acknowledged command is committed, so no earlier process has acknowledged one beyond this index.
+                // Every acknowledged command is committed. Before its restart, this node therefore cannot have
+                // acknowledged a command beyond `start_index`.
                 local.acknowledged.limit_earlier(view.generation, start_index);
             }
             None => {}
@@ -204,20 +215,22 @@ fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
     });
 }
 
-/// Index that the group must have reached. `None` while this node's view of the cluster may be old.
+/// Highest command index that the group is known to have reached, from the cluster's record or this replica's data.
+/// `None` while this node's view of the cluster may be outdated.
 fn known_index(group: &Group) -> Option<u64> {
     let record = group
         .local
         .record()
         .filter(|_| group.local.node.context.has_caught_up())?;
     let own = group.local.progress.borrow();
-    // After a recovery, the data may be ahead of a damaged log. It is evidence again once it has a command from after the
-    // recovery.
+    // After a recovery of the cluster, the replica's data may be ahead of a damaged log. The index of the data
+    // therefore counts only once the data includes a command from after the recovery.
     let data_is_evidence = own.generation == record.generation && own.index >= record.first_index;
     Some(record.reached.max(if data_is_evidence { own.index } else { 0 }))
 }
 
-/// Time at which this node may stand for election, from the first failed check on.
+/// Decides when this node may stand for election. The wait begins at the first failed leader check. The *controller* is
+/// the leader of the cluster's own Raft group.
 ///
 /// | Node | Waits |
 /// |---|---|
@@ -225,15 +238,15 @@ fn known_index(group: &Group) -> Option<u64> {
 /// | the controller, after it has stood or the term has risen | one candidate timeout |
 /// | any other voter | 1.5 to 2.5 candidate timeouts, by a hash of its id and the term |
 ///
-/// The controller goes first, because the group is to have the same leader as the cluster. The hash keeps the other voters
-/// from splitting the vote. Each term without a leader makes the candidate timeout half as long again, so that an election
-/// also ends on slow disks and links.
+/// The controller goes first, because the group should have the same leader as the cluster. The hash staggers the other
+/// voters, so that they do not split the vote. With each term that has no leader, the candidate timeout grows by half,
+/// so that an election also completes on slow disks and links.
 struct ElectionTimer {
     /// Latest term of the group.
     term: u64,
     /// Start of the wait.
     since: Instant,
-    /// Time that a candidate gets to win.
+    /// Time that a candidate has to win its election before it stands again.
     candidate_timeout: Duration,
     /// Whether no election has begun since the leader was lost.
     is_first_round: bool,
@@ -259,7 +272,7 @@ impl ElectionTimer {
         if term != self.term {
             self.term = term;
             let grown = (self.candidate_timeout * 3 / 2).min(MAX_CANDIDATE_TIMEOUT);
-            // A configured timeout beyond the bound must not shrink.
+            // If the configured timeout is already above `MAX_CANDIDATE_TIMEOUT`, keep it.
             self.candidate_timeout = self.candidate_timeout.max(grown);
             self.restart();
         }
@@ -275,7 +288,8 @@ impl ElectionTimer {
     }
 }
 
-/// Asks the other voters until a quorum would elect this node. Returns `false` if too few would, or answer in time.
+/// Runs a pre-vote: asks the other voters whether they would elect this node. Returns `true` as soon as a quorum would.
+/// Returns `false` if too few voters agree or answer in time.
 async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
     let local = &group.local;
     let me = group.local.me();
@@ -296,7 +310,8 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
         },
     };
     let others = voters.into_iter().filter(|voter| *voter != me);
-    // A voter that still names the leader checks it now, and may agree in the next round.
+    // Also ask each voter to check its leader. A voter that still trusts a dead leader may then agree in the next
+    // round.
     let ask = |voter| local.ask(voter, LeaderCheck::Request);
     let mut asked = FuturesUnordered::from_iter(others.map(ask));
     let mut reports = Reports::new();
@@ -306,7 +321,7 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
             return false;
         };
         if let Some((node, report)) = report {
-            // Once one voter has answered, a silent one must not delay the next round.
+            // Once one voter has answered, shorten the timeout, so that a silent voter does not delay the next round.
             within = LATE_ANSWER_TIMEOUT + local.node.context.round_trip(node) * 4;
             reports.insert(node, report);
         }
@@ -314,9 +329,10 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
     true
 }
 
-/// This node in a pre-vote.
+/// This node as the candidate of a pre-vote.
 ///
-/// Another voter would elect it if that voter runs the same group, has lost the leader too, and has no newer log.
+/// Another voter would elect this node if that voter runs the same group, has also lost the leader, and has no newer
+/// log than this node.
 struct Candidate {
     me: NodeId,
     generation: u64,
@@ -324,7 +340,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Whether a majority of each of the `configs` would elect this node. There are two during a change of the voters.
+    /// Whether a majority of each voter set in `configs` would elect this node. During a change of the voters,
+    /// `configs` has two sets.
     fn wins(&self, configs: &[BTreeSet<NodeId>], reports: &Reports) -> bool {
         let elects = |voter: &&NodeId| {
             **voter == self.me

@@ -1,16 +1,16 @@
-//! Founding of a state's Raft group.
+//! Founding (bootstrap) of a state's Raft group.
 //!
-//! One voter, the *founder*, claims the group in the cluster's log and starts it alone. The group is *founded*, and takes
-//! commands, once a majority of the voters has joined. Until then it has nothing to lose, so another voter may claim a new
-//! group if the founder falls silent.
+//! One voter, the *founder*, claims the group in the cluster's log and starts it alone. Once a majority of the voters
+//! has joined, the group is *founded* and accepts commands. Before that, the group has no commands to lose, so another
+//! voter may claim a new group if the founder stops answering.
 //!
-//! | Situation | The controller claims | Another voter claims |
+//! | Situation | The controller (the cluster's leader) claims | Another voter claims |
 //! |---|---|---|
 //! | the state has no founder | at once | after [`HEAD_START`] |
-//! | the founder does not run its group | after [`SILENCE`] | after both |
+//! | the founder does not run its group | after [`SILENCE`] | after the sum of both |
 //!
-//! The controller goes first, because the group is to have the same leader as the cluster. Of concurrent claims only the
-//! first in the cluster's log counts.
+//! The controller goes first, because the group should have the same leader as the cluster. If several voters claim at
+//! the same time, only the first claim in the cluster's log counts.
 
 use std::time::Duration;
 
@@ -27,17 +27,20 @@ use crate::{
     wire::{LogState, Report},
 };
 
-/// Interval of the checks while a state has no founded group: at first, and once that has lasted for [`SILENCE`].
+/// Polling intervals while a state has no founded group. `INTERVAL` applies at first. After [`SILENCE`] has passed,
+/// `LATE_INTERVAL` applies.
 const INTERVAL: Duration = Duration::from_millis(20);
 const LATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which other voters leave a new state to the cluster's leader, which is to lead it.
+/// Other voters wait this much longer than the cluster's leader before they claim the Raft group of a state, because
+/// the cluster's leader should lead that group too.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// Time after which a founder that does not run its group is replaced.
+/// If the node that has claimed a group (the founder) does not run it for this long, a voter may claim a new group.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Claims a group whenever the state needs one. Never returns.
+/// Whenever the state has no working Raft group, claims the right to start one through the cluster's log. Never
+/// returns.
 pub(crate) async fn run(local: &Local) {
     local.node.raft.started().await;
     tokio::join!(claim_when_needed(local), remove_restored(local));
@@ -49,7 +52,7 @@ async fn claim_when_needed(local: &Local) {
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
             .await;
         let began = Instant::now();
-        // The wait starts again with each new group, and whenever this node has a reason not to claim.
+        // The wait before a claim restarts with each new group, and whenever this node has a reason not to claim.
         let mut watched_generation = 0;
         let mut waiting_since = Instant::now();
         loop {
@@ -77,18 +80,20 @@ async fn claim_when_needed(local: &Local) {
     }
 }
 
-/// Removes the image of a restore once a majority has its data.
+/// Removes the image file that a restore from backup has left for this state. Waits until the new group is founded,
+/// since a majority of the voters then has the data.
 async fn remove_restored(local: &Local) {
-    // Until the node has caught up, the record may still be the founded one of the backup.
+    // Until this node has caught up with the cluster, it may still see the state's record from the backup, which also
+    // says that the state is founded.
     while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
         local.node.context.pause(LATE_INTERVAL).await;
     }
     let restored = restored_path(&local.node.context.config.data_dir, &local.name);
-    // After a failure the next start tries again.
+    // If the removal fails, the node tries again after its next restart.
     drop(local.blocking(move || disk::remove(&restored)).await);
 }
 
-/// Reason why the state takes no commands yet.
+/// Reason why the state cannot be started yet, and therefore accepts no commands. `None` if nothing prevents the start.
 pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     let record = local.record();
     if record.is_none() && !local.node.raft.has_level(StateChange::LEVEL).await {
@@ -110,7 +115,8 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
-/// Time for which this node leaves the state to its founder, or to the controller, before it claims a group.
+/// Time that this node waits before it claims a group. The wait gives priority to the current founder, and then to the
+/// cluster's leader.
 fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
@@ -120,7 +126,8 @@ fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     }
 }
 
-/// Whether this node could found a group. A state that has had data begins again only with the image of a restore.
+/// Whether this node could start a new Raft group for the state. If the state has had data before, the node needs the
+/// image from a restored backup.
 async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     let context = &local.node.context;
     let me = local.me();
@@ -133,7 +140,8 @@ async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     votes && context.has_caught_up() && obstacle(local).await.is_none() && (!record.has_data || has_image())
 }
 
-/// Whether the founder runs its group, so that it must not be replaced.
+/// Whether the founder (the node that has claimed the group) still runs the group. If so, no other claim may replace
+/// it.
 async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((founder, _)) = record.founder else {
         return false;
@@ -141,7 +149,8 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((_, report)) = local.ask(founder, LeaderCheck::Skip).await else {
         return false;
     };
-    // A founder whose program cannot create the state does not replace itself, since it would fail again.
+    // If this node is the founder and its program has failed to create the state, it still counts as running. A new
+    // claim by this node would only fail again.
     let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
     report.generation == record.generation
         && report.log == LogState::Running
@@ -150,7 +159,8 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
 }
 
 async fn claim(local: &Local, record: &StateRecord) {
-    // A voter with an earlier program could not read the initial state of this program, so that voter must found.
+    // If a voter runs an older program, leave the claim to that voter. It could not read the initial state that this
+    // program would create.
     let voters = local.node.raft.started().await.status().voters;
     let is_earlier =
         |(node, report): (&NodeId, &Report)| voters.contains(node) && report.version < local.version;
@@ -182,7 +192,7 @@ async fn claim(local: &Local, record: &StateRecord) {
     }
 }
 
-/// Makes this node the only voter of its new group.
+/// Initializes the new group with this node as its only voter.
 pub(super) async fn initialize(local: &Local, raft: &RaftNode<Sequencer>) -> Result<(), String> {
     let own = &local.node.context.local;
     let mut members = local.node.raft.started().await.members();

@@ -1,4 +1,4 @@
-//! Work of the leader: it carries out the steps of a [`Plan`].
+//! Work of the leader of a state's Raft group: carries out the steps of a [`Plan`].
 
 use std::time::Duration;
 
@@ -16,17 +16,17 @@ use crate::{
     sequencer::Sequencer,
 };
 
-/// Pauses while the group differs from the cluster, and no step can be taken.
+/// Backoff while the group's members or leader differ from the cluster's, and no step is possible yet.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
 
-/// Interval at which the cluster's log records the progress of a busy group. Copies of the group's files are recognised as
-/// old only if they are from before such a record.
+/// Interval at which the leader of a busy group records its last command index in the cluster's log. An outdated copy
+/// of the group's files is detected only if it ends before such a recorded index.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time limit of a change of the members.
+/// Timeout of a membership change.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Takes steps whenever this node leads. Never returns.
+/// Carries out the steps of the `Plan` whenever this node leads the group. Never returns.
 pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u64) {
     let local = &group.local;
     let mut view = group.view.subscribe();
@@ -40,10 +40,10 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
         }
         let seen = cluster.leadership();
         let is_requested = group.request.take();
-        // A settled group needs no reports, so it sends nothing.
+        // If the group already matches the cluster, the leader asks for no reports, and so sends no messages.
         let is_settled =
             |plan: &Plan| plan.is_settled(local.version) && local.serves(generation) && !is_requested;
-        // Without a leader, this node's view of the cluster may be old.
+        // While the cluster has no leader, this node's view of the cluster may be outdated, so no step is taken.
         let plan = plan(group, raft).filter(|plan| plan.controller.is_some() && !is_settled(plan));
         let is_idle = plan.is_none();
         if let Some(mut plan) = plan {
@@ -57,7 +57,7 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
                 && take(group, raft, generation, step).await
             {
                 pauses = PAUSES;
-                // The step may not be the last that the request needs.
+                // A node that waits for a membership change may need further steps, so set the request again.
                 group.request.set();
                 continue;
             }
@@ -77,7 +77,8 @@ pub(super) async fn record_progress(group: &Group) {
     let local = &group.local;
     loop {
         local.node.context.pause(PROGRESS_INTERVAL).await;
-        // The view stays borrowed, so that the end belongs to this generation.
+        // Read the end of the queue while the view is borrowed, so that the end and the generation belong to the same
+        // group.
         let (generation, end) = {
             let view = group.view.borrow();
             (view.generation, local.queue.end())
@@ -87,13 +88,13 @@ pub(super) async fn record_progress(group: &Group) {
             .is_some_and(|record| end > record.reached && end >= record.first_index);
         if is_news && group.view.borrow().leader == Some(local.me()) {
             let reach = StateChange::Reach(generation, end);
-            // After a failure, the next round repeats it.
+            // If this write fails, the next round retries it.
             drop(local.node.raft.change_state(&local.name, reach).await);
         }
     }
 }
 
-/// Plan without reports. `None` unless this node knows the cluster.
+/// Builds a plan that lacks the members' reports. `None` until this node has caught up with the cluster.
 fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
     let local = &group.local;
     let me = group.local.me();
@@ -122,7 +123,7 @@ async fn reports(group: &Group, generation: u64) -> Reports {
         .values_mut()
         .filter(|report| report.generation != generation)
     {
-        // The node runs the state, and has yet to learn of this group.
+        // The node runs the state, but does not know this group yet. Keep only the version from its report.
         *report = crate::wire::Report {
             version: report.version,
             ..Default::default()
@@ -131,7 +132,7 @@ async fn reports(group: &Group, generation: u64) -> Reports {
     reports
 }
 
-/// Carries out `step`, and returns whether that has succeeded.
+/// Carries out `step`. Returns whether the step has succeeded.
 async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: Step) -> bool {
     let local = &group.local;
     let text = step.to_string();
@@ -162,13 +163,13 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
             "could not change the group of a state"
         ),
     }
-    // The step may have moved the leadership, or have failed because this node has lost it.
+    // Check the leader: the step may have moved the leadership, or may have failed because this node no longer leads.
     group.request_leader_check();
     taken.is_ok()
 }
 
 impl Group {
-    /// Moves the leadership to another voter, if this node has it.
+    /// If this node leads the group, transfers the leadership to another voter.
     pub(crate) async fn hand_over(&self) -> Result<(), String> {
         let leads = |raft: &RaftNode<Sequencer>| raft.watch().leadership().leader == Some(self.local.me());
         let Some(raft) = self.raft().filter(leads) else {

@@ -12,14 +12,15 @@ use rivven_cluster_state::states::StateRecord;
 
 use crate::local::{Local, remove_tree};
 
-/// File with the id of the cluster's founding. It is written last, so a directory without it has no log.
+/// File with the id of the cluster's founding (the bootstrap that began the cluster's history). The file is written
+/// last when a log is created, so a directory without this file has no complete log.
 pub(crate) const FOUNDING_FILE: &str = "founding";
 
-/// Directory beside `states` that records the number of the last start of each log. A log with a lower number is an old
-/// copy.
+/// Directory beside `states` that records how often each Raft log has been opened (its boot epoch). If a log has a
+/// lower boot epoch than the recorded one, the log is an outdated copy.
 const STARTS_DIR: &str = "state-starts";
 
-/// Permission of a leader to join its group with an empty log.
+/// Permission from a leader to join the leader's group with an empty log.
 #[derive(Clone, Copy)]
 pub(super) struct Admitted {
     pub(super) term: u64,
@@ -33,10 +34,10 @@ pub(super) struct Admitted {
 /// | Found | Meaning | Result |
 /// |---|---|---|
 /// | no [`FOUNDING_FILE`], or no log | the log was never created completely | `None` |
-/// | an earlier start than [`STARTS_DIR`] records | an old copy, which has forgotten votes and entries | error |
+/// | a lower boot epoch than [`STARTS_DIR`] records | an outdated copy, which lacks votes and entries | error |
 /// | the instance id of another data directory | the log of another node | error |
-/// | a founding that a recovery has abandoned | the cluster was recovered from this node | the log, with this node as its only member |
-/// | anything else | a usual restart | the log |
+/// | a founding id from before a recovery | the cluster was recovered from this node | the log, with only this member |
+/// | anything else | a normal restart | the log |
 #[derive(Clone)]
 pub(super) struct LogDir {
     local: Arc<Local>,
@@ -59,7 +60,8 @@ impl LogDir {
         self.local.blocking(move || this.open_now()).await
     }
 
-    /// Replaces the log by an empty one, for a node that a leader has `admitted`, or else for the founder.
+    /// Replaces the log by an empty one. `admitted` is the leader's permission to join, or `None` if this node founds
+    /// the group.
     pub(super) async fn create(&self, admitted: Option<Admitted>) -> Result<NodeDir, String> {
         let this = self.clone();
         self.local.blocking(move || this.create_now(admitted)).await
@@ -79,7 +81,7 @@ impl LogDir {
         let lineage = self.lineage();
         let mut abandoned_foundings = lineage.iter().skip(1);
         if abandoned_foundings.any(|abandoned| abandoned.as_bytes() == found) {
-            // The log is written by the calling thread, so the future does not wait.
+            // `recover` writes the log on the calling thread, so its future is ready at the first poll.
             match recover(&dir, unix_ms())
                 .now_or_never()
                 .ok_or("its recovery did not end")?
@@ -104,17 +106,19 @@ impl LogDir {
         Ok(dir)
     }
 
-    /// Removes this log. Those of earlier groups stay: after a restore, they may have commands that the backup lacks.
+    /// Removes the log of this group. The logs of earlier groups are kept, because after a restore they may have
+    /// commands that the backup lacks.
     fn clear(&self) -> std::io::Result<()> {
         disk::create_dir(&self.path())?;
-        // The marker goes first, so that a crash leaves no part of the log that would pass for the whole.
+        // Remove the marker file first. After a crash, a partly removed log then cannot be mistaken for a complete one.
         disk::remove(&self.path().join(FOUNDING_FILE))?;
         disk::sync_dir(&self.path())?;
         remove_tree(&self.path())?;
         disk::sync_dir(&self.local.dir)
     }
 
-    /// Fails if the log is an old copy. A log without a readable record of its starts is accepted.
+    /// Fails if the log is an outdated copy, that is, if its boot epoch is lower than the recorded one. If the record
+    /// cannot be read, the log is accepted.
     fn refuse_old_copy(&self) -> Result<(), String> {
         let record =
             String::from_utf8(disk::read(&self.starts_file(), 128).unwrap_or_default()).unwrap_or_default();
@@ -142,7 +146,7 @@ impl LogDir {
             .join(&self.local.name)
     }
 
-    /// Opens the directory, and records this start of it.
+    /// Opens the log directory, and records its new boot epoch in `STARTS_DIR`.
     fn lock(&self) -> Result<NodeDir, String> {
         let own = &self.local.node.context.local;
         let dir = NodeDir::open(self.path(), own.cluster, own.node, own.instance.to_bytes());
@@ -161,14 +165,15 @@ impl LogDir {
             .map_err(|error| format!("{}: {error}", file.display()))
     }
 
-    /// Marks the log as complete, and as part of the cluster's present founding.
+    /// Writes `FOUNDING_FILE`, which marks the log as complete and as part of the cluster's current history.
     fn mark(&self) -> Result<(), String> {
         let founding = self.lineage().into_iter().next().unwrap_or_default();
         let written = disk::replace(&self.path().join(FOUNDING_FILE), founding.as_bytes(), 0o600);
         written.map_err(|error| self.failed(error))
     }
 
-    /// Id of the cluster's founding, and of those that recoveries have abandoned.
+    /// Id of the cluster's current founding (the beginning of its history), followed by the ids of the earlier
+    /// foundings that recoveries have abandoned.
     fn lineage(&self) -> Vec<String> {
         let founding = self.local.node.context.founders.accepted();
         founding

@@ -1,4 +1,5 @@
-//! [`Plan`]: the next step of the leader that makes a group more like the cluster's own.
+//! [`Plan`]: chooses the leader's next step, so that a state's Raft group gets the same members and leader as the
+//! cluster's own group.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -17,9 +18,9 @@ use crate::{
 pub(crate) enum Step {
     Edit(MemberEdit),
     HandOver(NodeId),
-    /// Lets the group take commands.
+    /// Declares the group founded, so that it accepts commands.
     Found,
-    /// Lets it take commands of this version.
+    /// Lets the group accept commands of this version.
     Upgrade(u32),
 }
 
@@ -42,27 +43,27 @@ impl fmt::Display for Step {
 ///
 /// # Terms
 ///
-/// - The *wanted* voters are those of the cluster.
+/// - The *wanted* voters are the voters of the cluster's own Raft group.
 /// - A member is *gone* if it has left the cluster, or has lost its log.
 /// - A node *serves* if its replica has the data, and applies commands without delay.
-/// - A wanted voter is *awaited* if it does not vote yet, but answers and has not stopped.
+/// - A wanted voter is *awaited* if it does not vote yet, but its node answers and its replica has not stopped.
 ///
 /// # Rule
 ///
-/// The leader takes one step at a time: the first that applies.
+/// The leader takes one step at a time. It chooses the first step in this table whose condition holds.
 ///
 /// | Step | Condition |
 /// |---|---|
 /// | finish a change of the voters | the group is in a joint configuration |
-/// | demote a voter | it is gone or not wanted; most of the other voters run, and one of them has the data |
+/// | demote a voter | it is gone or not wanted, a majority of the other voters runs, and one of them has the data |
 /// | remove a learner | it is gone |
 /// | add a learner | it is a member of the cluster, and runs a log of this group |
 /// | promote a learner | it is wanted, and serves |
-/// | found the state | most wanted voters vote, none is awaited, and the leader serves |
+/// | found the state | a majority of the wanted voters votes, no voter is awaited, and the leader serves |
 /// | upgrade | all members of the cluster have a newer version, and the same data |
-/// | hand over | another voter serves, and either it is the controller or this node is unfit to lead |
+/// | hand over | another voter serves, and either that voter leads the cluster or this node is unfit to lead |
 ///
-/// A leader that would have to demote itself hands over.
+/// If the leader would have to demote itself, it hands over the leadership instead.
 ///
 /// # Reason
 ///
@@ -70,7 +71,7 @@ impl fmt::Display for Step {
 /// quorum or its last replica with data.
 pub(crate) struct Plan {
     pub(crate) me: NodeId,
-    /// Whether this node is drained or stops.
+    /// Whether this node is being drained or is shutting down.
     pub(crate) is_leaving: bool,
     pub(crate) controller: Option<NodeId>,
     pub(crate) cluster: GroupMembers,
@@ -78,9 +79,9 @@ pub(crate) struct Plan {
     pub(crate) is_founded: bool,
     /// Version of the state that is in use.
     pub(crate) version: u32,
-    /// Reports about this generation.
+    /// Reports of the members about the current Raft group.
     pub(crate) reports: Reports,
-    /// Whether the replicas have the same data for the next version.
+    /// Whether all replicas have the same data, which is required before the next version comes into use.
     pub(crate) is_aligned: bool,
 }
 
@@ -89,8 +90,8 @@ fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
 }
 
 impl Plan {
-    /// Whether the leader need not ask for reports, because they could not lead to a step. Assumes that this replica serves,
-    /// and that no node has lost its log.
+    /// Whether the group already matches the cluster, so that no step is needed and the leader need not ask for
+    /// reports. Assumes that this replica serves, and that no node has lost its log.
     pub(super) fn is_settled(&self, own_version: u32) -> bool {
         let has_same_nodes = self.cluster.nodes.keys().eq(self.group.nodes.keys())
             && !self.group.nodes.keys().any(|node| self.is_gone(*node));
@@ -111,7 +112,8 @@ impl Plan {
         let edit = self
             .shrink(&wanted, &voters)
             .or_else(|| self.grow(&wanted, &voters).map(Step::Edit));
-        // Changes of the members come first, so that a new state begins with all voters that are present.
+        // Membership changes have priority over the founding, so that a new state begins with all voters that are
+        // reachable.
         let has_majority = wanted.intersection(&voters).count() > wanted.len() / 2;
         let is_complete = has_majority && !self.awaits_voter(&wanted, &voters);
         let found = (!self.is_founded && is_complete && self.serves(self.me)).then_some(Step::Found);
@@ -120,7 +122,8 @@ impl Plan {
             .or_else(|| self.better_leader(&voters).map(Step::HandOver))
     }
 
-    /// Voter that serves, other than this node; the cluster's leader if possible.
+    /// Voter to which this node can hand over the leadership: another voter whose replica serves. Prefers the cluster's
+    /// leader.
     pub(super) fn successor(&self) -> Option<NodeId> {
         let wanted = voters(&self.cluster);
         let voters = voters(&self.group);
@@ -130,14 +133,16 @@ impl Plan {
         able.max_by_key(|node| (Some(*node) == self.controller, wanted.contains(node)))
     }
 
-    /// Whether a wanted voter does not vote yet, but can be expected to.
+    /// Whether a voter of the cluster does not vote in this group yet, but is expected to, because it answers and has
+    /// not stopped.
     fn awaits_voter(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
         let may_join = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
         wanted.difference(voters).any(may_join)
     }
 
     fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
-        // A voter that the cluster has demoted stays until its replacement has the data.
+        // A voter that the cluster has demoted keeps its vote in this group until the voter that replaces it has the
+        // data.
         let has_spare = voters.len() > wanted.len() || !self.awaits_voter(wanted, voters);
         let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));
         for &node in voters.iter().filter(leaves) {
@@ -173,7 +178,8 @@ impl Plan {
         })
     }
 
-    /// Step to the lowest version of all members. There is none while a member is silent, since it may run an earlier one.
+    /// Step that upgrades the state to the lowest program version among all members. `None` while a member does not
+    /// answer, because that member may run an older version.
     fn upgrade(&self) -> Option<Step> {
         let versions = self
             .cluster
@@ -194,7 +200,7 @@ impl Plan {
             .filter(|next| self.is_founded && (is_unfit || Some(*next) == self.controller))
     }
 
-    /// Whether a member has left the cluster, or has lost its log with its vote.
+    /// Whether a member has left the cluster, or has lost its Raft log and with it the record of its vote.
     fn is_gone(&self, node: NodeId) -> bool {
         let instance = |members: &GroupMembers| members.nodes.get(&node).map(|(_, instance)| *instance);
         instance(&self.cluster) != instance(&self.group) || self.report(node, LogState::Missing).is_some()

@@ -1,4 +1,5 @@
-//! [`Group`]: the state that the tasks of a Raft group share on this node, and its [`View`] for the replica.
+//! [`Group`]: the data that the tasks of a Raft group share on this node, and the [`View`] of the group that the
+//! replica reads.
 
 use std::{
     sync::{
@@ -25,21 +26,23 @@ pub(crate) struct View {
     pub(crate) generation: u64,
     pub(crate) log: LogState,
     pub(crate) raft: Option<RaftNode<Sequencer>>,
-    /// Leader that has proven its quorum. Without a log, the one that other nodes name.
+    /// Leader that has proven its quorum to this node. While this node has no log, the leader that other nodes report.
     pub(crate) leader: Option<NodeId>,
     /// Time since which this group has had no leader although the cluster has one.
     pub(crate) unled_since: Option<Instant>,
-    /// Index that the replica must reach once after its start, to have caught up.
+    /// Index at which the log ended at the first successful leader check after the start. The replica has caught up
+    /// once it has applied this index.
     pub(crate) start_index: Option<u64>,
-    /// Set while the group's log ends before a command that it has had, which means that its logs are old copies.
+    /// Set while the group's log lacks a command that the group is known to have had. This means that the members run
+    /// on outdated copies of their logs.
     pub(crate) lost: Option<LogExtent>,
-    /// Reason why the node has stopped for good: the leader lacks entries that it has.
+    /// Reason why the Raft node has stopped permanently: the leader lacks entries that this node has.
     pub(crate) contradiction: Option<String>,
-    /// Reason why the node takes no part.
+    /// Reason why this node does not take part in the group: its log is missing or unusable.
     pub(crate) log_failure: Option<String>,
 }
 
-/// End of the group's log, and the end that it is known to have had.
+/// Last command index in the group's log, and the highest index that the group is known to have reached.
 #[derive(Clone, Copy)]
 pub(crate) struct LogExtent {
     /// Index of the last command in the log.
@@ -88,7 +91,7 @@ impl Signal {
 pub(crate) struct Group {
     pub(super) local: Arc<Local>,
     pub(crate) view: watch::Sender<View>,
-    /// Set when the leader may be gone, so that the election task checks it.
+    /// Set when the leader may be gone. The election task then checks the leader.
     pub(super) leader_check: Signal,
     /// Set when a node waits for a change of the members.
     pub(super) request: Signal,
@@ -114,12 +117,13 @@ impl Group {
         self.view.borrow().raft.clone()
     }
 
-    /// Has the node check its leader.
+    /// Asks the election task to check that the group's leader still has a quorum.
     pub(crate) fn request_leader_check(&self) {
         self.leader_check.set();
     }
 
-    /// Empties the queue, and restarts the Raft node, which then fills it from its last snapshot on.
+    /// Empties the queue and restarts the Raft node. The Raft node then replays its log into the queue, starting at its
+    /// last snapshot.
     pub(crate) fn replay(&self, generation: u64) {
         self.local.queue.feed(generation);
         self.replay.notify_one();
@@ -139,15 +143,17 @@ impl Group {
         });
     }
 
-    /// Term in which `node` may begin with an empty log, if this node leads `generation` and `node` is no member.
+    /// Decides whether `node` may join with an empty log, and returns the term in which it may begin. Returns `None`
+    /// unless this node leads the group of `generation` and `node` is not a member of that group.
     pub(crate) async fn admit(&self, node: NodeId, generation: u64) -> Option<u64> {
         let raft = self
             .raft()
             .filter(|_| self.view.borrow().generation == generation)?;
-        // A group that has lost commands must not replace a log.
+        // Refuse without a start index: the group may have lost commands, and must then not let a node discard its log.
         self.view.borrow().start_index?;
         self.request.set();
-        // No change of the members may be in flight, and the barrier proves that the members read below are current.
+        // The lock ensures that no membership change is in flight. The barrier proves that the members read below are
+        // current.
         let _editing = self.editing.lock().await;
         let before = raft.watch().leadership();
         raft.read_barrier(JOIN_TIMEOUT).await.ok()?;

@@ -1,16 +1,20 @@
 //! [`Acknowledged`]: the highest command that this node may have acknowledged.
 //!
-//! After a crash, a replica replays the commands since its last sync, so its index says nothing about what it has
-//! acknowledged. The node therefore keeps an upper *bound*, which needs no write for a command:
+//! After a crash, a replica restarts at its last sync and replays the later commands. Its index then does not show
+//! which commands it acknowledged before the crash. The node therefore keeps an upper *bound* of the acknowledged
+//! indexes, without a disk write per command:
 //!
 //! - For this process, the bound is the highest index that it has applied.
-//! - For earlier processes, it is the end of the group's log when this process first reaches a leader: an acknowledged
-//!   command is committed. Until then the bound is unknown.
-//! - A replica that stops, at a command or by a shutdown, writes its bound to a file. The next start uses that lower
-//!   figure, so that a restart alone does not make a failed command look acknowledged.
+//! - For earlier processes of this node, the bound is the end of the group's log at the time when this process first
+//!   reaches a leader. This holds because every acknowledged command is committed. Until a leader is reached, the bound
+//!   is unknown.
+//! - When a replica stops, at a failed command or at shutdown, it writes its bound to a file. The next process uses the
+//!   bound from the file, which is lower than the end of the log. A restart alone therefore does not make a failed
+//!   command look acknowledged.
 //!
-//! The file is removed before the replica goes beyond it. It counts only for the start that directly follows its writer,
-//! because an earlier release may run in between, and would not remove it.
+//! The file is removed before the replica acknowledges a command beyond the stored bound. Only the process that
+//! directly follows the writer trusts the file. Otherwise an older release could have run in between, and would not
+//! have removed the file.
 
 use std::{io, path::PathBuf, sync::Mutex};
 
@@ -25,11 +29,11 @@ const MAX_FILE_BYTES: u64 = 256;
 #[derive(Default)]
 struct Bound {
     generation: u64,
-    /// Bound of the earlier processes, once it is known.
+    /// Highest index that earlier processes of this node may have acknowledged. `None` until that is known.
     earlier: Option<u64>,
     /// Highest index that this process has applied, or has seen applied on another node.
     applied: u64,
-    /// Bound that this process may have in the file.
+    /// Index that this process may have written to the file.
     stored: Option<u64>,
 }
 
@@ -55,21 +59,22 @@ impl Acknowledged {
         }
     }
 
-    /// Highest command of `generation` that this node may have acknowledged; `None` if that may be any.
+    /// Highest command index of `generation` that this node may have acknowledged. `None` if no bound is known, so that
+    /// the node may have acknowledged any command.
     pub(crate) fn highest(&self, generation: u64) -> Option<u64> {
         let bound = lock(&self.bound);
         bound.highest().filter(|_| bound.generation == generation)
     }
 
-    /// Notes that no earlier process has acknowledged a command beyond `index`.
+    /// Records that no earlier process of this node has acknowledged a command beyond `index`.
     pub(crate) fn limit_earlier(&self, generation: u64, index: u64) {
         self.change(generation, |bound| {
             bound.earlier = Some(bound.earlier.map_or(index, |earlier| earlier.min(index)));
         });
     }
 
-    /// Notes that the command `index` was applied. Returns `true` if [`Self::remove_file`] must precede its
-    /// acknowledgement.
+    /// Records that the command `index` was applied. Returns `true` if the file holds a lower index. The caller must
+    /// then call [`Self::remove_file`] before it acknowledges the command.
     pub(crate) fn raise(&self, generation: u64, index: u64) -> bool {
         let is_outdated = self.change(generation, |bound| {
             bound.applied = bound.applied.max(index);
@@ -78,7 +83,7 @@ impl Acknowledged {
         is_outdated.unwrap_or(false)
     }
 
-    /// Takes the bound of the previous start, if it has left one. Blocks.
+    /// Loads the bound that the previous process of this node has written to the file, if there is one. Blocks.
     pub(crate) fn read_file(&self, generation: u64) {
         let bytes = disk::read(&self.dir.join(FILE), MAX_FILE_BYTES).unwrap_or_default();
         let previous_start = self.node.boot_epoch.0.saturating_sub(1);
@@ -87,23 +92,25 @@ impl Acknowledged {
         }
     }
 
-    /// Leaves the bound for the next start. After a failure, that start assumes a higher one. Blocks.
+    /// Writes the bound to the file, for use after a restart. If the write fails, the restarted node assumes a higher
+    /// bound. Blocks.
     pub(crate) fn write_file(&self) {
         let mut bound = lock(&self.bound);
         let Some(index) = bound.highest().filter(|index| bound.stored != Some(*index)) else {
             return;
         };
-        // A write that fails may leave the file all the same.
+        // Record the bound before the write, because even a failed write may have created the file.
         bound.stored = Some(index);
         let header = self.header(bound.generation, self.node.boot_epoch.0);
         drop(bound);
         if disk::replace(&self.dir.join(FILE), &encode(&header, index), 0o600).is_err() {
-            // The file may still have an earlier bound, so any further command must remove it.
+            // The file may still hold an older bound. With 0 as the stored bound, any further command causes the file
+            // to be removed.
             lock(&self.bound).stored = Some(0);
         }
     }
 
-    /// Removes the file durably, so that the next start does not rely on its bound. Blocks.
+    /// Removes the file durably, so that the node does not rely on the stored bound after a restart. Blocks.
     pub(crate) fn remove_file(&self) -> io::Result<()> {
         if disk::exists(&self.dir)? {
             disk::remove(&self.dir.join(FILE))?;
@@ -117,7 +124,7 @@ impl Acknowledged {
         format!("1 {} {boot_epoch} {generation} ", self.node.instance)
     }
 
-    /// Changes the bound of `generation`, unless a later group has replaced that.
+    /// Changes the bound of the group of `generation`. Does nothing if a later group has replaced that group.
     fn change<T>(&self, generation: u64, change: impl FnOnce(&mut Bound) -> T) -> Option<T> {
         let mut bound = lock(&self.bound);
         if bound.generation < generation {
@@ -135,7 +142,8 @@ fn encode(header: &str, index: u64) -> Vec<u8> {
     format!("{text} {:08x}", crc32c::crc32c(text.as_bytes())).into_bytes()
 }
 
-/// Index in an intact file that begins with `header`.
+/// Returns the index that is stored in `bytes`. `None` unless the bytes begin with `header` and their checksum is
+/// right.
 fn decode(bytes: &[u8], header: &str) -> Option<u64> {
     let (index, _checksum) = str::from_utf8(bytes)
         .ok()?

@@ -13,23 +13,24 @@ use tokio::time::Instant;
 
 use crate::wire::AskTime;
 
-/// Age of a measurement at which the next one begins in the background.
+/// If the last measurement of the voters' clocks is this old, a new measurement begins in the background.
 const REFRESH_AGE: Duration = Duration::from_secs(10);
 
-/// Age of a measurement at which a command waits for the next one.
+/// If the last measurement of the voters' clocks is this old, a command waits for a new measurement.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Time limit for the answer of a voter, besides its round trips.
+/// Timeout for a voter to tell its time. Four round trips are added to it.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Difference in milliseconds up to which two clocks agree.
+/// Two clocks count as agreeing if they differ by at most this many milliseconds.
 const TOLERANCE_MS: u64 = 1_000;
 
 /// Median of the clocks of the voters.
 ///
-/// The time of a state never goes back, so one clock that is a year ahead would fire all its timers and stay in its data.
-/// The node therefore asks the voters, takes the median, and continues from there by its monotonic clock. Of two middle
-/// values it takes the earlier, because a time that is too early can be corrected. An idle node asks nobody.
+/// The time of a state never goes back. A single clock that is a year ahead would therefore fire all timers of the
+/// state, and the wrong time would stay in the data. To prevent that, the node asks the voters for their times, takes
+/// the median, and advances the median by its own monotonic clock. With an even number of answers it takes the earlier
+/// middle value, because a time that is too early can be corrected. An idle node sends no requests.
 pub(crate) struct Clock {
     node: Arc<HostParts>,
     last: Mutex<Option<Measurement>>,
@@ -88,9 +89,10 @@ impl Clock {
                 .transport
                 .call::<AskTime>(voter, &(), CallCtx::timeout(limit))
                 .await;
-            // A process that was suspended may find an answer long after it has arrived.
+            // Discard a late answer. If this process was suspended, it may see an answer long after the answer arrived.
             let time_ms = answer.ok().filter(|_| at.elapsed() <= limit)?;
-            // The voter has read its clock at some time since the question. This errs on the early side.
+            // Estimate the voter's time at `at`. The voter has read its clock at some moment since then, so subtracting
+            // the whole elapsed time errs on the early side.
             Some(time_ms.saturating_sub(millis(at.elapsed())))
         };
         let mut answers: FuturesUnordered<_> = voters.iter().copied().map(ask).collect();
@@ -108,13 +110,14 @@ impl Clock {
     }
 }
 
-/// Whether the sorted `times` are those of a majority and agree, so that a silent voter need not be awaited.
+/// Whether the sorted `times` come from a majority of the voters and agree. If so, there is no need to wait for the
+/// other voters.
 fn is_decided(times: &[u64], voters: usize) -> bool {
     let spread = times.first().zip(times.last()).map(|(first, last)| last - first);
     times.len() > voters / 2 && spread <= Some(TOLERANCE_MS)
 }
 
-/// Lower median of the sorted `times`; `None` unless they are those of a majority.
+/// Lower median of the sorted `times`. `None` unless the times come from a majority of the voters.
 fn median(times: &[u64], voters: usize) -> Option<u64> {
     let middle = times.len().checked_sub(1)? / 2;
     times.get(middle).copied().filter(|_| times.len() > voters / 2)

@@ -1,8 +1,10 @@
-//! [`FreeSpace`]: whether the disk has room for commands, above the reserve of the cluster's own log.
+//! [`FreeSpace`]: whether the disk has room for commands, beyond the space that is reserved for the cluster's own log.
 //!
-//! A command never waits for the disk to answer. It uses the last measurement, and begins the next.
+//! A command never waits for a measurement of the free space. It uses the last result, and starts the next measurement
+//! in the background.
 //!
-//! An image may take half of the reserve. Commands stop at the reserve, and only a new image lets a state shorten its log.
+//! Commands are refused once only the reserve is left. An image (a full copy of a state) may still use half of the
+//! reserve, because a state can shorten its log only after it has written a new image.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,7 +16,7 @@ use rivven_cluster::{disk, raft::DiskReserve, transport::TaskGroup};
 use rivven_transport_rpc::internal::lock;
 use tokio::time::sleep;
 
-/// Time between two measurements, while commands arrive or are refused.
+/// Interval between measurements of the free space, while commands arrive or the disk has no room.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -56,7 +58,8 @@ impl FreeSpace {
         known.shortage.clone()
     }
 
-    /// Checks that an image may take `bytes` more. The error has cause and remedy. Blocks.
+    /// Checks that at least half of the reserve stays free if an image of `bytes` is written. The error names the cause
+    /// and the remedy. Blocks.
     pub(crate) fn check_image(&self, bytes: u64) -> Result<(), String> {
         let reserve = self.reserve.bytes_at(&self.data_dir);
         match disk::space(&self.data_dir) {

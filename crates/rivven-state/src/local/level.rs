@@ -9,12 +9,12 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 
 use crate::error::{StateError, StateErrorKind};
 
-/// Level of the feature `rivven` from which on commands can have a time, a caller and a key.
+/// Lowest level of the feature `rivven` at which commands can have a time, a caller and a key.
 const LEVEL: u32 = 8;
 
 pub(crate) struct Level {
     node: Arc<HostParts>,
-    /// A finalised level never falls, so only the first `true` needs a look.
+    /// Caches that the level is finalised. A finalised level never falls, so `true` need not be checked again.
     is_finalized: AtomicBool,
 }
 
@@ -36,7 +36,8 @@ impl Level {
     /// Refuses a command of the state `name` until the level is finalised.
     pub(crate) async fn require(&self, name: &str) -> Result<(), StateError> {
         if !self.is_finalized().await {
-            // The operator may just have finalised it through another node.
+            // Catch up with the cluster's log, because the operator may just have finalised the level through another
+            // node.
             self.node.raft.catch_up().await;
         }
         if self.is_finalized().await {

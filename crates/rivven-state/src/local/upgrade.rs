@@ -10,8 +10,8 @@ use crate::{
     wire::{DataOrigin, LastHash, Report},
 };
 
-/// Those of `members` whose data must be equal before `version` comes into use: all that have not stopped. `None` while a
-/// member is silent or has another version.
+/// Those of `members` that must have equal data before `version` comes into use. These are all members whose replica
+/// has not stopped. Returns `None` if any member has not reported, or runs another version.
 pub(crate) fn members_to_align(
     mut members: BTreeSet<NodeId>,
     version: u32,
@@ -28,9 +28,11 @@ pub(crate) fn members_to_align(
     Some(members)
 }
 
-/// Whether every member has told its origin, and all have the same last hash.
+/// Whether all members have the same data for an upgrade. Each entry of `origins` is one member's answer, with the hash
+/// that its data had at the last comparison. Every member must have answered, and all hashes must be equal.
 ///
-/// A node of release 0.1.3 never copies the data of another node for an upgrade, so the upgrade does not wait for it.
+/// A node of release 0.1.3 reports no hash, and never copies the data of another node for an upgrade. The upgrade does
+/// not wait for such a node.
 pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
     let mut hashes = origins
         .iter()
@@ -41,7 +43,7 @@ pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
         .all(|hash| hash != LastHash::Missing && (Some(hash) == first || is_planted("state-any-hash-aligns")))
 }
 
-/// Whether the log takes commands of `version`.
+/// Whether `version` is in use, so that the log accepts commands of that version.
 pub(crate) fn is_in_use(version: u32, record: &StateRecord) -> bool {
     version <= record.version || is_planted("state-early-command")
 }
