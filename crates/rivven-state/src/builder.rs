@@ -1,4 +1,4 @@
-//! States in the builder of a node.
+//! Adds replicated states to the builder of a node.
 
 use std::{any::TypeId, fmt, path::Path, sync::Arc};
 
@@ -18,14 +18,16 @@ use crate::{
 
 /// Adds states to [`Cluster::builder`]. All nodes of a cluster should run the same states, at most 32.
 ///
-/// A name has 1 to 64 of the characters `a-z`, `0-9`, `_` and `-`.
+/// A name has 1 to 64 of the characters `a-z`, `0-9`, `_` and `-`, and does not begin with `-`.
 pub trait WithStates<D>: Into<StateBuilder<D>> {
-    /// Runs a state in memory. `initial` counts only on the node that begins the state; the others get a copy.
+    /// Runs a state in memory. Only the node that first creates the state uses `initial`. The other nodes get a copy of
+    /// that node's data.
     fn state<S: State>(self, name: &str, initial: S) -> StateBuilder<D> {
         self.into().with(name, Box::new(InMemory(initial)))
     }
 
-    /// Runs a state on disk. `open` opens it in a directory of the node, or creates it there if that is empty.
+    /// Runs a state on disk. The node calls `open` with a directory. `open` must open the state in that directory, or
+    /// create the state if the directory is empty.
     fn disk_state<S, F>(self, name: &str, open: F) -> StateBuilder<D>
     where
         S: DiskState,
@@ -47,7 +49,7 @@ pub struct StateBuilder<D = MetadataOnly> {
     effects: Vec<EffectsOf>,
 }
 
-/// Effects, with the name and the type of their state.
+/// Functions of one call of `effects`, with the name and the type of the state that they belong to.
 struct EffectsOf {
     name: String,
     state: TypeId,
@@ -75,14 +77,16 @@ impl<D> fmt::Debug for StateBuilder<D> {
 }
 
 impl<D> StateBuilder<D> {
-    /// Carries out work that commands of the state `name` have queued, such as mails. `apply` stores each effect in the
-    /// state under an id, and one node runs it at least once: the leader of the state.
+    /// Carries out work that commands of the state `name` have queued, such as mails. Each piece of such work is an
+    /// *effect*. `apply` stores each effect in the state under an id. The node that leads the state runs each effect at
+    /// least once.
     ///
     /// `pending` gets the state and a maximum count, and returns at most that many of the oldest effects with their ids.
     /// `run` carries out one effect, and returns the command that removes it from the state.
     ///
-    /// Up to 64 effects run at a time, on the runtime, so `run` must not block. An effect runs again after an error, a
-    /// panic or 60 s, with pauses of up to 30 s. A node that is the leader no longer drops the futures of `run`.
+    /// Up to 64 effects run at a time. They run on the async runtime, so `run` must not block. If `run` fails, panics
+    /// or takes longer than 60 s, the effect is retried, with pauses of up to 30 s. When a node loses the leadership,
+    /// it drops the futures of `run`.
     pub fn effects<S, E, F>(
         mut self,
         name: &str,
@@ -144,7 +148,7 @@ impl<D: DataPlane> StateBuilder<D> {
     }
 }
 
-/// Checks the states, and gives each its effects.
+/// Validates the states, and attaches each kind of effect to its state.
 fn declare(states: Vec<(String, Box<dyn Opener>)>, effects: Vec<EffectsOf>) -> Result<Vec<Declared>, String> {
     let mut declared: Vec<Declared> = Vec::new();
     for (name, opener) in states {

@@ -9,8 +9,8 @@ use crate::state::BoxError;
 
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
 ///
-/// [`Error::source`] returns the underlying error if that has occurred in the handle, such as a [`CallError`]. An error
-/// that a node has sent has no source.
+/// If the failure occurred in the handle, [`Error::source`] returns the underlying error, such as a [`CallError`]. An
+/// error that was received from a node has no source.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateError {
     #[serde(rename = "code")]
@@ -28,7 +28,8 @@ impl StateError {
         self.kind.code()
     }
 
-    /// Whether the command may have been applied, or may still be. If so, read before you repeat it.
+    /// Whether the command may have been applied, or may still be applied. If the outcome is unknown, query the state
+    /// before you repeat the command.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         if self.may_have_acted {
@@ -79,7 +80,7 @@ impl StateError {
         )
     }
 
-    /// Failure of a call to a node. It is transient unless another attempt would fail in the same way.
+    /// Error for a failed call to a node. The error counts as transient, unless a retry would fail in the same way.
     pub(crate) fn of_call(name: &str, error: &CallError) -> Self {
         let error_of_state = match error {
             CallError::Revoked { .. } | CallError::Incompatible { .. } => {
@@ -96,20 +97,20 @@ impl StateError {
             .with_source(error.clone())
     }
 
-    /// The same error, which `source` has caused.
+    /// Attaches `source` as the underlying error.
     pub(crate) fn with_source(mut self, source: impl Into<BoxError>) -> Self {
         let source: BoxError = source.into();
         self.source = Source(Some(Arc::new(AssertUnwindSafe(source))));
         self
     }
 
-    /// The same error, with an unknown outcome if `may_have_acted`.
+    /// Sets the outcome to unknown if `may_have_acted` is true. Otherwise keeps the outcome.
     pub(crate) const fn or_acted(mut self, may_have_acted: bool) -> Self {
         self.may_have_acted |= may_have_acted;
         self
     }
 
-    /// The same error with a known outcome, for a request that has no effect or was never sent.
+    /// Sets the outcome to "not done". For a request that changes nothing or was never sent.
     pub(crate) const fn not_done(mut self) -> Self {
         self.may_have_acted = false;
         self
@@ -160,11 +161,12 @@ impl Error for StateError {
     }
 }
 
-/// Underlying error of a [`StateError`]. It is only ever read, so a panic cannot leave it half changed.
+/// Underlying error of a [`StateError`]. It is never modified, so it is unwind safe: a panic cannot leave it half
+/// changed.
 #[derive(Clone, Default)]
 struct Source(Option<Arc<AssertUnwindSafe<BoxError>>>);
 
-/// Sources are not compared, so that an error equals its copy from the wire.
+/// All sources compare as equal. A source is not serialized, and an error must still equal its deserialized copy.
 impl PartialEq for Source {
     fn eq(&self, _other: &Self) -> bool {
         true
@@ -177,23 +179,23 @@ impl Eq for Source {}
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub(crate) enum StateErrorKind {
-    /// No replica has served the request. A handle repeats it until its time is up.
+    /// No replica has served the request. A handle retries the request until its deadline.
     Unavailable,
     /// The node, or the cluster, has no state of this name.
     UnknownState,
-    /// All replicas have stopped, or the group has lost commands.
+    /// All replicas have stopped, or the state's Raft group has lost commands.
     Stopped,
     /// The node of the handle has stopped.
     NotRunning,
     /// The command needs a version or a feature level that is not in use yet.
     UpgradePending,
-    /// The client's certificate lacks the keys of the state.
+    /// The client's certificate does not grant access to the keys under `rivven/states/NAME/`.
     NotGranted,
-    /// A message does not fit its type.
+    /// A message cannot be encoded or decoded as its type.
     Encoding,
     /// A message exceeds its fixed limit.
     MessageTooLarge,
-    /// The program has not opened the state to JSON.
+    /// The state does not accept JSON, because it does not set `SERVES_JSON`.
     ServesNoJson,
     /// The program's `query` has failed.
     QueryFailed,
@@ -203,19 +205,20 @@ pub(crate) enum StateErrorKind {
     AnswerLost,
     /// An operator has skipped the command.
     CommandSkipped,
-    /// The caller has used the key for another command.
+    /// The caller has already used this idempotency key for another command.
     KeyReused,
-    /// The caller has its share of the keys.
+    /// The caller has used up its share of the idempotency keys that the state remembers.
     TooManyKeys,
-    /// The state has reached the setting `state-size`.
+    /// The state has reached the size limit `state-size`.
     SizeQuota,
-    /// The client has reached the setting `client-watches`.
+    /// The client has as many watches as the setting `client-watches` allows.
     WatchQuota,
-    /// The disk of the node has only its reserve left.
+    /// The free disk space of the node is down to the reserve for the cluster's Raft log.
     DiskFull,
     /// Too many commands or queries wait.
     Overloaded,
-    /// Code of the transport, or of a later release. Only [`Self::of_code`] creates it, so it is none of the codes above.
+    /// Error code of the transport, or of a later release. Only [`Self::of_code`] creates this variant, so it never
+    /// holds the code of a named variant.
     Other(String),
 }
 

@@ -30,18 +30,19 @@ use crate::{
     },
 };
 
-/// Default time limit of a command or a query.
+/// Default timeout of a command or a query.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest time limit.
+/// Upper limit for the timeout of a command or a query.
 const MAX_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Access to the states of a cluster, from a [`Cluster`] or a [`Client`].
 pub trait StateAccess {
-    /// Handle of the state `name`. Keep it and share its clones: their commands are sent together.
+    /// Returns a handle of the state `name`. Keep the handle and share its clones, because the commands of all clones
+    /// are batched together.
     ///
-    /// A client whose certificate is restricted needs the keys `rivven/states/NAME/`: to read them for queries, and to
-    /// write them for commands. The first call of the handle checks that `M` has the types of the state.
+    /// A client with a restricted certificate needs access to the keys under `rivven/states/NAME/`: read access for
+    /// queries, and write access for commands. The first call of the handle checks that `M` has the types of the state.
     ///
     /// # Errors
     /// The name is not valid, or this node does not run the state.
@@ -104,7 +105,7 @@ impl<M: Messages> Replicated<M> {
         })
     }
 
-    /// The same handle with another time limit for each command and query. Default 5 s.
+    /// Returns a clone of this handle with another timeout for each command and query. The default is 5 s.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {
@@ -113,8 +114,8 @@ impl<M: Messages> Replicated<M> {
         }
     }
 
-    /// Applies `command` once on every replica. On return it is durable on a quorum. Within the time limit it is sent
-    /// again through elections and broken connections.
+    /// Applies `command` once on every replica. When the call succeeds, the command is durable on a quorum. After an
+    /// election or a broken connection, the handle resends the command until the timeout expires.
     ///
     /// Cancel safety: if the future is dropped, the command may still be applied.
     ///
@@ -127,9 +128,9 @@ impl<M: Messages> Replicated<M> {
         self.send(&command, None, self.timeout)
     }
 
-    /// Like [`Self::propose`], for a command that you may repeat after an unknown outcome, also from another process with
-    /// the same certificate name. Within 5 minutes of its first attempt, a command with the same `key` is not applied
-    /// again, and returns the first receipt. Needs feature level 8.
+    /// Like [`Self::propose`], but you may safely repeat the command after an unknown outcome. Another process may
+    /// repeat it too, if its certificate has the same name. For 5 minutes after the first attempt, a command with the
+    /// same `key` is not applied again, and returns the first receipt. Needs feature level 8.
     ///
     /// # Errors
     /// Like [`Self::propose`]. `answer-lost` means that the command was applied and the replica no longer has its answer.
@@ -139,7 +140,7 @@ impl<M: Messages> Replicated<M> {
         key: &str,
         command: M::Command,
     ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
-        // The handle's own repeats must end while the key is remembered.
+        // The handle's own retries must end before the state forgets the key.
         let timeout = self.timeout.min(KEY_TIME / 2);
         self.send(&command, Some(key_of(key.as_bytes())), timeout)
     }
@@ -173,8 +174,8 @@ impl<M: Messages> Replicated<M> {
         }
     }
 
-    /// Answers `query` on the replica of this node, or for a [`Client`] on that of the node it talks to. While that replica
-    /// does not serve, the leader answers.
+    /// Answers `query` on the replica of this node. For a [`Client`], uses the replica of the node that the client
+    /// talks to. If that replica cannot serve at present, the leader answers.
     ///
     /// # Errors
     /// No replica was as fresh as required within the time limit, or the program's `query` has failed.
@@ -204,8 +205,8 @@ impl<M: Messages> Replicated<M> {
         }
     }
 
-    /// Like [`Self::query`], and also returns the index of the last command that the reply shows. A later query with
-    /// [`Freshness::AtLeast`] that index sees no older data, on any node.
+    /// Like [`Self::query`], and also returns the index of the last command that the reply reflects. If you pass that
+    /// index to a later query as [`Freshness::AtLeast`], that query sees no older data, on any node.
     ///
     /// # Errors
     /// Like [`Self::query`].
@@ -239,7 +240,7 @@ impl<M: Messages> Replicated<M> {
         }
     }
 
-    /// Follows the reply to `query`. Nothing is sent before [`Watch::next`] or [`Watch::until`].
+    /// Watches the reply to `query` for changes. No request is sent until you call [`Watch::next`] or [`Watch::until`].
     pub fn watch(&self, query: M::Query) -> Watch<M> {
         Watch {
             batcher: Arc::clone(&self.batcher),

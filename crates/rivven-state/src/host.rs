@@ -25,11 +25,11 @@ use crate::{
     replica::{Declared, Pace, Replica},
 };
 
-/// Time limits for the program to sync a state at shutdown, and to release it.
+/// Timeouts at shutdown: `SYNC_TIMEOUT` for the program to sync a state, and `CLOSE_TIMEOUT` for it to close the state.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit of the node for the hand-over of all states, and for closing them.
+/// Time that the node allows at shutdown for handing over the leadership of all states, and again for closing them.
 const STOP_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
@@ -106,7 +106,7 @@ impl Service for Host {
             let replica = Arc::clone(replica);
             async move {
                 let handed_over = replica.group.hand_over().await;
-                // Without this sync, the next start would have to replay the commands.
+                // Without this sync, the replica would have to replay the latest commands after the restart.
                 drop(timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)).await);
                 handed_over
                     .err()
@@ -121,11 +121,12 @@ impl Service for Host {
     fn close(&self) -> BoxFuture<'_, ()> {
         let closed = self.replicas.all.values().cloned().map(|replica| async move {
             replica.group.stop().await;
-            // A node that is killed must leave its files as a crash does.
+            // Store the acknowledged index only in an orderly shutdown. A node that is killed must leave its files as a
+            // crash would.
             if replica.local.node.context.stage() == Stage::Stopping {
                 drop(timeout(CLOSE_TIMEOUT, replica.store_acknowledged()).await);
             }
-            // The node warns of a method that does not return.
+            // A timeout is ignored here, because the node itself warns if a method of the program does not return.
             drop(timeout(CLOSE_TIMEOUT, replica.close()).await);
         });
         join_all(closed.collect::<Vec<_>>()).map(drop).boxed()

@@ -5,7 +5,7 @@
 //! | Replicate a type that fits into memory | [`State`], [`WithStates::state`] |
 //! | Replicate a database of your own | [`DiskState`], [`WithStates::disk_state`] |
 //! | Change and read it, on a node or in another program | [`StateAccess::state`], [`Replicated`] |
-//! | Use the time, and act at a time or on the world | [`Context`], [`State::next_timer`], [`StateBuilder::effects`] |
+//! | Use the time, timers and side effects | [`Context`], [`State::next_timer`], [`StateBuilder::effects`] |
 //! | Wait for a change | [`Replicated::watch`] |
 //! | Find mistakes in it with a test | [`StateCheck`] |
 //! | Change its types from one release to the next | [`State::VERSION`], [`State::migrations`], [`pin()`] |

@@ -2,17 +2,18 @@
 
 use crate::wire::{MAX_BATCH, MAX_REPLY_BYTES};
 
-/// Limit of a handle that has seen no answer yet.
+/// Initial batch limit, used until the handle has seen an answer.
 const FIRST: usize = 16;
 
-/// Factor by which the limit rises after a batch that has reached it.
+/// After a full batch, the batch limit is multiplied by this factor.
 const GROWTH: usize = 4;
 
 /// Maximum number of commands in the next batch.
 ///
-/// A replica keeps its latest answers in a fixed amount of memory, so the answers to a large batch could displace one
-/// another before they are sent. Their size is known only afterwards. So the limit starts low, rises only while batches
-/// reach it, and falls to the number of the largest recent answers that fit into one reply.
+/// A replica keeps its latest answers in a fixed amount of memory, so the answers to a large batch could evict one
+/// another before they are sent. The size of the answers is known only after the commands are applied. The limit
+/// therefore starts low, and rises only after a full batch. It is also capped at the number of answers that fit into
+/// one reply, if each is as large as the largest answer to the last batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchLimit(usize);
 

@@ -29,11 +29,12 @@ use crate::{
     },
 };
 
-/// Maximum memory in bytes of the commands that wait in one handle, and the part that each takes besides its content.
+/// `MAX_WAITING_BYTES` limits the memory of the commands that wait in one handle. `OVERHEAD` is the number of bytes
+/// that each command counts in addition to its content.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 const OVERHEAD: usize = 256;
 
-/// Time that a caller waits beyond its deadline for the cause of a failure.
+/// A caller waits this long past its deadline, so that it can still learn the cause of a failure.
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Index and encoded answer of a command.
@@ -47,19 +48,19 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// Bytes that it takes in a request.
+    /// Size of the command and its key in a request, in bytes.
     fn len(&self) -> usize {
         self.command.bytes.len() + self.key.map_or(0, |key| key.len())
     }
 
-    /// Whether both can be in one request.
+    /// Whether this proposal and `other` can be sent in the same request.
     fn goes_with(&self, other: &Self) -> bool {
         self.command.version == other.command.version && self.key.is_some() == other.key.is_some()
     }
 }
 
 struct Waiting {
-    /// Rises with each command of the handle.
+    /// Sequence number of the command within its handle.
     number: u64,
     proposal: Proposal,
     deadline: Instant,
@@ -68,7 +69,7 @@ struct Waiting {
 
 impl Waiting {
     fn answer(self, answer: Applied) {
-        // Its caller may have left.
+        // The caller may have stopped waiting, so a failed send is ignored.
         let _ = self.answer.send(answer);
     }
 }
@@ -77,13 +78,13 @@ impl Waiting {
 struct Line {
     waiting: VecDeque<Waiting>,
     bytes: usize,
-    /// Number of the last command that has arrived.
+    /// Sequence number of the last command that was added to the line.
     last: u64,
-    /// Whether a task sends batches.
+    /// Whether the task that sends batches is running.
     is_sending: bool,
     /// Number of the last batch.
     batches: u64,
-    /// Highest index that the handle has seen.
+    /// Highest command index that the handle has seen.
     seen: u64,
     limit: BatchLimit,
     /// Last failure of the batch that is being sent.
@@ -91,7 +92,7 @@ struct Line {
 }
 
 impl Line {
-    /// Takes commands that can be in one request.
+    /// Removes the next batch from the line: as many commands as can be sent in one request.
     fn take(&mut self) -> Vec<Waiting> {
         let mut taken = Vec::<Waiting>::new();
         let mut bytes = 0;
@@ -123,10 +124,10 @@ pub(super) struct Batcher {
     line: Mutex<Line>,
 }
 
-/// Guard of the task that sends batches. If that task is aborted, it fails the waiting commands, and lets the next command
-/// start a new task.
+/// Drop guard of the task that sends batches. If that task is aborted, the guard fails the waiting commands, and lets
+/// the next command start a new task.
 struct Sending {
-    /// `None` once the task has ended by itself.
+    /// `None` once the task has ended normally.
     batcher: Option<Arc<Batcher>>,
 }
 
@@ -194,7 +195,8 @@ impl Batcher {
         if let Ok(answered) = timeout_at(deadline + GRACE, &mut answered).await {
             return answered.unwrap_or_else(|_| Err(self.stopped().or_acted(true)));
         }
-        // The time is up. The channel is closed under the lock, so a command that still waits is never sent afterwards.
+        // The deadline has passed. Close the channel while holding the lock, so that a command that is still in the
+        // line is never sent afterwards.
         let line = lock(&self.line);
         answered.close();
         let is_sent = line.waiting.front().is_none_or(|first| first.number > number);
@@ -239,8 +241,8 @@ impl Batcher {
                 let refused = |_| Answered::refused(error.clone());
                 commands.iter().map(refused).collect()
             });
-            // A state at its quota refuses the whole request. It accepts the commands that free space if they come alone,
-            // so those are sent again.
+            // A state that has reached its size quota refuses the whole request. It still accepts a request in which
+            // every command frees space, so those commands are sent again without the others.
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
             let goes_again = |(command, result): &(Waiting, Answered)| {
                 let is_refused =
@@ -274,20 +276,21 @@ impl Batcher {
             }
         }
         for (command, result) in open {
-            // Most answers are lost for their size.
+            // The usual reason for a lost answer is its size. Assume the maximum size, so that the next batch is small.
             largest_answer = MAX_REPLY_BYTES;
             command.answer(result.answer.map(|bytes| (result.index, bytes)));
         }
         lock(&self.line).limit.record(count, largest_answer);
     }
 
-    /// Fills in answers to the `open` commands. Returns `false` if the node has none of them, or runs release 0.1.3,
-    /// which lacks the call.
+    /// Fetches the missing answers to the `open` commands from the node. Returns `false` if the node has none of these
+    /// answers, or if it runs release 0.1.3, which lacks this call.
     async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();
         indexes.dedup();
-        // Repeated commands with a key have earlier indexes than the others of their request.
+        // The indexes may have gaps, because a repeated command with a key keeps the index of its first attempt. Fetch
+        // each consecutive range separately.
         for run in indexes.chunk_by(|one, next| one + 1 == *next) {
             let first = run.first().copied().unwrap_or_default();
             let request = self.route.request(first..first + run.len().min(MAX_BATCH) as u64);
@@ -349,7 +352,7 @@ impl Batcher {
                 "the node has refused the keys",
             ));
         };
-        // An earlier attempt may still be applied after this one was refused.
+        // Although this attempt was refused, an earlier attempt may still be applied. The outcome is then unknown.
         for result in &mut results {
             if let Err(error) = &mut result.answer {
                 *error = error.clone().or_acted(may_have_acted && result.index == 0);
@@ -394,7 +397,8 @@ impl Batcher {
                         .map(|(index, answer)| Answered { index, answer })
                         .collect());
                 }
-                // Unless an earlier attempt may have been applied, the commands are sent again as a new batch.
+                // Send the commands again as a new batch, unless an earlier attempt may have been applied or the
+                // deadline has passed.
                 Proposed::Expired(last) => {
                     lock(&self.line).seen = last;
                     if may_have_acted || Instant::now() >= deadline {

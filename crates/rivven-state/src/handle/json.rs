@@ -17,13 +17,14 @@ use crate::{
     },
 };
 
-/// Time limit of a command or a query.
+/// Timeout of a command or a query.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses it, and so can a server of
-/// your own: within the scope of a `Principal`, it acts with that caller's name and rights.
+/// Handle of a state that sets [`SERVES_JSON`](crate::State::SERVES_JSON). The admin API uses this handle, and so can a
+/// server of your own. When it is called within the scope of a `Principal`, the handle acts with the name and the
+/// rights of that caller.
 ///
-/// Messages have the form that `serde_json` gives the types of the state. Each call may take 5 s.
+/// Messages have the form that `serde_json` gives the types of the state. Each call times out after 5 s.
 pub struct JsonHandle {
     route: Route,
 }
@@ -48,7 +49,7 @@ impl JsonHandle {
     /// Answers `query`.
     ///
     /// # Errors
-    /// Like [`Replicated::query`](crate::Replicated::query); `state-encoding` if the JSON is no query of the state.
+    /// Like [`Replicated::query`](crate::Replicated::query); `state-encoding` if the JSON is not a query of the state.
     pub async fn query(&self, freshness: Freshness, query: Bytes) -> Result<Receipt<String>, StateError> {
         check_size(&self.route.name, "the query", &query)?;
         let request = self.route.request(QueryBody { freshness, query });

@@ -8,8 +8,8 @@ use crate::{error::StateError, state::decode};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Receipt<A> {
-    /// Position of the command among all commands of the state. It rises, also across restores, and may leave gaps. For a
-    /// query it is that of the last command which the reply shows.
+    /// Position of the command among all commands of the state. Indexes only rise, even across restores, and may have
+    /// gaps. For a query, this is the index of the last command that the reply reflects.
     pub index: u64,
     /// Answer of `apply`, or reply of `query`.
     pub answer: A,

@@ -1,4 +1,4 @@
-//! [`Route`]: finds the node that a handle talks to, and repeats calls.
+//! [`Route`]: finds the node that a handle talks to, and retries calls.
 
 use std::{
     pin::pin,
@@ -25,30 +25,33 @@ use crate::{
     wire::{Describe, Request},
 };
 
-/// Codes with which a node says that it cannot serve the state at present. A call is repeated after them, in addition to
-/// the codes after which every call is.
+/// Error codes with which a node says that it cannot serve the state at present. A handle retries after these codes, in
+/// addition to the codes after which any call is retried.
 const UNAVAILABLE_CODES: &[&str] = &["state-unavailable", "unknown-method", "not-running"];
 
-/// Minimum time left for a further attempt. A shorter one would end at the deadline, and hide the cause of the failure.
+/// A call is retried only if at least this much time is left. A shorter attempt would just time out, and its timeout
+/// would hide the real cause of the failure.
 const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 
-/// Pauses after which a client that waits for an answer checks whether its node still is the one to ask.
+/// Backoff between the checks that a client makes while it waits for an answer. Each check finds out whether the client
+/// should switch to another node.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// Time for which one such check holds for all calls of a handle, such as many watches.
+/// Once a call has checked which node to use, the other calls of the handle skip their own check for this long. This
+/// matters if a handle has many watches.
 const CHECK_AGE: Duration = Duration::from_millis(500);
 
-/// Time limit for one search of a node.
+/// Timeout of one search for a node to talk to.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Kind of a call, which decides what precedes it and whether it is repeated.
+/// Kind of a call. The kind decides whether a type check precedes the call, and whether the call may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
-    /// It needs these types of the handle, and may be repeated.
+    /// The call needs a type check of this half of the handle's types, and may be retried.
     Typed(Half),
-    /// It has JSON, and may be repeated.
+    /// The call carries JSON, and may be retried.
     Json,
-    /// It has JSON, and must be executed at most once.
+    /// The call carries JSON, and must be executed at most once.
     JsonOnce,
 }
 
@@ -62,11 +65,11 @@ pub(super) struct Called<R> {
 pub(super) struct Route {
     pub(super) name: String,
     requester: Requester,
-    /// `None` for JSON.
+    /// `None` for a JSON handle, which has no types to check.
     types: Option<TypeCheck>,
     /// Node that a client talks to; 0 for none.
     chosen: AtomicU64,
-    /// Start of the last search for that node.
+    /// Time at which the last search for the `chosen` node began.
     chosen_at: Mutex<Instant>,
 }
 
@@ -93,7 +96,8 @@ impl Route {
         }
     }
 
-    /// Repeats a call until it succeeds, fails for good, or its time is up; `failed` learns of each failure.
+    /// Retries a call until it succeeds, fails permanently, or reaches `deadline`. Calls `failed` with the error of
+    /// each failed attempt.
     pub(super) async fn call<M, R>(
         &self,
         request: &M::Request,
@@ -109,7 +113,8 @@ impl Route {
         if usage != Use::JsonOnce {
             retry = retry.idempotent();
         }
-        // Error with which a replica has answered the last attempt. The policy sees it as a rejection.
+        // Error with which a replica has answered the last attempt. It is kept here, because the retry policy gets only
+        // a `Rejection` made from it.
         let answered = Mutex::new(None);
         let attempt = || async {
             let attempted = match self.check_types(usage, deadline).await {
@@ -127,7 +132,8 @@ impl Route {
                     *lock(&answered) = Some(error);
                     CallError::Rejected(rejection)
                 }
-                // A node of the admin API may have a program without states, and waiting does not change that.
+                // A node that serves the admin API may run a program without any states. A retry would not change that,
+                // so fail at once.
                 Err(cause)
                     if self.types.is_none()
                         && self.requester.node_id().is_some()
@@ -162,7 +168,8 @@ impl Route {
         }
     }
 
-    /// Compares the types of the handle with those of the state, before its first call. A failure has no effect.
+    /// Before the handle's first call, compares the types of the handle with those of the state. If the check fails,
+    /// the actual request has not been sent.
     async fn check_types(&self, usage: Use, deadline: Instant) -> Result<Result<(), StateError>, CallError> {
         let (Use::Typed(half), Some(types)) = (usage, &self.types) else {
             return Ok(Ok(()));
@@ -216,10 +223,11 @@ impl Route {
         }
     }
 
-    /// Chooses the node that a client talks to. A failure has no effect.
+    /// Chooses the node that a client talks to. Every error has the outcome "not done".
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
-        // The search does not notice that its client has shut down. The limit returns control to the retry, which does.
+        // The search does not notice if the client shuts down. The timeout returns control to the retry loop, which
+        // does notice.
         let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;
@@ -254,8 +262,8 @@ fn without_effect(error: CallError) -> CallError {
     }
 }
 
-/// Error of a replica as the retry policy judges it. `None` if it is final although its outcome is unknown, which a
-/// rejection cannot express.
+/// Converts the error of a replica into a `Rejection` for the retry policy. Returns `None` if the error is permanent
+/// and its outcome is unknown, because a `Rejection` cannot express that combination.
 fn as_rejection(error: &StateError) -> Option<Rejection> {
     match error.may_have_acted() {
         true => error.is_transient().then(|| Rejection::maybe_executed(error)),

@@ -13,18 +13,20 @@ use crate::{
     pin::Shapes,
 };
 
-/// Time after which a handle asks again, if a node did not know the question. That node may only have been starting.
+/// If a node does not know the call `Describe`, the handle tries the type check again after this time. The node may
+/// only have been starting.
 const UNCHECKED_TIME: Duration = Duration::from_secs(10);
 
-/// Half of the types of a handle. A program that only reads need not have the type of the commands.
+/// Half of a handle's types: commands with their answers, or queries with their replies. The halves are checked
+/// separately, so a program that only reads need not have the right command type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Half {
     Commands,
     Queries,
 }
 
-/// Result of comparing the types of a handle with those of a node. A difference is never remembered, because the next
-/// deployment may mend it.
+/// Result of comparing the types of a handle with those of a node. A mismatch is never cached, because the next
+/// deployment may fix it.
 pub(super) struct TypeCheck {
     own: Arc<Shapes>,
     passed: Mutex<Passed>,
@@ -45,7 +47,7 @@ impl TypeCheck {
         }
     }
 
-    /// Hash to ask a node with, if `half` has yet to be checked.
+    /// Hash of the handle's types, to send to a node for comparison. `None` if `half` needs no check now.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
         let passed = lock(&self.passed);
         let has_passed = match half {
@@ -61,7 +63,8 @@ impl TypeCheck {
         lock(&self.passed).unchecked_until = Some(Instant::now() + UNCHECKED_TIME);
     }
 
-    /// Compares with the shapes of the state `name`; `None` stands for the same.
+    /// Compares the handle's types with `theirs`, the types that a node has reported for the state `name`. `theirs` is
+    /// `None` if the node has found the types equal.
     pub(super) fn judge(&self, name: &str, half: Half, theirs: Option<&Shapes>) -> Result<(), StateError> {
         let difference = |half| theirs.and_then(|theirs| self.difference(half, theirs));
         let mut passed = lock(&self.passed);
@@ -70,7 +73,7 @@ impl TypeCheck {
         let Some(what) = difference(half) else {
             return Ok(());
         };
-        // A node that cannot decode a query fails with the same code.
+        // For a mismatch of `Query`, use the error code that a node returns when it cannot decode a query.
         let kind = if what == "Query" {
             StateErrorKind::QueryFailed
         } else {
@@ -82,11 +85,12 @@ impl TypeCheck {
         Err(StateError::new(kind, name, cause))
     }
 
-    /// Name of a type in `half` that differs.
+    /// Name of a type in `half` that differs between this handle and `theirs`.
     fn difference(&self, half: Half, theirs: &Shapes) -> Option<&'static str> {
         let own = &*self.own;
         match half {
-            // Only commands may differ between versions.
+            // Commands are the only messages that may change between versions, so they are compared only if the
+            // versions are equal.
             Half::Commands if own.version == theirs.version && own.command.contradicts(&theirs.command) => {
                 Some("Command")
             }

@@ -12,14 +12,15 @@ use crate::{
     wire::{Freshness, MAX_WAIT, Read, Reading, Replied},
 };
 
-/// Shortest time between two calls that bring no change. A connection holds only so many calls that wait, and the node
-/// answers further ones at once.
+/// Minimum interval between two calls that return an unchanged reply. A connection holds only a limited number of
+/// waiting calls, and the node answers further calls at once. Without this interval, such a watch would poll in a busy
+/// loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Replies to one query as they change, from [`Replicated::watch`](crate::Replicated::watch).
 ///
-/// The node asks the query again after commands, and answers once the reply differs. A reply that lasts only for a moment
-/// may be left out. Replies never go back to an earlier index.
+/// The node evaluates the query again after it has applied commands, and answers once the reply differs. The watch may
+/// skip a reply that is valid only for a moment. Replies never go back to an earlier index.
 pub struct Watch<M> {
     pub(super) batcher: Arc<Batcher>,
     pub(super) timeout: Duration,
@@ -36,13 +37,13 @@ impl<M> fmt::Debug for Watch<M> {
 }
 
 impl<M: Messages> Watch<M> {
-    /// Returns the current reply at the first call, and later waits for one that differs from the last. Waits without a
-    /// time limit, also through elections and broken connections.
+    /// The first call returns the current reply. Each later call waits for a reply that differs from the previous one.
+    /// The wait has no time limit, and continues through elections and broken connections.
     ///
     /// Cancel safety: a dropped future loses no change.
     ///
     /// # Errors
-    /// The query has failed, or no replica with a quorum has answered within 20 s and the time limit of the handle. The
+    /// The query has failed, or no replica with a quorum has answered within 20 s plus the timeout of the handle. The
     /// watch stays usable.
     pub async fn next(&mut self) -> Result<Receipt<M::Reply>, StateError> {
         let route = &self.batcher.route;

@@ -1,4 +1,4 @@
-//! Handlers of the calls of handles and of other nodes.
+//! Handlers for the RPCs that handles and other nodes send to this node.
 
 use std::{
     future::ready,
@@ -54,8 +54,9 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
     });
 }
 
-/// Handles [`Propose`]. That call has no field for the name of its caller, which another node would need. So it is handled
-/// as a [`Submit`] once all members know that call.
+/// Handles [`Propose`]. That call has no field for the caller's name, so the name would be lost if the call were
+/// relayed to another node. Once all members support [`Submit`], which has such a field, the request is handled as a
+/// `Submit`.
 async fn propose(
     host: Arc<Replicas>,
     caller: Caller,
@@ -99,7 +100,8 @@ async fn submit(
     served.await
 }
 
-/// Name of the client that has sent a command. Only a node may pass on the name of another.
+/// Name of the client that has sent a command. The name `claimed` in the request is trusted only if the caller is a
+/// node, which relays the command for a client.
 fn name_of(caller: &Caller, claimed: Option<String>) -> Option<String> {
     match Principal::current() {
         Some(client) => Some(client.name.clone()),
@@ -144,7 +146,8 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
     });
     serve::<Describe, _>(router, host, |host, caller, request| async move {
         let mut routed = Routed::new(request, caller.deadline);
-        // A node of release 0.1.3 does not tell its types.
+        // A node of release 0.1.3 cannot describe its types. If the call is relayed to such a node, report the types as
+        // equal.
         routed.fallback = Some(None);
         let served = route::<Describe, _, _>(&host, routed, |replica, known, _| {
             ready(replica.describe(*known)).boxed()

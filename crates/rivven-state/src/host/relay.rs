@@ -1,4 +1,5 @@
-//! Choice of the replica that serves a request: that of this node if it can, and else that of another.
+//! Chooses the replica that serves a request: the local replica if it can serve, and otherwise the replica of another
+//! node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,13 +18,14 @@ use crate::{
     wire::{AskReport, ReportRequest, Request},
 };
 
-/// Longest time by which a node gives up before its caller's deadline, so that the caller learns the cause.
+/// A node gives up on a request at most this long before the caller's deadline, so that the caller gets the cause of
+/// the failure instead of a timeout.
 const MARGIN: Duration = Duration::from_millis(100);
 
 /// Time limit for the members to tell whether they serve the state.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves the body `B` of a request on a replica of this node, until a deadline.
+/// Function that serves the body `B` of a request on a local replica, within a deadline.
 pub(super) type Here<B, R> =
     for<'a> fn(&'a Arc<Replica>, &'a B, Instant) -> BoxFuture<'a, Result<R, StateError>>;
 
@@ -31,9 +33,9 @@ pub(super) type Here<B, R> =
 pub(super) struct Routed<B, R> {
     pub(super) request: Request<B>,
     pub(super) deadline: Instant,
-    /// Whether a further replica may get it after an unknown outcome.
+    /// Whether the request may be sent to another replica after an attempt with an unknown outcome.
     pub(super) may_repeat: bool,
-    /// Result if the other node has a release without the method.
+    /// Result to return if the request is relayed to a node whose release lacks the method.
     pub(super) fallback: Option<R>,
 }
 
@@ -48,7 +50,8 @@ impl<B, R> Routed<B, R> {
         }
     }
 
-    /// Serves the request on `replica`. If that does not serve or is missing, passes the request on once.
+    /// Serves the request on `replica`. If that replica is missing or cannot serve, relays the request to another node.
+    /// A request is relayed at most once.
     pub(super) async fn serve<M>(
         self,
         node: &HostParts,
@@ -69,7 +72,7 @@ impl<B, R> Routed<B, R> {
             return Err(error);
         }
         let other = match &replica {
-            // The leader serves if any replica does.
+            // Relay to the leader: if any replica serves, the leader's replica does.
             Ok(replica) => replica.leader().filter(|leader| *leader != replica.local.me()),
             Err(_) if node.published.states().records.contains_key(&self.request.name) => {
                 let cause = "this node does not run it, and no member that does serves at present";
@@ -84,7 +87,7 @@ impl<B, R> Routed<B, R> {
         }
     }
 
-    /// Asks `other`, after this node has failed with `error`.
+    /// Relays the request to the node `other`, after it has failed on this node with `error`.
     async fn relay<M>(self, node: &HostParts, other: NodeId, error: StateError) -> Result<R, StateError>
     where
         M: Method<Request = Request<B>, Response = Result<R, StateError>>,
@@ -103,15 +106,17 @@ impl<B, R> Routed<B, R> {
             (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
         };
         answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
-            // The cluster's leader need not run the state, and another attempt may find a node that does.
+            // The other node does not run the state, which can be true even of the cluster's leader. Return this node's
+            // error, since a retry may find a node that runs the state.
             true => error,
             false => there.or_acted(error.may_have_acted()),
         })
     }
 }
 
-/// First member to answer that it serves the state `name`, or else one that runs it and can name its problem. All are
-/// asked at once, so that a slow one does not use up the time of the request.
+/// Returns the first member that reports that it serves the state `name`. If no member serves, returns one that runs
+/// the state, because that member can explain the problem. All members are asked in parallel, so that a slow one does
+/// not use up the time of the request.
 async fn find_serving(node: &HostParts, name: &str) -> Option<NodeId> {
     let context = &node.context;
     let request = &ReportRequest {

@@ -16,7 +16,7 @@ use crate::{
 pub(super) struct Replicas {
     pub(super) node: Arc<HostParts>,
     pub(super) level: Arc<Level>,
-    /// By the name of their state.
+    /// Replicas by the name of their state.
     pub(super) all: BTreeMap<String, Arc<Replica>>,
     pub(super) watches: Watches,
 }
@@ -26,7 +26,8 @@ impl Replicas {
         self.node.context.local.node
     }
 
-    /// Whether `member` runs and still votes in a group, which could lose its quorum or its data without it.
+    /// Whether `member` is up and is still a voter in the Raft group of some state. If the cluster removed such a
+    /// member, that group could lose its quorum or its data.
     pub(super) fn needs(&self, member: NodeId) -> bool {
         self.all.values().any(|replica| {
             let votes = replica
@@ -37,7 +38,7 @@ impl Replicas {
         })
     }
 
-    /// Replica for the request of a handle.
+    /// Finds the replica of the state `name`, for a request from a handle.
     pub(super) fn find(&self, name: &str) -> Result<Arc<Replica>, StateError> {
         check_name(name).map_err(|rule| StateError::new(StateErrorKind::UnknownState, "?", rule))?;
         let replica = self.all.get(name).cloned();

@@ -1,4 +1,4 @@
-//! Findings and readiness that follow from the replicas of one node.
+//! Derives the status findings and the readiness check of a node from its replicas.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ fn readiness(states: &[StateStatus]) -> Check {
     }
 }
 
-/// Adds the problems of `state`. All states share one finding of each kind.
+/// Adds the problems of `state` to `findings`. Problems of the same kind are merged into one finding, across all
+/// states.
 fn add_findings(findings: &mut Vec<ServiceFinding>, state: &StateStatus, work_failure: Option<String>) {
     use ProblemKind::{
         StateBehind, StateDiffers, StateImageFailed, StateRefilled, StateStopped, StateWorkFailed,

@@ -12,14 +12,15 @@ pub(super) struct Watches {
     counts: Mutex<BTreeMap<String, u64>>,
 }
 
-/// Counts one watch until it is dropped.
+/// Guard that counts one watch of a client until the guard is dropped.
 pub(super) struct Held<'a> {
     watches: &'a Watches,
     client: String,
 }
 
 impl Watches {
-    /// Counts a watch of the state `name`, unless `client` has `quota` of them.
+    /// Counts a new watch of `client` on the state `name`. Fails if the client already has `quota` watches on this
+    /// node.
     pub(super) fn hold(&self, name: &str, client: &str, quota: u64) -> Result<Held<'_>, StateError> {
         let mut counts = lock(&self.counts);
         let count = counts.get(client).copied().unwrap_or(0);
