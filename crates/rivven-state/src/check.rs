@@ -16,26 +16,27 @@ use crate::{
 #[error("{0}")]
 pub struct CheckError(String);
 
-/// Like `Display`, since that is what a failed test prints.
+/// Prints the same text as `Display`, because a failed test prints its error with `Debug`.
 impl fmt::Debug for CheckError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Test of a state that needs no cluster. It applies your sample commands to several replicas, and compares their
-/// answers, their data and their replies to your sample queries after each command.
+/// Tests a state without a cluster. The check applies your sample commands to several replicas. After each command, it
+/// compares the replicas by their answers, their data and their replies to your sample queries.
 ///
-/// | One replica | Finds |
+/// | One replica | Mistakes that this finds |
 /// |---|---|
-/// | runs a second later | a clock, randomness, the order of a `HashMap` |
-/// | gets all commands in one call | an `apply` that depends on its batch |
+/// | runs a second later | a dependence on a clock, on randomness or on the order of a `HashMap` |
+/// | gets all commands in one call | an `apply` that depends on how commands are batched |
 /// | is restarted after each command | data that is not stored, such as a field that serde skips |
-/// | crashes after each command | a mark that is not stored with its commands |
-/// | is refilled after each command | a table that the image lacks, a row that `open` creates |
-/// | fires its timer after each command | a timer whose command leaves it due |
+/// | crashes after each command | a mark (the position of the data) that is not stored with its commands |
+/// | is rebuilt from an image after each command | a table that the image lacks, a row that `open` creates |
+/// | fires its timer after each command | a timer that is still due after its command |
 ///
-/// It sees only what the samples reach: give it commands that change and delete, and a query for each table.
+/// The check covers only what the samples reach. Give it commands that change and delete data, and a query for each
+/// table.
 ///
 /// ```
 /// use rivven_state::{State, StateCheck};
@@ -64,7 +65,7 @@ impl fmt::Debug for CheckError {
 #[must_use = "only `run` checks anything"]
 pub struct StateCheck<M> {
     samples: Samples,
-    /// The release before.
+    /// State and samples of the previous release, if an upgrade is to be checked.
     previous: Option<Samples>,
     messages: PhantomData<fn() -> M>,
 }
@@ -102,8 +103,9 @@ impl<M: Messages> StateCheck<M> {
         }
     }
 
-    /// Adds sample commands, which are applied in this order. Their [`Context`](crate::Context) has the indexes from 1
-    /// on, times that are a minute apart, and no caller. Add the commands of timers where they would fire.
+    /// Adds sample commands, which are applied in this order. In the [`Context`](crate::Context) of the samples, the
+    /// indexes begin with 1, the times are a minute apart, and there is no caller. Add the command of a timer at the
+    /// place where the timer would fire.
     pub fn commands(mut self, commands: impl IntoIterator<Item = M::Command>) -> Self {
         let encode = |command| EncodedCommand::of::<M>(&command);
         self.samples.commands.extend(commands.into_iter().map(encode));
@@ -117,8 +119,8 @@ impl<M: Messages> StateCheck<M> {
         self
     }
 
-    /// Also checks a rolling upgrade from the release before: for each of its commands, one replica changes to this
-    /// release at that command. After the migrations, they must all have the same data.
+    /// Also checks a rolling upgrade from the previous release. For each sample command of `previous`, one replica
+    /// switches to this release at that command. After the migrations, all these replicas must have the same data.
     pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
         self.previous = Some(previous.samples);
         self

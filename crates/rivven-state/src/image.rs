@@ -1,36 +1,41 @@
-//! Format of an image, on disk, between nodes and in backups: a header and the content, in pieces with checksums.
+//! Format of an image, which is the full data of a state as bytes. The same format is used on disk, between nodes and
+//! in backups. An image has a header and the content, split into chunks (*pieces*) with checksums.
 
 use std::io::{self, ErrorKind, Read, Write};
 
-/// Size in bytes of a full piece.
+/// Maximum size in bytes of a piece, which is one checksummed chunk of an image.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Bytes before each piece: its length and its checksum.
+/// Size in bytes of the header of each piece (chunk). The header holds the length and the checksum of the piece.
 const HEAD_BYTES: usize = 8;
 
-/// First byte of a mark: without and with `migrated`. Release 0.1.3 reads only the first form.
+/// First byte of an encoded `Mark`: `SHORT_MARK` for the form without the field `migrated`, and `LONG_MARK` for the
+/// form with it. Release 0.1.3 reads only the short form.
 const SHORT_MARK: u8 = 1;
 const LONG_MARK: u8 = 2;
 
-/// Bytes of the trailer of an image: one that says that the sender still works, and one that precedes the sum.
+/// Tags in the trailer that may follow an image. `TRAILER_PENDING` is a keep-alive while the sender computes the
+/// checksum of its data. `TRAILER_SUM` precedes that checksum.
 pub(crate) const TRAILER_PENDING: u8 = 0;
 pub(crate) const TRAILER_SUM: u8 = 1;
 
-/// Position of the data of a replica.
+/// Position of a replica's data: the Raft group that it belongs to, and the last command and migration that it
+/// includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     /// Id of the state.
     pub(crate) id: u64,
-    /// Generation of its Raft group.
+    /// Generation of the state's Raft group.
     pub(crate) generation: u64,
-    /// Index of the last applied command; 0 before the first of the generation.
+    /// Index of the last applied command; 0 if no command of this generation has been applied yet.
     pub(crate) index: u64,
-    /// Version of the last migration that the data has or does not need; 0 if there is none.
+    /// Version of the last migration that must not be applied again, because the data already includes it or never
+    /// needed it; 0 if there is none.
     pub(crate) migrated: u32,
 }
 
 impl Mark {
-    /// Whether the data belongs to the same group as `lowest`, and has at least its index.
+    /// Whether this mark belongs to the same Raft group as `lowest`, and its index is at least that of `lowest`.
     pub(crate) const fn has_reached(self, lowest: Self) -> bool {
         self.id == lowest.id && self.generation == lowest.generation && self.index >= lowest.index
     }
@@ -72,9 +77,9 @@ fn read_array<const N: usize>(input: &mut (impl Read + ?Sized)) -> io::Result<[u
 /// Writer of one image.
 pub(crate) struct ImageWriter<W> {
     out: W,
-    /// Room for the head, and the piece.
+    /// Buffer for the current piece (chunk): space for its header, followed by its content.
     piece: Vec<u8>,
-    /// Checksum of all earlier pieces, so that none can be missing.
+    /// Running checksum over all pieces so far, so that a reader detects a missing piece.
     crc: u32,
 }
 
@@ -84,7 +89,7 @@ impl<W: Write> ImageWriter<W> {
         Self { out, piece, crc: 0 }
     }
 
-    /// Writes the rest, and the empty piece that ends the image.
+    /// Writes the buffered content, and then the empty piece that marks the end of the image.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         if self.piece.len() > HEAD_BYTES {
             self.write_piece()?;
@@ -149,7 +154,8 @@ impl<'a> ImageReader<'a> {
         Ok(reader)
     }
 
-    /// Sum of the sender's comparable content, which may follow the image in a transfer. Call it at the end of the content.
+    /// Reads the trailer that may follow the image in a transfer, and returns the checksum of the sender's data from
+    /// it. Call this only after the whole content has been read.
     pub(crate) fn trailer(&mut self) -> Option<[u8; 8]> {
         loop {
             match read_array(self.input).ok()? {

@@ -1,4 +1,4 @@
-//! The state of a program behind an interface without its types, so that the rest of this crate is compiled once.
+//! Type-erased interface to a program's state, so that the rest of this crate is not generic and is compiled only once.
 
 mod byte_sum;
 mod disk;

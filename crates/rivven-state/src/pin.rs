@@ -10,27 +10,30 @@ use self::describe::describe;
 pub(crate) use self::{describe::parts, shape::Shapes};
 use crate::state::{Messages, State};
 
-/// Types that have no version of their own, so that they may only get further variants.
+/// Types that have no version of their own. The only change allowed to them is an added enum variant.
 const UNVERSIONED: [&str; 3] = ["Answer", "Query", "Reply"];
 
-/// The types of a state do not fit their pinned descriptions, or those cannot be read or written.
+/// Error of `pin`: the types of a state differ from their pinned descriptions, or the descriptions cannot be read or
+/// written.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PinError(String);
 
-/// Like `Display`, since that is what a failed test prints.
+/// Prints the same text as `Display`, because a failed test prints its error with `Debug`.
 impl fmt::Debug for PinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Compares the types of `S` with their descriptions in `dir`, which has one file for each version. Call it in a test,
-/// and commit the directory. It writes the file of a new version.
+/// Compares the types of `S` with their descriptions in `dir`, which has one file for each version. If the current
+/// version has no file yet, writes that file. Call this function in a test, and commit the directory.
 ///
-/// The state and its commands may change only with [`State::VERSION`]. Answers, queries and replies may only get variants
-/// at the end of an enum, since nodes and clients of two releases exchange them. A type that checks its content while it
-/// is decoded may hide the types that follow it in a tuple or a map; the file says `unknown` there.
+/// The types of the state and of its commands may change only if you raise [`State::VERSION`]. Answers, queries and
+/// replies may only gain variants at the end of an enum, since nodes and clients of two releases exchange them.
+///
+/// If a type validates its content while it is decoded, the types that follow it in a tuple or a map may be impossible
+/// to describe. The file says `unknown` for those types.
 ///
 /// # Errors
 /// The lines that differ, and the remedy.
@@ -39,7 +42,8 @@ pub fn pin<S: State>(dir: impl AsRef<Path>) -> Result<(), PinError> {
     compare(dir.as_ref(), <S as State>::VERSION, &lines)
 }
 
-/// Like [`pin`], for a [`DiskState`](crate::DiskState), whose image has no type.
+/// Like [`pin`], but checks only the messages. Use it for a [`DiskState`](crate::DiskState), whose stored data has no
+/// serde type.
 ///
 /// # Errors
 /// Like [`pin`].
@@ -49,7 +53,8 @@ pub fn pin_messages<M: Messages>(dir: impl AsRef<Path>) -> Result<(), PinError> 
 
 fn messages<M: Messages>() -> Vec<String> {
     let [answer, query, reply] = UNVERSIONED;
-    // Both change the effect of the log, and so need a new version like a changed type.
+    // `USES_CONTEXT` and the migrations both change what the log does to the state. Changing them therefore needs a new
+    // version, just like changing a type.
     let context = M::USES_CONTEXT.then(|| "Context: used".to_owned());
     let migrations = M::migrations().into_iter();
     let migrations = migrations.map(|(version, _)| format!("Migration: to version {version}"));

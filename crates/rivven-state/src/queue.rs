@@ -1,5 +1,5 @@
-//! [`Queue`]: committed commands on their way from the Raft group to the state. When it is full, further ones wait in the
-//! log.
+//! [`Queue`]: committed commands on their way from the Raft group to the state. While the queue is full, further
+//! commands wait in the Raft log.
 
 use std::{
     collections::VecDeque,
@@ -19,16 +19,16 @@ use tokio::{
 
 use crate::state::{Context, Stamp, planted::is_planted};
 
-/// Size in bytes from which on the queue is full, on a node with enough memory.
+/// A queue is full at this size in bytes. On a node with a small memory budget, the limit is lower.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The queues of all states together take at most this fraction of the node's memory budget.
+/// The queues of all states together may use the node's memory budget divided by this number.
 const BUDGET_SHARES: usize = 4;
 
-/// Size in bytes of the commands that are applied together.
+/// A run of commands that are applied together ends once it has reached this size in bytes.
 const RUN_BYTES: usize = 4 << 20;
 
-/// Memory in bytes that a command or an item takes besides its content.
+/// Bytes of memory that are counted for each command and each queue item, in addition to its content.
 const OVERHEAD: usize = 64;
 
 /// Work for the replica, in the order of the log.
@@ -40,14 +40,14 @@ pub(crate) enum Work {
         kind: Kind,
         stamp: Stamp,
     },
-    /// Comparison at this log index.
+    /// Request to hash the data for a comparison of the replicas. Holds the log index of the comparison.
     Compare(u64),
     Sync(SyncRequest),
 }
 
 /// Request to make the state durable.
 pub(crate) struct SyncRequest {
-    /// Whether to sync even if writing the image costs more than replaying the commands would.
+    /// Whether to sync even if writing an image of the whole state costs more than replaying the commands would.
     pub(crate) is_forced: bool,
     pub(crate) done: oneshot::Sender<bool>,
 }
@@ -69,17 +69,17 @@ impl Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Plain,
-    /// Its caller may repeat it for minutes, and then needs the answer.
+    /// Command with an idempotency key. Its caller may repeat it for minutes, and must then get the original answer.
     Keyed,
-    /// Has no bytes. It only makes the replicas apply the migrations up to its version.
+    /// Entry without content, which only makes the replicas apply the migrations up to its version.
     NewVersion,
-    /// A `NewVersion` that an operator has skipped. The replicas leave out its migrations for good.
+    /// A `NewVersion` entry that an operator has skipped. The replicas never apply its migrations.
     SkippedVersion,
-    /// The replica has inserted it, so no caller waits for its answer.
+    /// Migration command that the replica has inserted itself. No caller waits for its answer.
     Migration,
 }
 
-/// Latest time in the log, and when this node has learned it.
+/// Latest command time in the log, and the instant at which this node has seen that time.
 #[derive(Clone, Copy)]
 struct LogTime {
     time_ms: u64,
@@ -87,8 +87,9 @@ struct LogTime {
 }
 
 impl LogTime {
-    /// The log's time, advanced by 15/16 of the time since. If clocks were ahead and have been corrected, timers still fire,
-    /// and the correct clocks catch up with the log in the end.
+    /// The log's time, plus 15/16 of the time that has elapsed since `seen`. This matters if the clocks were ahead and
+    /// have been corrected. The result keeps advancing, so timers still fire. It advances more slowly than real time,
+    /// so the corrected clocks eventually catch up with the log.
     fn advanced_ms(self) -> u64 {
         let elapsed = self.seen.elapsed();
         let advance = u64::try_from((elapsed - elapsed / 16).as_millis()).unwrap_or(0);
@@ -101,7 +102,8 @@ pub(crate) enum Next {
     Apply(Vec<Command>),
     Compare(u64),
     Sync(SyncRequest),
-    /// The queue begins beyond the state. The log may still have the commands between.
+    /// Commands are missing between the last applied command and the start of the queue. `is_in_log` tells whether a
+    /// replay of the log may still bring them.
     Gap {
         is_in_log: bool,
     },
@@ -112,17 +114,18 @@ pub(crate) enum Next {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     Applying,
-    /// It needs the commands later.
+    /// The replica does not apply commands now, but will need them later, so the queue keeps them.
     #[default]
     Holding,
-    /// It will be refilled. The log may forget the commands too, if enough other replicas have them.
+    /// The replica will get a full copy of the data from another replica, so the queue drops the commands. With
+    /// `may_forget`, enough other replicas have the commands, and the Raft log may drop them too.
     Discarding {
         may_forget: bool,
     },
 }
 
 struct Item {
-    /// Index of the command before it.
+    /// Index of the last command before this item.
     previous: u64,
     since: Instant,
     bytes: usize,
@@ -139,7 +142,7 @@ struct Items {
     bytes: usize,
     /// Index of the last command of the log that has arrived.
     end: u64,
-    /// Whether items have left the queue that a replay of the log would bring again.
+    /// Whether the queue has dropped items that a replay of the log would bring back.
     has_dropped: bool,
     time: Option<LogTime>,
 }
@@ -210,8 +213,8 @@ impl Items {
         self.items.front().map_or(self.end, |item| item.previous)
     }
 
-    /// Next step after the index `applied`. Commands leave the queue only once they are applied, so that a failed attempt
-    /// can be repeated.
+    /// Next step for a replica that has applied the commands up to the index `applied`. Commands leave the queue only
+    /// once they are applied, so that a failed attempt can be retried.
     fn next(&mut self, applied: u64, most: usize) -> Next {
         loop {
             if self.floor() > applied && !is_planted("state-gap-unnoticed") {
@@ -231,7 +234,8 @@ impl Items {
             match self.pop() {
                 Some(Work::Compare(id)) if is_current => return Next::Compare(id),
                 Some(Work::Sync(request)) => return Next::Sync(request),
-                // The data is beyond these commands, or beyond the place of this comparison.
+                // Drop the item: the replica has already applied these commands, or is past the position of this
+                // comparison.
                 Some(Work::Commands { .. } | Work::Compare(_)) | None => {}
             }
         }
@@ -273,7 +277,8 @@ impl Items {
 }
 
 impl Queue {
-    /// Creates the queue of one of `states` states, which share a part of the memory budget of `admission`.
+    /// Creates the queue of one state. `states` is the number of states on the node, whose queues share a part of the
+    /// memory budget of `admission`.
     pub(crate) fn new(admission: Admission, states: usize) -> Self {
         Self {
             admission,
@@ -284,7 +289,8 @@ impl Queue {
         }
     }
 
-    /// Empties the queue for a new start of the Raft node. Earlier feeds have no effect any more.
+    /// Empties the queue for a restart of the Raft node, and returns a new `Feed`. Earlier feeds no longer have any
+    /// effect.
     pub(crate) fn feed(self: &Arc<Self>, generation: u64) -> Feed {
         let run = self.change(|items| {
             items.restart_at(0);
@@ -299,7 +305,8 @@ impl Queue {
         }
     }
 
-    /// Next step of a replica of `generation` that has applied the index `applied`, with at `most` so many commands.
+    /// Next step for a replica of `generation` that has applied the commands up to the index `applied`. The step has no
+    /// more than `most` commands.
     pub(crate) fn next(&self, generation: u64, applied: u64, most: usize) -> Next {
         let mut items = lock(&self.items);
         let next = if items.generation == generation {
@@ -322,7 +329,8 @@ impl Queue {
             items.mode = mode;
             match mode {
                 Mode::Applying => {}
-                // The replica will not answer requests to sync. Dropping them releases the Raft node that waits.
+                // In this mode the replica does not answer sync requests. Drop them, so that the Raft node stops
+                // waiting for an answer.
                 Mode::Holding => {
                     items.items.retain(|item| !matches!(item.work, Work::Sync(_)));
                     items.bytes = items.items.iter().map(|item| item.bytes).sum();
@@ -332,7 +340,7 @@ impl Queue {
         });
     }
 
-    /// Lowest index from which a replica can go on with the queue.
+    /// Lowest index that a replica must have applied in order to continue with the commands in the queue.
     pub(crate) fn floor(&self) -> u64 {
         lock(&self.items).floor()
     }
@@ -342,7 +350,7 @@ impl Queue {
         lock(&self.items).end
     }
 
-    /// Lowest time in milliseconds since 1970 for a new command.
+    /// Earliest timestamp that a new command may get, in milliseconds since 1970.
     pub(crate) fn earliest_time_ms(&self) -> u64 {
         lock(&self.items).time.map_or(0, LogTime::advanced_ms)
     }
@@ -355,7 +363,7 @@ impl Queue {
             .map_or(Duration::ZERO, |item| item.since.elapsed())
     }
 
-    /// Number of commands beyond the index `applied`.
+    /// Number of queued commands with an index above `applied`.
     pub(crate) fn waiting(&self, applied: u64) -> u64 {
         let beyond = |item: &Item| match &item.work {
             Work::Commands { first, commands, .. } => {
@@ -367,7 +375,8 @@ impl Queue {
         lock(&self.items).items.iter().map(beyond).sum()
     }
 
-    /// Has the replica make all commands so far durable. Returns whether the log may forget them.
+    /// Asks the replica to sync all commands that have been queued so far. Returns whether the Raft log may drop these
+    /// commands.
     pub(crate) async fn sync(&self, is_forced: bool) -> bool {
         let (done, result) = oneshot::channel();
         let mode = self.change(|items| {
@@ -381,12 +390,13 @@ impl Queue {
             .unwrap_or(mode == Mode::Discarding { may_forget: true })
     }
 
-    /// Size in bytes from which on the queue is full. An empty one never is.
+    /// Size in bytes at which the queue is full. The size is at least 1, so an empty queue is never full.
     fn max_bytes(&self) -> usize {
         self.memory_share().clamp(1, MAX_BYTES)
     }
 
-    /// Part of the node's memory budget in bytes that this state may use for its queue, and again for its answers.
+    /// Bytes of the node's memory budget that this state may use for its queue. The state may use the same amount again
+    /// for its cached answers.
     pub(crate) fn memory_share(&self) -> usize {
         self.admission.memory_limit() / BUDGET_SHARES / self.states.max(1)
     }
@@ -399,7 +409,7 @@ impl Queue {
     }
 }
 
-/// Access of one start of the Raft node to the queue.
+/// Handle through which the Raft node fills the queue. It is valid only until the Raft node restarts.
 #[derive(Clone)]
 pub(crate) struct Feed {
     queue: Arc<Queue>,
@@ -411,7 +421,7 @@ impl Feed {
         self.change(|items| items.push(work));
     }
 
-    /// Continues after a snapshot that ends at the index `end` and at `time_ms`.
+    /// Empties the queue, and continues after a snapshot whose last command has the index `end` and the time `time_ms`.
     pub(crate) fn jump_to(&self, end: u64, time_ms: u64) {
         self.change(|items| {
             items.restart_at(end);

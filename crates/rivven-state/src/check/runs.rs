@@ -1,4 +1,4 @@
-//! Runs of a check: one that records what an undisturbed replica does, and others that must do the same.
+//! Runs of a check. The first run records what an undisturbed replica does. All other runs must give the same results.
 
 use std::{slice, time::Duration};
 
@@ -47,13 +47,14 @@ impl Event {
     }
 }
 
-/// Answer to one command, and the replica after it.
+/// Answer to one command, and the hashes of the replica after that command.
 struct Step {
     answer: Option<Answer>,
     view: View,
 }
 
-/// Runs all checks. The order matters: a cause is only likely once the runs before have passed.
+/// Runs all checks. Their order matters: the likely cause that a check reports assumes that the earlier checks have
+/// passed.
 pub(super) fn all(samples: Samples, previous: Option<Samples>) -> Result<(), String> {
     let subject = &Subject::new(samples)?;
     let expected = run(subject, Event::Nothing)?;
@@ -102,7 +103,7 @@ fn run(subject: &Subject, event: Event) -> Result<Vec<Step>, String> {
     Ok(steps)
 }
 
-/// Returns the replica after `event`, at the same command.
+/// Puts the replica through `event`. Returns the resulting replica, which has applied the same commands as before.
 fn disturb<'a>(subject: &'a Subject, replica: Replica<'a>, event: Event) -> Result<Replica<'a>, Failure> {
     let index = replica.mark.index;
     match event {

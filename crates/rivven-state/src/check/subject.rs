@@ -17,7 +17,8 @@ use crate::{
     state::{BoxError, Context},
 };
 
-/// Time of the first sample since 1970, and the time between two samples, which lets short timeouts of the state pass.
+/// `START` is the time from which the samples count, as a duration since 1970. `STEP_SECONDS` is the time between two
+/// samples, and is long enough for short timeouts of the state to expire.
 const START: Duration = Duration::from_secs(1_800_000_000);
 const STEP_SECONDS: u64 = 60;
 
@@ -28,11 +29,11 @@ pub(super) struct Samples {
     pub(super) queries: Vec<Result<Vec<u8>, BoxError>>,
 }
 
-/// State whose types and samples survive their encoding.
+/// State under test, whose types and samples were checked to decode to what was encoded.
 pub(super) struct Subject {
     pub(super) opener: Box<dyn Opener>,
     pub(super) program: Program,
-    /// Their indexes begin with 1.
+    /// Sample commands. Their indexes begin with 1.
     pub(super) commands: Vec<Command>,
     queries: Vec<Vec<u8>>,
 }
@@ -54,7 +55,7 @@ impl Subject {
         }
     }
 
-    /// Entry at `index` with which the version of this program comes into use.
+    /// Log entry at `index` that brings the version of this program into use.
     pub(super) fn new_version(&self, index: u64) -> Command {
         let empty = EncodedCommand {
             version: self.program.version,
@@ -85,7 +86,7 @@ fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
 pub(super) struct View {
     /// Hash of the bytes by which replicas compare their data.
     pub(super) data: u64,
-    /// One for each sample query.
+    /// Checksum of the reply to each sample query.
     pub(super) replies: Vec<ByteSum>,
     /// Time and command of the next timer.
     pub(super) timer: Option<(u64, ByteSum)>,
@@ -94,7 +95,7 @@ pub(super) struct View {
 /// Replica in a directory of its own.
 pub(super) struct Replica<'a> {
     subject: &'a Subject,
-    /// Declared before `dir`, so that it is dropped before its files are removed.
+    /// Declared before `dir`, so that the machine is dropped before its files are removed.
     machine: Box<dyn Machine>,
     dir: TempDir,
     pub(super) mark: Mark,
@@ -153,13 +154,14 @@ impl<'a> Replica<'a> {
         })
     }
 
-    /// Whether the command of the timer, at its time, leaves a copy of this replica as it is.
+    /// Whether the next timer is stuck. Applies the timer's command to a copy of this replica at the due time, and
+    /// returns `true` if neither the data nor the timer changes.
     pub(super) fn has_stuck_timer(&self) -> Result<bool, Failure> {
         let Some(timer) = self.machine.next_timer()? else {
             return Ok(false);
         };
         let mut command = logged(self.mark.index + 1, timer.command, Kind::Plain);
-        // The command gets the time of the timer, but no earlier one than the last sample has had.
+        // The command gets the due time of the timer, or the time of the last sample if that is later.
         let time_ms = &mut command.context.stamp.time_ms;
         *time_ms = timer.due_ms.max(*time_ms - STEP_SECONDS * 1_000);
         let mut copy = self.refilled()?;
@@ -173,7 +175,8 @@ impl<'a> Replica<'a> {
         self.machine.sync(self.mark)
     }
 
-    /// Drops the state without a sync, and opens its directory as `subject`. It may be at an earlier command then.
+    /// Drops the state without a sync, and reopens its directory with the program of `subject`. The reopened replica
+    /// may lack the latest commands.
     pub(super) fn reopen(self, subject: &'a Subject) -> Result<Self, Failure> {
         let Self { machine, dir, .. } = self;
         drop(machine);

@@ -10,14 +10,15 @@ use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Hash of each value of a byte.
+/// Hash of each of the 256 byte values.
 static HASHES: LazyLock<[u64; 256]> = LazyLock::new(|| array::from_fn(|byte| xxh3_64(&byte.to_le_bytes())));
 
-/// Sum of a hash of each byte.
+/// Checksum that ignores the order of the bytes: the sum of the hashes of all single bytes.
 ///
-/// Equal values may be encoded in different orders, as the entries of a `HashMap` are, and neither serde nor an image
-/// tells where that is so. Another order of the same parts has the same sum; a changed, missing or additional part has
-/// another. So different sums prove different content, while equal sums miss only a change that exchanges bytes.
+/// Equal values may be encoded in different orders, as the entries of a `HashMap` are. Neither serde nor an image shows
+/// where the order is arbitrary. Reordering the parts keeps the sum, while changing, removing or adding a part changes
+/// the sum. Different sums therefore prove that the content differs. The only change that the sum misses is one that
+/// swaps bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ByteSum(u64);
 
@@ -28,7 +29,7 @@ impl ByteSum {
         sum
     }
 
-    /// Sum of the encoding of `value`, which needs no memory for it.
+    /// Sum of the encoding of `value`, computed without storing the encoding in memory.
     pub(crate) fn of_encoded(value: &impl Serialize) -> postcard::Result<Self> {
         postcard::serialize_with_flavor(value, Self::default())
     }

@@ -21,7 +21,7 @@ use crate::{
     state::{BoxError, DiskState, Origin},
 };
 
-/// Opener with the program's function that opens a directory.
+/// Opener of a state on disk. Wraps the program's function that opens the state in a directory.
 pub(crate) struct OnDisk<F>(pub(crate) F);
 
 struct Replica<S> {
@@ -62,7 +62,8 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
             .transpose()?;
         replica.apply(&[], mark)?;
         replica.sync(mark)?;
-        // Without its mark, the state would apply commands twice after a restart.
+        // Check that the state has stored the mark, which is the position of its data. Without the mark, the state
+        // would apply commands twice after a restart.
         run("mark", || match replica.state.mark()? == Some(mark.to_bytes()) {
             true => Ok(()),
             false => Err("it does not return the mark that `apply` got with no commands".into()),
@@ -77,7 +78,7 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
 }
 
 impl<S: DiskState> Replica<S> {
-    /// Returns the sum of the content.
+    /// Loads `image` into the state. Returns the `ByteSum` of the image's content.
     fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<ByteSum, Failure> {
         check_version::<S>(image)?;
         let version = image.version;
@@ -95,11 +96,13 @@ impl<S: DiskState> Replica<S> {
         Ok(input.sum)
     }
 
-    /// Checks that this new replica has the data of `received`, whose content had the sum `source`.
+    /// Checks that this new replica has the same data as the sender of the image `received`. `source` is the sum of the
+    /// received image. Without this check, the replica could serve other data than the sender.
     ///
-    /// Otherwise it would serve other data than its source. A state whose `write_content` differs from its `write_image`
-    /// says that equal data may have different images, so it is judged by the sum of the sender's content. A backup and a
-    /// node of release 0.1.3 have no such sum.
+    /// The replica passes if its own image has the same sum. If a state's `write_content` differs from its
+    /// `write_image`, equal data may have different images. Such a state is checked by the sum of `write_content`,
+    /// which the sender appends to the image. A backup and a node of release 0.1.3 append no such sum, and the check
+    /// then passes.
     fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let sum = |content: Content| {
             let mut sum = ByteSum::default();
@@ -198,7 +201,7 @@ impl<S: DiskState> Machine for Replica<S> {
     }
 }
 
-/// Writer that only counts.
+/// Writer that counts the bytes and discards them.
 struct ByteCount(u64);
 
 impl Write for ByteCount {

@@ -1,4 +1,4 @@
-//! [`EffectKind`]: the functions that find and run one kind of effect, without their types.
+//! [`EffectKind`]: type-erased wrapper of the program's functions that find and run one kind of effect.
 
 use std::{any::Any, panic::AssertUnwindSafe, sync::Arc};
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::state::{BoxError, EffectRun, Messages};
 
-/// Name of the program's function that runs an effect, in failures.
+/// Name that error messages use for the program's function that runs an effect.
 const HANDLER: &str = "effect handler";
 
 /// Pending effect.
@@ -33,7 +33,8 @@ impl Effect {
 
 type Pending = dyn Fn(&dyn Any, usize) -> Result<Vec<Effect>, BoxError> + Send + Sync;
 
-/// Functions of one call of [`StateBuilder::effects`](crate::StateBuilder::effects). Cheap to clone.
+/// The functions that were passed to one call of [`StateBuilder::effects`](crate::StateBuilder::effects). Cheap to
+/// clone.
 #[derive(Clone)]
 pub(crate) struct EffectKind(Arc<Pending>);
 

@@ -9,21 +9,21 @@ use std::{
 
 use crate::state::{BoxError, Messages, Origin, decode_command};
 
-/// Maximum length in characters of the program's text in a [`Failure`].
+/// A [`Failure`] keeps at most this many characters of the program's error or panic message.
 const MAX_CAUSE_CHARS: usize = 500;
 
 /// Failure of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     message: String,
-    /// Whether the program has panicked, which another attempt would repeat.
+    /// Whether the program has panicked. A retry would panic again.
     pub(crate) is_panic: bool,
     /// Version whose migration was being applied.
     pub(crate) migration: Option<u32>,
 }
 
 impl Failure {
-    /// Failure that is not the program's.
+    /// Failure that was not caused by the program's code.
     pub(crate) fn new(message: impl fmt::Display) -> Self {
         Self {
             message: message.to_string(),
@@ -42,7 +42,7 @@ impl Failure {
         Self::of_program(method, text.unwrap_or("no message"), true)
     }
 
-    /// Failure of the program's `method`. Its text stays on one line.
+    /// Failure of the program's `method`. Control characters in `text` become spaces, so that the message is one line.
     fn of_program(method: &str, text: &str, is_panic: bool) -> Self {
         let text = text
             .chars()
@@ -66,7 +66,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Runs the program's `method`, and turns its error or panic into a failure that names it.
+/// Runs `work`, which calls the program's `method`. Turns an error or a panic into a `Failure` that names the method.
 pub(super) fn run<T>(method: &str, work: impl FnOnce() -> Result<T, BoxError>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(|error| Failure::of_program(method, &error.to_string(), false)),

@@ -16,8 +16,8 @@ pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<u64, Error> {
     value.serialize(Hasher(0))
 }
 
-/// Whether the type of this name yields its items in an order that means nothing. Adapters such as `map` keep the order
-/// of their first argument.
+/// Whether the type with this `name` yields its items in an arbitrary order. For an iterator adapter such as `map`, the
+/// first type argument decides, because the adapter keeps the order of that iterator.
 fn is_unordered(name: &str) -> bool {
     let mut types = name.split('<').map(|name| name.trim_start_matches('&'));
     let source = types.find(|name| !name.starts_with("core::iter::adapters::"));
@@ -123,7 +123,7 @@ impl Serializer for Hasher {
         Ok(self.with(&(len.unwrap_or_default() as u64).to_le_bytes()))
     }
 
-    /// Serde passes a set as a sequence; only its type tells that the order means nothing.
+    /// Serde passes a set as a sequence. Only the name of the type shows that the order of the items is arbitrary.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<u64, Error> {
         if is_unordered(type_name::<I>()) {
             return self.collect_map(items.into_iter().map(|item| (item, ())));
@@ -193,7 +193,7 @@ ordered!(
     SerializeStructVariant::serialize_field(&'static str)
 );
 
-/// Map within a value.
+/// Hasher for a map inside a value. The order of the entries does not affect the hash.
 struct Map {
     outer: Hasher,
     /// Sum of the hashes of the entries so far.

@@ -1,4 +1,4 @@
-//! The interface of a replica to the program.
+//! Interface through which a replica calls the program's code.
 
 use std::{any::Any, io::Write, path::Path, time::SystemTime};
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// Opens and creates the replicas of one state. Its methods block.
 pub(crate) trait Opener: Send + Sync {
-    /// Checks the types of the state, and returns its program. The error has cause and remedy.
+    /// Checks the types of the state, and returns its `Program`. The error names the cause and the remedy.
     fn program(&self) -> Result<Program, String>;
 
     fn is_in_memory(&self) -> bool;
@@ -22,7 +22,8 @@ pub(crate) trait Opener: Send + Sync {
     /// Opens the replica in `dir`; `None` if it has no data.
     fn open(&self, dir: &Path) -> Result<Option<Open>, Failure>;
 
-    /// Creates a durable replica at `mark` in the empty `dir`, from `image` or else with the initial state.
+    /// Creates a durable replica at the position `mark` in the empty directory `dir`. The data comes from `image`.
+    /// Without an image, the replica gets the initial state.
     fn create(
         &self,
         dir: &Path,
@@ -31,44 +32,45 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Box<dyn Machine>, Failure>;
 }
 
-/// Data that is open, with its position.
+/// An opened replica, with the position of its data.
 pub(crate) struct Open {
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) mark: Mark,
 }
 
-/// Open replica. Its methods block.
+/// A replica whose data has been loaded. Its methods block.
 pub(crate) trait Machine: Send + Sync {
-    /// Returns an answer for each command. After a failure the replica must be dropped.
+    /// Applies `commands`, and returns an answer for each. After a failure the replica must be dropped.
     fn apply(&mut self, commands: &[Command], mark: Mark) -> Result<Vec<Answer>, Failure>;
 
     fn query(&self, query: &[u8], hashing: Hashing) -> Result<Queried, Failure>;
 
     fn next_timer(&self) -> Result<Option<Timer>, Failure>;
 
-    /// The value of the program's type.
+    /// The program's state value, for a downcast to its type.
     fn state(&self) -> &dyn Any;
 
     /// Function that measures the size of an image of the replica as it is now, in bytes.
     fn size(&self) -> Result<Measure, Failure>;
 
-    /// Makes the replica, which is at `mark`, durable.
+    /// Syncs the data of the replica to disk. `mark` is the current position of the data.
     fn sync(&self, mark: Mark) -> Result<(), Failure>;
 
     /// Bytes that [`Self::sync`] writes even if little has changed: the size of the image for a state in memory, else 0.
     fn sync_bytes(&self) -> u64;
 
-    /// Content of an image of the replica as it is now.
+    /// Returns a function that writes the current data of the replica as the content of an image.
     fn image(&self) -> Result<Content, Failure>;
 
-    /// Bytes that are equal on equal replicas.
+    /// Returns a function that writes the bytes by which replicas are compared. Replicas with equal data write equal
+    /// bytes.
     fn comparable(&self) -> Result<Content, Failure>;
 }
 
-/// Function that writes bytes while the replica goes on.
+/// Function that writes captured data of a replica. It can run while the replica applies further commands.
 pub(crate) type Content = Box<dyn FnOnce(&mut dyn Write) -> Result<(), Failure> + Send>;
 
-/// Function that returns a size in bytes while the replica goes on.
+/// Function that returns the size in bytes of captured data. It can run while the replica applies further commands.
 pub(crate) type Measure = Box<dyn FnOnce() -> Result<u64, Failure> + Send>;
 
 /// Whether the caller of a query needs the hash of its reply.
@@ -80,7 +82,7 @@ pub(crate) enum Hashing {
 
 pub(crate) enum Queried {
     Done(Reply),
-    /// The state has given a view of itself, which has yet to answer.
+    /// The state has provided a read-only view of its data. This function runs the query on that view.
     OnView(Box<dyn FnOnce() -> Result<Reply, Failure>>),
 }
 
@@ -96,7 +98,7 @@ impl Queried {
 /// Reply to a query.
 pub(crate) struct Reply {
     pub(crate) bytes: Vec<u8>,
-    /// Equal for equal replies, whatever the order of a `HashMap`. 0 without [`Hashing::On`].
+    /// Hash of the reply, which does not depend on the order of a `HashMap`. 0 without [`Hashing::On`].
     pub(crate) hash: u64,
 }
 
@@ -111,7 +113,7 @@ impl Reply {
     }
 }
 
-/// Command that a state wants at a time.
+/// Command that a state wants to have applied at a given time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     /// Milliseconds since 1970.
@@ -130,7 +132,7 @@ impl Timer {
 
 /// Answer to a command.
 pub(crate) struct Answer {
-    /// `None` if it cannot be encoded.
+    /// The encoded answer; `None` if the answer cannot be encoded.
     pub(crate) bytes: Option<Bytes>,
     pub(crate) hash: u64,
 }
@@ -144,7 +146,7 @@ impl Answer {
     }
 }
 
-/// Refuses an image that a later version has written.
+/// Fails if the image was written by a newer version of the state than this program has.
 pub(super) fn check_version<M: Messages>(image: &ImageReader<'_>) -> Result<(), Failure> {
     let found = image.version;
     let own = M::VERSION;

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::state::{Messages, decode};
 
-/// Conversions of one state. They block. The parser refuses more than 128 levels of nesting.
+/// JSON conversions for the messages of one state. The functions block. The parser refuses more than 128 levels of
+/// nesting.
 #[derive(Clone, Copy)]
 pub(crate) struct JsonCodec {
     pub(crate) command: fn(&[u8]) -> Result<EncodedCommand, Failure>,
@@ -19,7 +20,7 @@ pub(crate) struct JsonCodec {
 
 impl JsonCodec {
     pub(super) const fn of<M: Messages>() -> Option<Self> {
-        // As a constant, so that the conversions are compiled only for a state that serves them.
+        // Evaluated in a `const` block, so that the conversions are compiled only for a state that serves JSON.
         const {
             match M::SERVES_JSON {
                 true => Some(Self {

@@ -28,7 +28,7 @@ use crate::{
 /// Name of the only file in the directory of a replica.
 pub(crate) const IMAGE_FILE: &str = "image";
 
-/// Opener with the initial state.
+/// Opener of a state in memory. Holds the initial state.
 pub(crate) struct InMemory<S>(pub(crate) S);
 
 struct Replica<S> {
@@ -75,7 +75,8 @@ impl<S: State> Opener for InMemory<S> {
             None => (S::VERSION, run("serialize", || encode(&self.0))?),
         };
         let replica = Replica::<S>::decode(dir.join(IMAGE_FILE), version, &bytes)?;
-        // The image keeps the version in which it came, so that the node can still go back to the earlier program.
+        // Store the image unconverted, in its original version, so that the node can still be rolled back to the older
+        // program.
         store(&replica.file, version, mark, &bytes)?;
         Ok(Box::new(replica))
     }
@@ -101,7 +102,8 @@ impl<S: State> Replica<S> {
         Ok(Self { state, file, bytes })
     }
 
-    /// Encodes the state, and proves that it decodes to the same value: the image may become its only copy.
+    /// Encodes the state, and checks that the bytes decode to the same value. The check matters because the image may
+    /// become the only copy of the state.
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         let bytes = run("serialize", || encode(&self.state))?;
         run("deserialize", || round_trip::check::<S>(&bytes))?;
@@ -201,7 +203,7 @@ fn store(path: &Path, version: u32, mark: Mark, bytes: &[u8]) -> Result<(), Fail
         disk::rename(&new, path)
     };
     write().map_err(|error| {
-        // The disk may be full.
+        // Remove the partial file, because the disk may be full.
         drop(disk::remove(&new));
         Failure::of_file(path, error)
     })

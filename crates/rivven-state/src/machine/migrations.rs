@@ -12,13 +12,14 @@ use crate::{
 
 /// Migrations of a program.
 ///
-/// A migration belongs before the first command whose version is at least its own. That place depends on the log alone,
-/// so it is the same on every replica, whenever its node was deployed. The mark of the data records the last migration,
-/// so a replay, a refill or a restore neither repeats nor misses one.
+/// A migration is applied just before the first command whose version is at least the version of the migration. That
+/// position depends only on the log, so it is the same on every replica, no matter when each node was deployed. The
+/// mark that is stored with the data records the last applied migration. A replay, a refill from an image or a restore
+/// therefore neither repeats nor misses a migration.
 pub(crate) struct Migrations {
     /// Encoded commands, by the version that they lead to.
     commands: BTreeMap<u32, Bytes>,
-    /// Version of the program, in which they are encoded.
+    /// Version in which `commands` are encoded, which is the version of the program.
     encoding: u32,
 }
 
@@ -40,14 +41,15 @@ impl Migrations {
         })
     }
 
-    /// Version of the last migration that data of `version` needs; 0 if there is none.
+    /// Highest version up to `version` that has a migration; 0 if there is none.
     pub(crate) fn last_up_to(&self, version: u32) -> u32 {
         let last = self.commands.range(..=version).next_back();
         last.map_or(0, |(version, _)| *version)
     }
 
-    /// Commands for the program: those of the log, with the migrations beyond `migrated` in their places. Raises
-    /// `migrated` to the last of these.
+    /// Returns the commands for the program to apply: the `logged` commands, with each due migration inserted at its
+    /// position. Migrations up to the version `migrated` are left out. Raises `migrated` to the version of the last
+    /// inserted migration.
     pub(crate) fn insert_into(&self, logged: Vec<Command>, migrated: &mut u32) -> Vec<Command> {
         let mut all = Vec::with_capacity(logged.len());
         for command in logged {

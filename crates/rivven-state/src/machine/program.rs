@@ -32,7 +32,7 @@ pub(crate) struct Checked {
 }
 
 impl Program {
-    /// Checks the messages and the migrations of `M`. The error has cause and remedy.
+    /// Checks the messages and the migrations of `M`. The error names the cause and the remedy.
     pub(super) fn of<M: Messages>(shapes: Arc<Shapes>) -> Result<Self, String> {
         if M::VERSION == 0 {
             return Err("it has `VERSION` 0; begin with 1".into());
@@ -53,8 +53,9 @@ impl Program {
         })
     }
 
-    /// Version of one of the `logged` commands that is newer than this program. The replica must stop before such a
-    /// command, also before the start of a version, whose migrations it would miss.
+    /// Returns the highest version among the `logged` commands, if it is newer than this program. The replica must stop
+    /// before such a command. It must also stop before a `NewVersion` entry of that version, because it would miss the
+    /// migrations.
     pub(crate) fn lacked_version(&self, logged: &[Command]) -> Option<u32> {
         let newest = logged.iter().map(|command| command.version).max();
         newest.filter(|version| *version > self.version && !is_planted("state-old-program-goes-on"))

@@ -1,7 +1,8 @@
 //! Checks that values decode to what was encoded.
 //!
-//! Serde numbers the variants of an enum with those that have `#[serde(skip)]` when it encodes, and without them when it
-//! decodes. Each later variant then silently becomes the next one. Encoding the decoded value again reveals that.
+//! When serde encodes an enum, it counts the variants with `#[serde(skip)]`. When it decodes, it does not count them.
+//! Each variant after a skipped one then silently decodes as the next variant. Encoding the decoded value again reveals
+//! this shift.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -17,10 +18,10 @@ use crate::{
 const CHANGED: &str =
     "it decodes to another value; if an enum has a variant with `#[serde(skip)]`, make that its last";
 
-/// Command that decodes to what was meant.
+/// Encoded command that was checked to decode to the original value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EncodedCommand {
-    /// Lowest version that can read it.
+    /// Lowest version of the program that can decode the command.
     pub(crate) version: u32,
     pub(crate) bytes: Bytes,
 }
@@ -33,8 +34,8 @@ impl EncodedCommand {
     }
 }
 
-/// Encodes a command of `version`, and checks that a replica decodes what was meant. One that cannot be decoded would
-/// fail the others of its batch.
+/// Encodes a command of `version`, and checks that a replica will decode the same value. An undecodable command is
+/// refused here, because it would make the other commands of its batch fail.
 pub(super) fn encode_command<M: Messages>(version: u32, command: &M::Command) -> Result<Vec<u8>, BoxError> {
     let bytes = encode(command)?;
     let decoded = decode_command::<M>(version, &bytes, Origin::Caller)?;
@@ -42,7 +43,8 @@ pub(super) fn encode_command<M: Messages>(version: u32, command: &M::Command) ->
     Ok(bytes)
 }
 
-/// Encodes a query, and checks that a replica does not take it for another. One that cannot be decoded fails there.
+/// Encodes a query, and checks that a replica will not decode it as a different query. An undecodable query passes this
+/// check, and fails on the replica.
 pub(crate) fn encode_query<M: Messages>(query: &M::Query) -> Result<Vec<u8>, BoxError> {
     let bytes = encode(query)?;
     check_unchanged::<M::Query>(&bytes)?;
@@ -57,7 +59,8 @@ fn check_decoded(decoded: &impl Serialize, bytes: &[u8]) -> Result<(), BoxError>
     }
 }
 
-/// Checks that `bytes`, if they are a `T` at all, do not decode to another value.
+/// Checks that `bytes` do not decode to a different value than was encoded. Bytes that do not decode as a `T` at all
+/// pass.
 fn check_unchanged<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), BoxError> {
     Origin::Caller
         .decode::<T>(bytes)
@@ -69,8 +72,8 @@ pub(crate) fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(),
     check_decoded(&decode::<T>(bytes)?, bytes)
 }
 
-/// Refuses messages that would be changed on their way. A message that cannot be decoded at all fails alone when it is
-/// sent, so the others of its type stay usable.
+/// Fails if some message of `M` would decode to a different value than was encoded. A message that cannot be decoded at
+/// all is tolerated: only that message fails when it is sent, and other messages of its type stay usable.
 pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
     check_samples::<M::Command>("Command", check_unchanged::<M::Command>)?;
     check_samples::<M::Answer>("Answer", check_unchanged::<M::Answer>)?;
@@ -78,7 +81,8 @@ pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
     check_samples::<M::Reply>("Reply", check_unchanged::<M::Reply>)
 }
 
-/// Refuses a state that a restart or a refill would lose or change.
+/// Fails if the state does not survive encoding and decoding, because a restart or a refill from an image would then
+/// lose or change its data.
 pub(crate) fn check_state<S: State>(initial: &S) -> Result<(), String> {
     check_samples::<S>("State", |bytes| {
         let unreadable = |error| {
@@ -99,7 +103,8 @@ fn check_samples<T: Serialize + DeserializeOwned>(
     check: fn(&[u8]) -> Result<(), BoxError>,
 ) -> Result<(), String> {
     for part in parts::<T>(name) {
-        // The program may refuse a made-up value in any way, which says nothing about real ones.
+        // The program may reject a made-up value with an error or a panic. Both are ignored, since they say nothing
+        // about real values.
         let checked = catch_unwind(AssertUnwindSafe(|| {
             Some(check(&encode(&part.value::<T>()?).ok()?))
         }));

@@ -1,5 +1,5 @@
-//! Description of a type, from the calls of its `Deserialize`. Each pass follows one path into the type and ends there,
-//! so it needs no values of the type.
+//! Describes a type by observing the calls that its `Deserialize` implementation makes. Each pass follows one path into
+//! the type, and aborts at the end of that path. No value of the type is needed.
 
 use std::{
     any::type_name,
@@ -15,43 +15,45 @@ use serde::de::{
 
 use super::sample::{Sample, Token};
 
-/// Maximum depth of a path.
+/// Maximum nesting depth to which a type is described.
 const MAX_DEPTH: usize = 64;
 
-/// Kind of a part that the type does not reveal.
+/// Description of a part whose type cannot be determined.
 const UNKNOWN: &str = "unknown";
 
 /// Type at the end of a path.
 struct Found {
     kind: String,
-    /// Names of its parts.
+    /// Names of the parts of the type, such as its fields or variants.
     parts: Vec<String>,
-    /// Name in Rust of a struct or enum, which is described only once.
+    /// Rust type name, if the type is a struct or an enum. The name ensures that such a type is described only once.
     identity: Option<&'static str>,
 }
 
 /// Part of a type, such as a field or a variant.
 pub(crate) struct Part {
-    /// Number of the part to take in each type that contains it.
+    /// Path from the outermost type to this part: the number of the field, variant or item at each level.
     path: Vec<usize>,
-    /// The same path for people.
+    /// Human-readable form of `path`.
     pub(crate) name: String,
     kind: String,
 }
 
 impl Part {
-    /// Smallest `T` that contains this part; `None` if the type refuses it.
+    /// Smallest value of `T` that contains this part. `None` if `T` rejects that value.
     pub(crate) fn value<T: DeserializeOwned>(&self) -> Option<T> {
         T::deserialize(Sample::along(&self.path)).ok()
     }
 
-    /// Elements of the encoding of that value, as far as the type accepts it.
+    /// Tokens of the encoding of the smallest `T` that contains this part. If `T` rejects the value, the tokens end at
+    /// the place of the rejection.
     pub(super) fn tokens<T: DeserializeOwned>(&self) -> Vec<Token> {
         let tokens = RefCell::default();
         let sample = Sample::along(&self.path).recording(&tokens);
         let decoded = catch_unwind(AssertUnwindSafe(|| T::deserialize(sample).is_ok()));
         let mut tokens = tokens.into_inner();
-        // A type that cannot be described may decode in any way.
+        // Mark the end only if the part has a known type. An unknown type may decode in any way, so its end is not
+        // known.
         if decoded.unwrap_or(false) && self.kind != UNKNOWN {
             tokens.push(Token::End);
         }
@@ -59,7 +61,7 @@ impl Part {
     }
 }
 
-/// One line for each part of `T`, whose path begins with `name`.
+/// Describes `T` in one line for each of its parts. The path in each line begins with `name`.
 pub(super) fn describe<T: DeserializeOwned>(name: &str) -> Vec<String> {
     let parts = parts::<T>(name).into_iter();
     parts
@@ -67,7 +69,7 @@ pub(super) fn describe<T: DeserializeOwned>(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// `T` itself, under `name`, and all its parts.
+/// Lists `T` itself, under the name `name`, and all its nested parts.
 pub(crate) fn parts<T: DeserializeOwned>(name: &str) -> Vec<Part> {
     let mut all = Vec::new();
     let mut known = BTreeMap::new();
@@ -78,7 +80,7 @@ pub(crate) fn parts<T: DeserializeOwned>(name: &str) -> Vec<Part> {
             path: &path,
             found: &found,
         };
-        // A type may panic at the made-up values before the part.
+        // A type may panic on the made-up values that precede the wanted part.
         drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(probe))));
         let mut note = |kind| {
             all.push(Part {
@@ -109,7 +111,7 @@ pub(crate) fn parts<T: DeserializeOwned>(name: &str) -> Vec<Part> {
     all
 }
 
-/// Deserializer that takes the parts of `path`, and notes the type that it finds then.
+/// Deserializer that descends into a type along `path`, and records the type that it finds at the end.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     path: &'a [usize],
@@ -117,7 +119,8 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Number of the part to take, and the probe for it. At the end of the path, notes the type and fails.
+    /// Descends one level: returns the number of the next part on the path, and the probe for that part. At the end of
+    /// the path, records the type and returns an error to abort the pass.
     fn enter(
         self,
         kind: impl Into<String>,
@@ -271,9 +274,10 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// Content of a type, of which `probe` gets one part.
+/// Gives serde the parts of a compound type. One part is deserialized with `probe`, and the parts before it get made-up
+/// values.
 struct Parts<'a> {
-    /// Number of parts before that one.
+    /// Number of parts before the part that `probe` inspects.
     skip: usize,
     /// Name of the field or variant.
     key: Option<&'static str>,
@@ -287,7 +291,8 @@ impl Parts<'_> {
         match self.key.take() {
             Some(name) => seed.deserialize(name.into_deserializer()),
             None if is_skipped => seed.deserialize(Sample::NEW),
-            // A type that ignores the failure must not ask again and again.
+            // Always fail after the probe. A type that ignores the probe's error could otherwise ask for further parts
+            // forever.
             None => seed.deserialize(self.probe).and(Err(Error::custom("found"))),
         }
     }

@@ -1,4 +1,5 @@
-//! [`Sample`]: a deserializer that yields the smallest value of any type, or the smallest with a given part.
+//! [`Sample`]: a deserializer that yields the smallest value of any type, or the smallest value that contains a given
+//! field, variant or item.
 
 use std::cell::RefCell;
 
@@ -10,7 +11,7 @@ use serde::{
     },
 };
 
-/// Element of the encoding of a value. Types that postcard encodes alike have the same, such as `u32` and `u64`.
+/// Element of the encoding of a value. Types that postcard encodes alike, such as `u32` and `u64`, have the same token.
 /// Variants are appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Token {
@@ -30,7 +31,8 @@ pub(super) enum Token {
 
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
-    /// Number of types that may still nest, which ends a type whose first variant contains itself.
+    /// Number of nesting levels that are still allowed. The limit stops the recursion for a type whose first variant
+    /// contains the type itself.
     depth: u8,
     /// Part that the value must contain, as the number of a variant, field or item at each level.
     path: &'a [usize],
@@ -60,7 +62,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// Number of items of a collection or an option: one only if the path leads into it.
+    /// Number of items to put into a collection or an option: 1 if the path leads into it, and otherwise 0.
     fn items(self) -> usize {
         usize::from(!self.path.is_empty())
     }
@@ -93,7 +95,8 @@ impl IntoDeserializer<'_, Error> for Sample<'_> {
 /// Tokens of a text or of bytes, which are encoded like a list of bytes.
 const BYTES: [Token; 2] = [Token::Items(1), Token::Byte];
 
-/// Defines the `methods` of a deserializer, which record `tokens` and then yield `value` by `visit`.
+/// Defines deserializer methods. Each `method` records `tokens`, and then passes `value` to the visitor's method
+/// `visit`.
 macro_rules! values {
     ($($method:ident)* => $tokens:expr, $visit:ident $value:tt) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -106,7 +109,7 @@ macro_rules! values {
 impl<'de> Deserializer<'de> for Sample<'_> {
     type Error = Error;
 
-    // Not 0, which some types refuse; 16 bytes are a UUID.
+    // Numbers are 1, because some types refuse 0. Byte strings have 16 bytes, so that they are valid as a UUID.
     values!(deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 => [Token::Unsigned], visit_u8(1));
     values!(deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 => [Token::Signed], visit_u8(1));
     values!(deserialize_u8 deserialize_any deserialize_identifier deserialize_ignored_any => [Token::Byte], visit_u8(1));

@@ -1,4 +1,5 @@
-//! [`Shapes`]: the encodings of the types of a state, by which two programs notice that they mean different types.
+//! [`Shapes`]: describes how the types of a state are encoded. Two programs compare their shapes to detect that they
+//! use different types.
 
 use std::{
     any::TypeId,
@@ -14,14 +15,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{describe::parts, sample::Token};
 use crate::state::{Messages, State, encode};
 
-/// Maximum number of tokens of one shape. Further samples are left out, which can hide a difference but not invent one.
+/// Maximum number of tokens in one shape. Samples beyond this limit are left out. That can hide a difference between
+/// two types, but never causes a false mismatch.
 const MAX_TOKENS: usize = 8_192;
 
 /// Encodings of sample values of a type: one for each variant, field and item.
 ///
-/// Two values of one type have the same tokens up to the first place at which they choose another variant or length. So
-/// a pair of samples that first differs in another way proves two types. Names do not count, nor do further variants,
-/// since neither changes what a value decodes to.
+/// Two values of the same type have the same tokens until they choose different variants or lengths. If the first
+/// difference between two samples is of any other kind, the samples must have different types. Names and additional
+/// variants are ignored, since neither changes what a value decodes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape(BTreeSet<Vec<Token>>);
 
@@ -40,7 +42,7 @@ impl Shape {
         Self(samples)
     }
 
-    /// Whether a value of one type would be misread as the other.
+    /// Whether a value that is encoded with one of the two shapes would be misread if it were decoded with the other.
     pub(crate) fn contradicts(&self, other: &Self) -> bool {
         let contradict = |one: &[Token], other: &[Token]| {
             let first_difference = one.iter().zip(other).find(|(one, other)| one != other);
@@ -61,14 +63,15 @@ pub(crate) struct Shapes {
     pub(crate) answer: Shape,
     pub(crate) query: Shape,
     pub(crate) reply: Shape,
-    /// Empty in a handle, and for a state on disk.
+    /// Shape of the state's own type. Empty in a handle, and for a state on disk.
     pub(crate) state: Shape,
     /// Hash of the fields before `state`.
     pub(crate) messages_hash: u64,
 }
 
 impl Shapes {
-    /// Made once for each type, because programs may create a handle for each request.
+    /// Shapes of the messages of `M`. The result is cached for each type, because programs may create a handle for each
+    /// request.
     pub(crate) fn of_messages<M: Messages>() -> Arc<Self> {
         static KNOWN: Mutex<BTreeMap<TypeId, Arc<Shapes>>> = Mutex::new(BTreeMap::new());
         if let Some(known) = lock(&KNOWN).get(&TypeId::of::<M>()) {
@@ -97,7 +100,8 @@ impl Shapes {
         })
     }
 
-    /// Name of a stored type, or of a setting, that `other` has changed without raising its version.
+    /// If `other` has the same version, but a different stored type or `USES_CONTEXT`, returns the name of what
+    /// differs.
     pub(crate) fn changed_type(&self, other: &Self) -> Option<&'static str> {
         if self.version != other.version {
             None

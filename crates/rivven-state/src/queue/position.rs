@@ -1,4 +1,4 @@
-//! Position of a queue, by which the model of the replicas builds the same queue again.
+//! Access to the position of a queue, so that the model check of the replicas can rebuild an identical queue.
 
 use rivven_transport_rpc::internal::lock;
 
@@ -10,7 +10,7 @@ impl Queue {
         lock(&self.items).items.len()
     }
 
-    /// Removes the first `count` items, as [`Self::next`] does with those that are applied.
+    /// Removes the first `count` items, as [`Self::next`] removes items that have been applied.
     pub(crate) fn remove_items(&self, count: usize) {
         let mut items = lock(&self.items);
         for _ in 0..count {

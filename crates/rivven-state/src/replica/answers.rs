@@ -10,19 +10,21 @@ use crate::{
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
-/// Memory in bytes that answers may take for any length of time.
+/// Memory limit in bytes for a list of cached answers once its oldest answer is older than `FETCH_TIME`.
 const LASTING_BYTES: usize = 16 << 20;
 
-/// Memory in bytes that an answer takes besides its content.
+/// Bytes of memory that are counted for each answer, in addition to its content.
 const OVERHEAD: usize = 128;
 
-/// Maximum memory in bytes that answers may take for [`FETCH_TIME`], however large the budget of the node is.
+/// Memory limit in bytes for cached answers that are younger than [`FETCH_TIME`]. It applies even if the node's memory
+/// budget would allow more.
 const MAX_BURST_BYTES: usize = 1 << 30;
 
 /// Maximum number of answers in one list.
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
-/// Time in which a handle fetches the answers that did not fit into its reply.
+/// Time that a handle has to fetch the answers that did not fit into its reply. Older answers get less memory, and may
+/// be evicted.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -57,7 +59,7 @@ struct List {
 }
 
 impl List {
-    /// Adds an answer, unless a replay brings it again.
+    /// Adds an answer. Ignores it if its index is not above the last one, as happens when the log is replayed.
     fn push(&mut self, entry: Entry) {
         if self.entries.back().is_none_or(|last| last.index < entry.index) {
             self.bytes += entry.bytes();
@@ -65,7 +67,8 @@ impl List {
         }
     }
 
-    /// Drops the oldest answer while the list is too large. `limit` gives the maximum bytes for the age of that answer.
+    /// Drops the oldest answers until the list is within its limits. `limit` maps the age of the oldest answer to the
+    /// maximum size of the list in bytes.
     fn trim(&mut self, limit: impl Fn(Duration) -> usize) {
         let now = Instant::now();
         while let Some(oldest) = self.entries.front()
@@ -85,14 +88,15 @@ impl List {
     }
 }
 
-/// Latest answers.
+/// Cache of the answers to the latest commands.
 ///
-/// The size of an answer is known only once its command is applied, so one batch can have answers of any size. For
-/// [`FETCH_TIME`] they may therefore take all of the state's share of the memory budget.
+/// The size of an answer is known only after its command is applied, so the answers to one batch can have any size.
+/// Answers that are younger than [`FETCH_TIME`] may therefore use the state's whole share of the memory budget.
 #[derive(Default)]
 pub(super) struct Answers {
     recent: List,
-    /// Answers to commands with a key, which other commands must not displace before the caller repeats them.
+    /// Answers to commands with an idempotency key. They have their own list, so that other answers cannot evict them
+    /// before the caller repeats the command.
     keyed: List,
 }
 
@@ -112,7 +116,8 @@ impl Answers {
         }
     }
 
-    /// Drops the answers that are too old, or too many for a share of the memory budget of `share` bytes.
+    /// Drops the answers that are too old or exceed the memory limit. `share` is the state's share of the memory
+    /// budget, in bytes.
     pub(super) fn trim(&mut self, share: usize) {
         let burst = share.clamp(MAX_REPLY_BYTES, MAX_BURST_BYTES);
         let limit = |age| match age < FETCH_TIME {
@@ -127,7 +132,8 @@ impl Answers {
         self.find(index).is_some()
     }
 
-    /// Answer of the state `name` to the applied command `index`, if it fits into the `room` that its reply has left.
+    /// Returns the answer to the applied command `index` of the state `name`. `room` is the number of bytes left in the
+    /// reply, and is reduced by the size of the answer. An answer that does not fit is reported as lost.
     pub(super) fn get(&self, name: &str, index: u64, room: &mut usize) -> Result<Bytes, StateError> {
         match self.find(index) {
             Some(Kept::Answer(bytes)) if bytes.len() <= *room => {

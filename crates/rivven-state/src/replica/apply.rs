@@ -27,24 +27,26 @@ use crate::{
     wire::DataOrigin,
 };
 
-/// Maximum number of commands that are applied together: in memory, where queries wait for them, and on disk, where
-/// they share a transaction.
+/// Maximum number of commands that are applied together. For a state in memory, queries wait until all these commands
+/// are applied. For a state on disk, the commands share one transaction.
 const RUN_IN_MEMORY: usize = 256;
 const RUN_ON_DISK: usize = 4_096;
 
-/// Time for which a follower lets commands gather before it applies them, unless a caller waits.
+/// A follower collects commands for this long, and then applies them together. If a caller waits for the commands, the
+/// follower applies them at once.
 const GATHER_TIME: Duration = Duration::from_millis(10);
 
-/// Time after which the commands of a state on disk are made durable.
+/// A state on disk is synced this long after the first command that was applied since the last sync.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Size in bytes of the commands that justifies an image of any size.
+/// Once the commands since the last sync have this size in bytes, a requested sync is carried out, however large the
+/// image of the state is.
 const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
 
 /// Pauses between attempts after a failure.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
-/// Commands that were applied since the last sync.
+/// Total size of the commands that were applied since the last sync, and the time of the first one.
 #[derive(Clone, Copy)]
 pub(super) struct Unsynced {
     bytes: u64,
@@ -62,12 +64,13 @@ impl Unsynced {
 
 /// Task that applies the commands of one Raft group to the data.
 ///
-/// Commands are applied in *runs* of many. A run that fails may leave the data half changed, and does not tell which
-/// command has failed. The applier finds that command, so that the replica stops with whole data just before it:
+/// Commands are applied in batches, called *runs*. A run that fails may leave the data half changed, and does not tell
+/// which command has failed. The applier finds that command, so that the replica stops just before it with consistent
+/// data:
 ///
 /// 1. It drops the data, and opens the last durable data again.
 /// 2. It replays the log, and applies the commands of the failed run one by one.
-/// 3. Once a single command fails, it opens the data and replays once more, up to the command before.
+/// 3. When a single command fails, it reopens the data, and replays the log up to the command before the failed one.
 /// 4. It syncs the data, and reports [`Interruption::CommandFailed`].
 ///
 /// If no single command fails in step 2, the replica simply goes on.
@@ -75,26 +78,29 @@ pub(super) struct Applier {
     pub(super) replica: Arc<Replica>,
     pub(super) record: StateRecord,
     compare: mpsc::Sender<Comparison>,
-    /// Index of the open data.
+    /// Index of the last command that the loaded data includes. `None` while no data is loaded.
     pub(super) index: Option<u64>,
     /// Rises whenever data is opened or replaced.
     data_number: u64,
-    /// Commands up to this index are applied one by one, to find the one that fails.
+    /// Last index of a run that has failed. The commands of that run are applied one by one, to find the one that
+    /// fails.
     pub(super) careful_until: u64,
-    /// Command that has failed alone. The replica stops before it.
+    /// Command that has failed when it was applied on its own. The replica stops before this command.
     pub(super) failed: Option<FailedCommand>,
     pub(super) unsynced: Option<Unsynced>,
     shrink_check: ShrinkCheck,
-    /// Hash of the answers since the last comparison, if they were all given by the open data.
+    /// Hash of all answers since the last comparison. `None` if the data was opened or replaced since then, because the
+    /// hash would lack answers.
     answers: Option<u64>,
     pub(super) retry: Backoff,
-    /// Whether this process has received the data.
+    /// Whether this process has replaced the data by an image from another replica.
     pub(super) is_received: bool,
-    /// Whether this process has recorded the types of its program.
+    /// Whether this process has stored the description of the program's types on disk.
     has_stored_types: bool,
 }
 
-/// Keeps the replica current in each group of the state. Never returns.
+/// Applies the commands of the state's current Raft group, and starts over whenever a new group replaces it. Never
+/// returns.
 pub(super) async fn run(replica: Arc<Replica>, compare: mpsc::Sender<Comparison>) {
     let local = &replica.local;
     loop {
@@ -160,7 +166,7 @@ impl Applier {
         }
     }
 
-    /// Continues with data that was opened or replaced.
+    /// Resets the applier after the data was opened or replaced. `index` is the last command that the data includes.
     pub(super) fn opened(&mut self, index: u64) {
         self.index = Some(index);
         self.unsynced = None;
@@ -183,7 +189,8 @@ impl Applier {
         });
     }
 
-    /// Takes the newest record of this group. Fails if the version in use is newer than the program.
+    /// Reloads the cluster's record of the state, if it is still about this Raft group. Fails if the version in use is
+    /// newer than the program.
     pub(super) fn update_record(&mut self) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if let Some(record) = local
@@ -198,7 +205,8 @@ impl Applier {
         }
     }
 
-    /// Applies commands to the data, which is at `index`, until it is closed.
+    /// Applies commands to the data until the data is closed. `index` is the last command that the data includes at the
+    /// start.
     async fn follow(&mut self, mut index: u64) -> Result<(), Interruption> {
         let replica = Arc::clone(&self.replica);
         let queue = &replica.local.queue;
@@ -207,7 +215,8 @@ impl Applier {
         records.mark_changed();
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
-        // The data may be ahead of the log, which the check would report as a loss of commands.
+        // The data may be ahead of the log. Request a leader check, which detects that case and reports it as a loss of
+        // commands.
         replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
@@ -263,7 +272,7 @@ impl Applier {
         }
     }
 
-    /// Syncs a state on disk, and one in memory that has shrunk.
+    /// Performs the timed sync. A state on disk is always synced. A state in memory is synced only if it has shrunk.
     async fn sync_by_time(&mut self) -> Result<(), Interruption> {
         let is_due = !self.replica.opener.is_in_memory() || self.shrink_check.run(&self.replica).await;
         if is_due && !self.sync(true).await? {
@@ -272,8 +281,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Records the types of the program once its version is in use. Until then, the data keeps those of the version
-    /// before.
+    /// Stores the description of the program's types on disk, once the program's version is in use. Until then, the
+    /// description from the previous version stays.
     async fn store_types(&mut self) {
         if self.has_stored_types || self.record.version != self.replica.local.version {
             return;
@@ -285,7 +294,8 @@ impl Applier {
         self.replica.local.blocking(store).await;
     }
 
-    /// Whether to wait for further commands: no caller waits, and one run of many costs far less than many of one.
+    /// Whether to wait for further commands before applying. A follower does so briefly if no caller waits, because
+    /// applying many commands together costs far less than applying each on its own.
     fn may_gather(&self, commands: usize) -> bool {
         let local = &self.replica.local;
         let leads = self.replica.group.view.borrow().leader == Some(local.me());
@@ -295,15 +305,15 @@ impl Applier {
             && local.queue.delay() < GATHER_TIME
     }
 
-    /// Maximum number of commands in the run that follows `index`.
+    /// Maximum number of commands to apply together after the command `index`.
     fn run_length(&self, index: u64) -> usize {
         let most = if self.replica.opener.is_in_memory() {
             RUN_IN_MEMORY
         } else {
             RUN_ON_DISK
         };
-        // Only the last `most` commands before `careful_until` can be those of the failed run. Earlier ones are replayed
-        // in whole runs.
+        // The failed run ended at `careful_until` and had no more than `most` commands. Only those commands are applied
+        // one by one. Earlier commands are replayed in full runs.
         let before_suspects = self
             .careful_until
             .saturating_sub(index)
@@ -315,7 +325,8 @@ impl Applier {
     }
 
     async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Interruption> {
-        // The state's log may be ahead of this node's record of the version in use.
+        // Check the versions of the commands too: the state's log may contain a newer version before this node sees the
+        // upgrade in the cluster's record.
         if let Some(version) = self.replica.program.lacked_version(&commands) {
             return Err(Interruption::TooOld(version));
         }
@@ -323,7 +334,8 @@ impl Applier {
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
             let is_skipped = self.record.skipped.contains(&command.index());
-            // Otherwise the leader would begin the version again, and its migration would fail again.
+            // Keep a skipped `NewVersion` entry, so that its migrations are recorded as handled. Otherwise the leader
+            // would append the entry again, and the migration would fail again.
             if is_skipped && command.kind == Kind::NewVersion {
                 command.kind = Kind::SkippedVersion;
                 return false;
@@ -336,7 +348,8 @@ impl Applier {
                 .first()
                 .is_some_and(|command| command.index() == failed.index)
         {
-            // The data is whole up to here. Once it is durable, another attempt need not replay anything.
+            // The data is consistent up to the failed command. Sync it, so that a retry of the command need not replay
+            // the log.
             self.sync(true).await?;
             return Err(Interruption::CommandFailed(failed));
         }
@@ -358,7 +371,7 @@ impl Applier {
                 Ok(answers) => answers,
                 Err(mut failure) => {
                     failure.migration = (mark.migrated != open.mark.migrated).then_some(mark.migrated);
-                    // No query may see half a command.
+                    // Drop the data, so that no query sees a half-applied command.
                     *data = None;
                     return Err(failure);
                 }
@@ -390,7 +403,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Raises the bound of the acknowledged commands to `index`. Must precede the progress that lets callers see it.
+    /// Records that this node may acknowledge commands up to `index`. Must be called before `index` is published as
+    /// progress, since callers then get their answers.
     async fn allow_acknowledging(&mut self, index: u64) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if !local.acknowledged.raise(self.record.generation, index) {
@@ -420,7 +434,8 @@ impl Applier {
             .send_modify(|progress| progress.index = last);
     }
 
-    /// Goes back to the durable data after a failure of the commands up to `last`; `alone` if there was only that one.
+    /// Makes the applier reopen the last durable data, after a run of commands that ends at `last` has failed. `alone`
+    /// holds the failure if the run had only that one command.
     fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
         self.replica.local.queue.set_mode(Mode::Holding);
         self.index = None;
@@ -434,21 +449,22 @@ impl Applier {
         }
     }
 
-    /// Makes the data durable. Returns `false` if the log must keep its commands.
+    /// Syncs the data. Returns `false` if applied commands remain unsynced, so that the Raft log must keep them.
     async fn sync(&mut self, is_forced: bool) -> Result<bool, Interruption> {
         let Some(Unsynced { bytes, .. }) = self.unsynced else {
             return Ok(true);
         };
         let is_in_memory = self.replica.opener.is_in_memory();
-        // Until the program's version is in use, the node may go back to the earlier program, which could not read this
-        // image.
+        // Write no image until the program's version is in use. The node may still be rolled back to the older program,
+        // which could not read an image of this version.
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
         let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
-            // A sync writes a whole image, so it pays only once the commands since the last one are as large.
+            // For a state in memory, a sync writes an image of the whole state. That is worth the cost only once the
+            // commands since the last sync are as large as the image.
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
@@ -460,7 +476,8 @@ impl Applier {
         match synced.await {
             Some(Ok(Some(()))) => {
                 self.unsynced = None;
-                // The sync before a failed command is no progress, so the pauses between its attempts keep growing.
+                // Reset the backoff, unless this is the sync just before a failed command. That sync is not progress,
+                // so the pauses between the retries of the command must keep growing.
                 if self.failed.is_none() {
                     self.retry = RETRY;
                 }
@@ -470,7 +487,8 @@ impl Applier {
             }
             Some(Ok(None)) | None => {}
             Some(Err(failure)) if is_in_memory => self.replica.note_image(Some(&failure)),
-            // A failed sync may have lost writes that reads still show.
+            // After a failed sync, writes may be lost although reads still show them. Close the data, since it cannot
+            // be trusted.
             Some(Err(failure)) => {
                 self.index = None;
                 self.replica.close().await;
@@ -480,7 +498,8 @@ impl Applier {
         Ok(self.unsynced.is_none())
     }
 
-    /// Begins a comparison, unless an earlier one still waits.
+    /// Captures the data for the comparison `id`, and passes it to the task that hashes. Skips this comparison if an
+    /// earlier one still waits for that task.
     async fn compare(&mut self, id: u64) {
         let answers = self.answers.replace(0);
         let began = Instant::now();

@@ -1,9 +1,10 @@
-//! Comparison of the replicas. The leader puts an entry into the log; each replica hashes its state there, and judges
-//! itself by the hashes of the others. [`Poll`] has the rules of that judgement.
+//! Comparison of the replicas. The leader appends a `Compare` entry to the log. Each replica hashes its data at that
+//! entry, and compares its hash with those of the other replicas to decide whether its own data is wrong. [`Poll`] has
+//! the rules of that decision.
 //!
-//! A hash reads the whole state, so the leader begins a comparison only in these cases:
+//! Hashing reads the whole state, so the leader begins a comparison only in these cases:
 //!
-//! | Case | Pause since the last comparison |
+//! | Case | Pause since the last comparison, whichever is longer |
 //! |---|---|
 //! | commands were applied, or a node has started | [`INTERVAL`], or [`REST_FACTOR`] times the duration of a hash |
 //! | nothing has changed | [`IDLE_STATE_INTERVAL`] |
@@ -38,31 +39,33 @@ use crate::{
     wire::{Digest, LastHash},
 };
 
-/// Shortest interval of the comparisons of a state that changes, and of one that does not.
+/// Minimum interval between comparisons of the replicas: `INTERVAL` if the state changes, and `IDLE_STATE_INTERVAL` if
+/// it does not.
 const INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_STATE_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// The interval is at least this many times the duration of a hash.
+/// The interval between comparisons is at least this many times as long as hashing the state has taken.
 const REST_FACTOR: u32 = 50;
 
-/// Number of digests that a replica keeps for slower ones.
+/// A replica keeps its hashes from this many recent comparisons, so that slower replicas can still ask for them.
 const KEPT: usize = 4;
 
-/// Pauses while other replicas hash.
+/// Backoff between polls while this replica waits for the hashes of the other replicas.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(20), IDLE_INTERVAL);
 
-/// State of a replica at an entry of the log.
+/// Data of a replica, captured at a `Compare` entry of the log so that it can be hashed.
 pub(super) struct Comparison {
     pub(super) id: u64,
     pub(super) data_number: u64,
-    /// Counts from before the content was taken.
+    /// The replica's `DataCounts` just before `content` was captured.
     pub(super) counts: DataCounts,
     pub(super) answers: Option<u64>,
     pub(super) content: Content,
     pub(super) began: Instant,
 }
 
-/// Carries out the comparisons, and begins them while this node leads. Never returns.
+/// Carries out this replica's part of each comparison. While this node leads, also starts the comparisons. Never
+/// returns.
 pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<Comparison>) {
     let local = &replica.local;
     let mut last = Instant::now();
@@ -91,13 +94,14 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
             Alignment::NeedsComparison => {
                 if let Some(raft) = replica.group.raft() {
                     last = Instant::now();
-                    // After a failure the next round repeats it.
+                    // If the proposal fails, the next round retries it.
                     drop(raft.propose(Entry::Compare).await);
                 }
                 continue;
             }
         }
-        // A restart counts as a change: the node may have other data, or now the same version as the others.
+        // The restart of a member counts as a change. The restarted node may have different data, or may now run the
+        // same version as the other nodes.
         let members = local
             .node
             .context
@@ -118,13 +122,15 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
     }
 }
 
-/// Stage of the alignment that precedes the version of this program.
+/// Stage of the *alignment*, in which the replicas make their data equal before the version of this program comes into
+/// use.
 enum Alignment {
-    /// The version is in use, or a member lacks it.
+    /// No alignment is due: the version is already in use, or some member does not run it yet.
     NotDue,
     NeedsComparison,
-    /// Replicas copy, or all are aligned. A comparison would outdate the hash that the copies inherit, and a state that is
-    /// not deterministic would never be upgraded.
+    /// No comparison is needed: replicas are still copying data, or all are aligned. A copy inherits the hash of its
+    /// source, and a new comparison would make that hash outdated. A state that is not deterministic would then never
+    /// be upgraded.
     Proceeds,
 }
 
@@ -144,8 +150,8 @@ async fn alignment(replica: &Replica) -> Alignment {
     }
 }
 
-/// Hashes the state, and judges this replica. Returns the time that the hash has taken. `later` has the comparisons
-/// that wait.
+/// Hashes the data, and compares the hash with those of the other replicas. Returns the time that the hashing has
+/// taken. `later` is the channel of the comparisons that wait behind this one.
 async fn compare(
     replica: &Arc<Replica>,
     comparison: Comparison,
@@ -170,13 +176,15 @@ async fn compare(
     };
     let hashed = local.blocking(hash).await;
     let took = began.elapsed();
-    // A state in memory hashes without an image, so its success does not show that an image can be written.
+    // A state in memory is hashed without writing an image. A successful hash of such a state therefore must not clear
+    // an earlier failure to write an image.
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
-    // The version may come into use before this replica judges. The hashes are then still those of the conversions.
+    // Decide now whether this comparison belongs to an upgrade. The new version may come into use before the other
+    // hashes arrive, but the hashes still describe data that each node has converted on its own.
     let is_alignment = local.is_upgrading();
     {
         let mut notes = lock(&replica.notes);
@@ -204,7 +212,8 @@ async fn compare(
         judge(replica, &asked.poll, own, data_number);
         return took;
     }
-    // Until all members have the version, its replicas may differ by the command at which each was converted.
+    // Each node has converted its data to the new version at a different command, so the replicas may differ. Copy the
+    // data of other replicas only once all members run the new version.
     if asked.has_all_upgraded
         && local.is_upgrading()
         && let Some(majority) = asked.poll.side_to_copy()
@@ -217,7 +226,8 @@ async fn compare(
     took
 }
 
-/// Reports a difference, and has this replica refilled if it is outvoted.
+/// Reports any difference between this replica and the others. If a majority agrees on other data, requests that this
+/// replica's data be replaced by a copy from that majority.
 fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
     let local = &replica.local;
     let difference = match poll.judge(own) {
@@ -257,15 +267,18 @@ fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
     lock(&replica.notes).difference = difference;
 }
 
-/// Lets this replica count as a witness of its own, unless its data was replaced or copied since the hash, at which it had
-/// these `counts`. A copy keeps the former origin, and may share a drift that the hash has not seen.
+/// Confirms this replica's copied data, so that it counts as independent of its source in later comparisons.
+///
+/// `counts` are the counters from the time of the hash. Does nothing if the data was replaced since then, or if another
+/// replica has copied it since then. That other replica would still name the old source and count separately, although
+/// both replicas may share a divergence that arose after the hash.
 async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
-    // With the data locked, no refill replaces the directory meanwhile, and no image is taken.
+    // While the data is locked for writing, no refill can replace the directory, and no image can be taken.
     let confirmed = replica.write(move |replica, data| {
         if data.is_none() || lock(&replica.notes).counts != counts {
             return;
         }
-        // After a failure the next comparison repeats it.
+        // If writing the file fails, the next comparison retries it.
         let dir = files::current(&replica.local.dir).ok().flatten();
         if dir.is_some_and(|dir| files::set_source(&dir, None).is_ok()) {
             lock(&replica.notes).origin.copied_from = None;
@@ -276,12 +289,13 @@ async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
 
 struct Asked {
     poll: Poll,
-    /// Whether the poll has all members that an upgrade to the version of this program needs.
+    /// Whether all members run the version of this program, and the poll has a hash from each member that the upgrade
+    /// waits for.
     has_all_upgraded: bool,
 }
 
-/// Collects the digests of the others, until all have one, the time is up, or a later comparison waits. `None` if none of
-/// them has one.
+/// Collects the hashes of the other replicas for this comparison. Stops when all replicas have reported a hash, when
+/// `within` has passed, or when a later comparison waits. Returns `None` if no other replica has a hash.
 async fn ask(
     replica: &Replica,
     own: Digest,
@@ -321,14 +335,16 @@ async fn ask(
     }
 }
 
-/// Source of each of these replicas that is an unconfirmed copy. `None` if one of them does not answer.
+/// For each replica in `digests` whose data is a copy that no comparison has confirmed yet, returns the node that it
+/// was copied from. Returns `None` if one of the replicas does not answer.
 async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Option<BTreeMap<NodeId, NodeId>> {
     let all_agree = digests
         .values()
         .zip(digests.values().skip(1))
         .all(|(one, next)| one.state == next.state);
     let mut sources = BTreeMap::new();
-    // The sources matter only if replicas differ, or if this replica is a copy that awaits its confirmation.
+    // The sources matter only if the hashes differ, or if this replica's data is a copy that no comparison has
+    // confirmed yet.
     if all_agree && replica.origin().copied_from.is_none() {
         return Some(sources);
     }
@@ -339,7 +355,7 @@ async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Optio
     Some(sources)
 }
 
-/// Writer that hashes, until the node stops.
+/// Writer that hashes its input. It fails once the node stops, which aborts a long hash.
 struct Hasher {
     hash: Box<Xxh3>,
     tasks: TaskGroup,

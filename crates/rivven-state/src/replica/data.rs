@@ -23,13 +23,14 @@ use crate::{
     wire::{DataOrigin, Digest, ImageRequest, LastHash},
 };
 
-/// Number of images of one state that a node sends at the same time.
+/// Maximum number of images of one state that a node sends at the same time.
 const TRANSFERS: usize = 2;
 
-/// Bytes of content after which the sender of a trailer shows that it still works, so that the transfer does not time out.
+/// After an image, the sender computes a checksum of its data. It sends a keep-alive byte each time it has processed
+/// this many bytes, so that the transfer does not time out.
 const TRAILER_STEP_BYTES: usize = 8 << 20;
 
-/// Result of a query, and the index of the data that has given it.
+/// Result of a query, with the index of the last command that the queried data included.
 type Asked = (u64, Result<Reply, Failure>);
 
 /// State as the program has given it to the builder of a node.
@@ -40,11 +41,12 @@ pub(crate) struct Declared {
     pub(crate) effects: Vec<EffectKind>,
 }
 
-/// Use of an image.
+/// Purpose for which an image of the state is taken.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Backup,
-    /// A trailer follows the image, by which the receiver can check its new data.
+    /// The image replaces the data of another replica. A checksum may follow the image, so that the receiver can verify
+    /// its new data.
     Refill,
 }
 
@@ -54,39 +56,42 @@ pub(super) struct ExpectedImage {
     pub(super) arrived: oneshot::Sender<ArrivedImage>,
 }
 
-/// Transfer of an image, on its way from the handler of the transport to the refill.
+/// Incoming transfer of an image, which the transport's handler passes to the task that refills the replica.
 pub(super) struct ArrivedImage {
     pub(super) offered: Offered,
-    /// Lets the handler return, once the refill has ended.
+    /// Tells the transport's handler that the refill has ended, so that the handler can return.
     pub(super) done: oneshot::Sender<()>,
 }
 
-/// Result of a comparison that this replica has lost.
+/// Result of a comparison in which this replica was outvoted, so that its data must be replaced.
 #[derive(Default)]
 pub(super) struct Outvoted {
-    /// Number of the data that was compared; 0 for none. The verdict does not concern data that was opened later.
+    /// The applier's `data_number` at the time of the comparison; 0 if there is no result. The result does not apply to
+    /// data that was opened later.
     pub(super) data_number: u64,
-    /// Nodes whose data counts.
+    /// Nodes that have the correct data.
     pub(super) majority: Vec<NodeId>,
 }
 
-/// State that is not founded although the cluster has a leader.
+/// Records that a state has no founded Raft group yet, and so accepts no commands, although the cluster has a leader.
 pub(super) struct Unfounded {
     pub(super) since: Instant,
     /// Cause and remedy, if they are known.
     pub(super) obstacle: Option<String>,
 }
 
-/// Events in this process that limit what an earlier hash of the data proves.
+/// Counts the events in this process after which an earlier hash of the data can no longer be fully trusted.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct DataCounts {
-    /// Attempts to open or refill the data. After a further one, a hash says nothing about the data.
+    /// Number of attempts to open or refill the data. If it has risen since a hash was taken, that hash says nothing
+    /// about the current data.
     pub(super) replacements: u64,
-    /// Images that were taken for the refills of other replicas. After a further one, a hash does not confirm the data.
+    /// Number of images that were taken to refill other replicas. If it has risen since a hash was taken, that hash
+    /// cannot confirm the data as independent of its source.
     pub(super) images: u64,
 }
 
-/// Observations for the status and for other nodes.
+/// Facts about the replica that are reported in the node's status and to other nodes.
 #[derive(Default)]
 pub(super) struct Notes {
     /// Hashes of the last comparisons, oldest first.
@@ -94,17 +99,19 @@ pub(super) struct Notes {
     pub(super) difference: Option<String>,
     pub(super) origin: DataOrigin,
     pub(super) counts: DataCounts,
-    /// Lasting failures of the leader's work: of its timers under 0, and of each kind of effect under its number.
+    /// Persistent failures of the work that the leader does. The key is 0 for the timers, and otherwise the number of a
+    /// kind of effect.
     pub(super) work_failures: BTreeMap<usize, String>,
-    /// Last failure to write an image, until one succeeds.
+    /// Last failure to write an image. Cleared when an image is written successfully.
     pub(super) image_failure: Option<String>,
-    /// Directory with data that is no longer in use.
+    /// Directory with former data of the replica, which was replaced but is kept for the operator.
     pub(super) set_aside: Option<String>,
     pub(super) unfounded: Option<Unfounded>,
 }
 
 impl Notes {
-    /// Records that the data is about to be opened or refilled, after which it may have another conversion.
+    /// Records that the data is about to be opened or refilled. Forgets the last hash, because the new data may have
+    /// been converted to the new version at a different command.
     pub(super) const fn begin_replacement(&mut self) {
         self.counts.replacements += 1;
         self.origin.last_hash = LastHash::Missing;
@@ -113,8 +120,9 @@ impl Notes {
     /// Records that an image has replaced the data.
     pub(super) fn refilled(&mut self, origin: DataOrigin, is_upgrading: bool) {
         self.origin = origin;
-        // A hash of the former data must not count with the new origin. An alignment ignores origins, and slower replicas
-        // still need the hashes of all members for it.
+        // Drop the hashes of the former data, so that no comparison attributes them to the source of the new data.
+        // During an upgrade, keep them: those comparisons ignore where data came from, and slower replicas still need
+        // the hashes of all members.
         if !is_upgrading {
             self.digests.clear();
         }
@@ -134,7 +142,8 @@ pub(crate) struct Replica {
     pub(super) outvoted: watch::Sender<Outvoted>,
     pub(super) expected: Mutex<Option<ExpectedImage>>,
     pub(super) readers: Readers,
-    /// Notified when a caller waits for commands, so that a follower stops gathering them.
+    /// Notified when a caller waits for commands to be applied. A follower then stops collecting commands, and applies
+    /// them at once.
     pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) pace: Arc<Pace>,
@@ -161,7 +170,7 @@ impl Replica {
         }
     }
 
-    /// Drops the program's state, once its running methods have returned.
+    /// Waits until all running methods of the program's state have returned, and then drops the state.
     pub(crate) async fn close(self: &Arc<Self>) {
         self.write(|_, data| drop(data.take())).await;
     }
@@ -196,8 +205,10 @@ impl Replica {
         self.local.blocking(write).await
     }
 
-    /// Begins `query`. Its result is `None` unless the data is open and has reached `lowest`: a failure may have thrown it
-    /// back. Returns `None` if too many queries wait.
+    /// Starts `query`, and returns a receiver for its result. Returns `None` if too many queries wait.
+    ///
+    /// The receiver gets `None` if the data is not open, or has not reached the index `lowest`. The latter can happen
+    /// when a failure has reset the data to its last sync.
     pub(super) fn ask(
         self: &Arc<Self>,
         query: Bytes,
@@ -210,7 +221,7 @@ impl Replica {
             let open = data.as_ref().filter(|open| open.mark.index >= lowest)?;
             let index = open.mark.index;
             let queried = open.machine.query(&query, hashing);
-            // A view answers while commands go on.
+            // Release the lock first, so that commands can be applied while a query runs on a view of the state.
             drop(data);
             Some((index, queried.and_then(|queried| queried.finish())))
         })
@@ -218,7 +229,7 @@ impl Replica {
 
     /// Image of the data as it is now.
     pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
-        // A state in memory checks its image when it writes it.
+        // A state in memory needs no checksum after its image, because it verifies the image when it encodes it.
         let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
         let this = Arc::clone(self);
         let taken = self.read(move |open| {
@@ -238,7 +249,8 @@ impl Replica {
             };
             let mut image = ImageWriter::new(&mut out, this.local.version, mark);
             let written = content(&mut image).and_then(|()| image.finish().map(drop).map_err(Failure::new));
-            // A receiver that has gone away is no failure of the program.
+            // If the output has failed, for example because the receiver has gone away, do not record a failure of the
+            // program.
             if !out.has_failed {
                 this.note_image(written.as_ref().err());
             }
@@ -247,7 +259,8 @@ impl Replica {
         }))
     }
 
-    /// Looks for data that is set aside, and notes it, so that the status need not wait for the disk.
+    /// Looks for a directory with replaced data that was kept for the operator. Caches the result, so that a status
+    /// request need not wait for the disk.
     pub(super) async fn note_set_aside(&self) {
         let dir = self.local.dir.clone();
         let found = self.local.blocking(move || files::set_aside(&dir)).await;
@@ -269,7 +282,8 @@ impl Replica {
     }
 }
 
-/// Writes the sum of `comparable`. The receiver ends the transfer if it does not need that, which ends the work here too.
+/// Computes the checksum of `comparable`, and writes it as the trailer of an image. A receiver that does not need the
+/// checksum ends the transfer, which also aborts this computation.
 fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
     let mut summing = Summing {
         sum: ByteSum::default(),
@@ -281,7 +295,7 @@ fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure
     summing.out.write_all(&trailer).map_err(Failure::new)
 }
 
-/// Writer that sums its bytes, and shows its progress on `out`.
+/// Writer that computes the checksum of its input, and meanwhile writes keep-alive bytes to `out`.
 struct Summing<'a> {
     sum: ByteSum,
     unreported: usize,
@@ -303,7 +317,7 @@ impl Write for Summing<'_> {
     }
 }
 
-/// Writer that remembers its own errors, which are not those of the program.
+/// Writer that remembers whether `out` has failed, so that such an error is not blamed on the program.
 struct Watched<'a> {
     out: &'a mut dyn Write,
     has_failed: bool,
