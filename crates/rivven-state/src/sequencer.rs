@@ -1,5 +1,7 @@
-//! [`Sequencer`]: the state machine of a state's Raft group. It numbers the commands, drops repeated ones, and passes the
-//! others on. No code of the program runs here, so the group works whatever that code does.
+//! [`Sequencer`]: the state machine of a state's Raft group. It gives each command an index, drops duplicates, and
+//! queues the remaining commands for the replica.
+//!
+//! No code of the user's program runs here, so a fault in that code cannot stop the Raft group.
 
 mod keys;
 
@@ -20,7 +22,8 @@ use crate::{
     wire::{Batch, Commands, Key, Submission},
 };
 
-/// Minimum number of handles whose last batch is remembered. At twice this number, the older half is forgotten.
+/// The sequencer remembers the last batch of at least this many client handles, to detect duplicates. When the table
+/// reaches twice this size, its older half is dropped.
 const PROPOSERS: usize = 8_192;
 
 /// Maximum size of a snapshot in bytes.
@@ -29,9 +32,9 @@ const MAX_SNAPSHOT_BYTES: u64 = 32 << 20;
 /// Entry of the log. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Entry {
-    /// Commands, which get no index below `lowest`.
+    /// Batch of commands. Their indexes are at least `lowest`.
     Commands { batch: Batch, lowest: u64 },
-    /// Every replica hashes its state here.
+    /// Every replica hashes its state at this entry, so that the replicas can be compared.
     Compare,
     /// Commands with their caller and their time. Needs feature level 8.
     Stamped {
@@ -39,17 +42,20 @@ pub(crate) enum Entry {
         lowest: u64,
         time_ms: u64,
     },
-    /// Takes an index, at which the replicas apply their migrations up to `version`. Needs feature level 8.
+    /// Start of a new version. The entry uses one index, at which the replicas apply their migrations up to `version`.
+    /// Needs feature level 8.
     NewVersion { version: u32, lowest: u64, time_ms: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Sequenced {
-    /// The batch has the indexes from this one on, by this attempt or an earlier one.
+    /// Index of the first command of the batch. If the batch is a duplicate, this is the index from the earlier
+    /// attempt.
     At(u64),
-    /// Not applied: its handle has gone on, or an earlier attempt may be forgotten. Has the last index.
+    /// This attempt was not applied. Either the client handle has already sent a later batch, or the sequencer can no
+    /// longer tell whether the batch is a duplicate. The value is the index of the state's last command.
     Expired(u64),
-    /// Result for each command that has a key.
+    /// Result for each command of a submission with idempotency keys.
     Each(Vec<Placement>),
 }
 
@@ -57,7 +63,8 @@ pub(crate) enum Sequenced {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     numbering: Numbering,
-    /// Encoded behind the numbering, and only once an entry has had a time, so that release 0.1.3 reads all others.
+    /// Encoded after `numbering`, and omitted until an entry with a timestamp has been applied. Release 0.1.3 can read
+    /// the snapshots that omit it.
     timed: Timed,
 }
 
@@ -68,21 +75,22 @@ struct Timed {
     keys: Keys,
 }
 
-/// Indexes of the commands, and the table by which a repeated batch is applied only once.
+/// Assigns indexes to commands, and detects duplicate batches so that each batch is applied only once.
 ///
-/// A handle sends one batch at a time, with rising numbers. So its last batch is all that must be remembered.
+/// A client handle sends one batch at a time, with rising numbers. It is therefore enough to remember the last batch of
+/// each handle. The table shows how an arriving batch is treated.
 ///
-/// | The handle's last batch | Meaning | Result |
+/// | The handle's last remembered batch | The arriving batch is | Result |
 /// |---|---|---|
-/// | has the same number | a repeat | the earlier indexes |
-/// | has a higher number | a late copy of a batch that the handle has given up | expired |
-/// | is unknown, and batches after [`Batch::since`] were forgotten | possibly a repeat | expired |
+/// | has the same number | a duplicate | the earlier indexes |
+/// | has a higher number | a delayed copy of a batch that the handle has abandoned | expired |
+/// | is unknown, and batches after [`Batch::since`] were forgotten | possibly a duplicate | expired |
 /// | anything else | a new batch | the next indexes |
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbering {
     /// Index of the last command.
     last: u64,
-    /// Highest index of a batch that is no longer in `proposers`.
+    /// Highest index of any batch that was evicted from `proposers`.
     forgotten: u64,
     /// Last batch of each handle.
     proposers: BTreeMap<[u8; 16], LastBatch>,
@@ -123,7 +131,7 @@ impl Numbering {
         lowest.max(self.last + 1)
     }
 
-    /// Uses `count` indexes, at least one, and returns the first.
+    /// Allocates `count` consecutive indexes, and returns the first. `count` must be at least 1.
     fn take(&mut self, count: usize, lowest: u64) -> u64 {
         let first = self.next(lowest);
         self.last = first + count as u64 - 1;
@@ -151,12 +159,12 @@ impl Sequencer {
         self.numbering.last
     }
 
-    /// Result for a command whose key is in use.
+    /// Looks up an earlier use of the idempotency `key` by `caller`. Returns `None` if the key is not in use.
     pub(crate) fn earlier(&self, caller: Option<&str>, key: Key, command: &[u8]) -> Option<Placement> {
         self.timed.keys.earlier(caller, key, command)
     }
 
-    /// Raises the time to `time_ms`; it never goes back.
+    /// Advances the state's clock to `time_ms`, and expires old idempotency keys. The clock never goes back.
     fn advance(&mut self, time_ms: u64) {
         self.timed.time_ms = self.timed.time_ms.max(time_ms);
         self.timed.keys.expire(self.timed.time_ms);
@@ -169,7 +177,7 @@ impl Sequencer {
             Commands::Batch(batch) => {
                 let previous = self.numbering.last;
                 let sequenced = self.numbering.number(&batch, lowest);
-                // A repeated or expired batch takes no index.
+                // Queue only a new batch. A duplicate or expired batch has not advanced the last index.
                 if self.numbering.last > previous {
                     self.pass_on(Kind::Plain, batch.version, batch.commands, caller);
                 }
@@ -203,7 +211,7 @@ impl Sequencer {
         }
     }
 
-    /// Queues the commands that have just got the last indexes.
+    /// Queues `commands` for the replica. They must be the commands that were just given the newest indexes.
     fn pass_on(&self, kind: Kind, version: u32, commands: Vec<Bytes>, caller: Option<&str>) {
         self.feed.push(Work::Commands {
             first: self.numbering.last + 1 - commands.len() as u64,

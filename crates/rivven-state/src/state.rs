@@ -18,19 +18,21 @@ pub use self::{context::Context, effect_run::EffectRun};
 /// Error of a method of your state.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// Errors of the compiler for a state that lacks its method.
+/// Compile-time error messages for a state that implements the wrong one of `apply` and `apply_with`, or neither.
 const NEEDS_APPLY: &str = "implement `apply`, or set `USES_CONTEXT` and implement `apply_with`";
 const NEEDS_APPLY_WITH: &str = "a state that sets `USES_CONTEXT` must implement `apply_with`";
 
-/// Function that answers one query from the data as it was when the function was made. See [`DiskState::query_view`].
+/// Function that answers one query from a snapshot of the data. The snapshot is taken when the function is created. See
+/// [`DiskState::query_view`].
 pub type QueryView<M> = Box<dyn FnOnce(<M as Messages>::Query) -> Result<<M as Messages>::Reply, BoxError>>;
 
 /// State in memory. Every replica applies the same commands in the same order.
 ///
-/// The methods run on threads where blocking is allowed. All types are encoded with
-/// [postcard](https://docs.rs/postcard), which has no field names: `flatten`, `untagged` and `skip_serializing_if` do not
-/// work, nor does `skip` on a variant other than the last. Fields that serde skips are not replicated; see
-/// [`Self::after_load`].
+/// The methods run on threads where blocking is allowed.
+///
+/// All types are encoded with [postcard](https://docs.rs/postcard), which stores no field names. The serde attributes
+/// `flatten`, `untagged` and `skip_serializing_if` therefore do not work. On an enum, `skip` works only for the last
+/// variant. Fields that serde skips are not replicated; see [`Self::after_load`].
 pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Change of the state, of at most 1 MiB.
     type Command: Serialize + DeserializeOwned + 'static;
@@ -41,20 +43,22 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Result of a query, of at most 4 MiB.
     type Reply: Serialize + DeserializeOwned + 'static;
 
-    /// Version of the encodings of `Self` and [`Self::Command`]. Raise it when one of them changes;
-    /// [`pin`](crate::pin()) reminds you.
+    /// Version of the encodings of `Self` and [`Self::Command`]. Raise the version whenever either encoding changes. A
+    /// test with [`pin`](crate::pin()) reminds you to do so.
     const VERSION: u32 = 1;
 
-    /// Set it to implement [`Self::apply_with`] in place of [`Self::apply`]. Commands of such a version need feature
-    /// level 8.
+    /// Set this to `true` to implement [`Self::apply_with`] instead of [`Self::apply`]. The commands of a version that
+    /// sets it need feature level 8.
     const USES_CONTEXT: bool = false;
 
-    /// Set it to let operators and other languages send queries and commands as JSON, through the admin API and
-    /// `rivven-node state`. They need the same rights as any client.
+    /// Set this to `true` to accept queries and commands as JSON, through the admin API and `rivven-node state`. This
+    /// serves operators and programs in other languages. They need the same rights as any client.
     const SERVES_JSON: bool = false;
 
-    /// Applies a command. The result may depend on the state and the command alone: no clock, no randomness, no order of
-    /// a `HashMap`. Refuse a command by its answer; a panic stops the state until an operator acts.
+    /// Applies a command. The result must depend only on the state and the command. Do not use a clock, randomness or
+    /// the iteration order of a `HashMap`.
+    ///
+    /// To reject a command, return an answer that says so. A panic stops the state until an operator acts.
     ///
     /// Required unless [`Self::USES_CONTEXT`] is set:
     ///
@@ -88,53 +92,65 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Answers a query. No command is applied meanwhile. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Reply;
 
-    /// Copy of the state for one query, which then delays neither commands nor other queries. Offer it only if a copy is
-    /// cheap, as with an `Arc` or a persistent map. Default: `None`, which asks the state itself.
+    /// Returns a copy of the state on which one query runs, so that the query delays neither commands nor other
+    /// queries. Implement this only if copying is cheap, as with an `Arc` or a persistent map. Default: `None`, which
+    /// runs the query on the state itself.
     fn query_view(&self) -> Option<Self> {
         None
     }
 
-    /// Earliest time at which the state has something to do, and the command that does it. The leader asks after
-    /// commands, and proposes this one at that time; its [`Context::time`] is not earlier. Default: `None`.
+    /// Returns the state's next timer: the earliest time at which work is due, and the command that does the work.
+    /// Default: `None`.
     ///
-    /// The command may arrive twice, or after another command has done its work. So let it change nothing then.
+    /// The leader calls this method after it has applied commands. It proposes the returned command at the due time.
+    /// The [`Context::time`] of that command is never before the due time.
+    ///
+    /// The command may be applied twice, or after another command has already done the work. It must change nothing in
+    /// those cases.
     fn next_timer(&self) -> Option<(SystemTime, Self::Command)> {
         None
     }
 
-    /// Commands that change the data for a new version, each with that version. Every replica applies such a command
-    /// once, at the entry of the log where the version comes into use, and before any other command of that version. A
-    /// state that begins with that version or a later one never applies it. Default: none.
+    /// Returns the commands that migrate the data to a new version, each paired with that version. Default: none.
     ///
-    /// Keep an entry for as long as a cluster or a backup may have an earlier version.
+    /// Every replica applies a migration once, at the log entry where its version comes into use. The migration comes
+    /// before any other command of that version. A state that was created with that version or a later one never
+    /// applies the migration.
+    ///
+    /// Keep a migration in this list for as long as any cluster or backup may have an earlier version.
     fn migrations() -> Vec<(u32, Self::Command)> {
         Vec::new()
     }
 
-    /// Whether `command` adds nothing to the state, so that clients may send it beyond the setting `state-size`.
-    /// Default: `false`.
+    /// Whether `command` adds nothing to the state. Clients may send such a command even when the state has reached the
+    /// quota `state-size`. Default: `false`.
     fn frees_space(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Rebuilds derived data, such as an index in a field that serde skips. Runs whenever the state was decoded, also
-    /// for the initial value and after [`Self::upgrade`], before any command or query.
+    /// Rebuilds derived data, such as an index in a field that serde skips. Runs each time the state is decoded, before
+    /// any command or query. It also runs for the initial value, and after [`Self::upgrade`].
     fn after_load(&mut self) {}
 
-    /// Hash for the comparison of replicas, which must be equal on equal replicas, in every build of this version. Supply
-    /// one that `apply` keeps current if the state is large, or if its encoding has an order that means nothing.
-    /// Default: `None`, which hashes all that serde encodes.
+    /// Returns the hash by which replicas are compared. Replicas with equal data must return the same hash, in every
+    /// build of this version. Default: `None`, which hashes everything that serde encodes.
+    ///
+    /// Implement this if the state is large, or if equal states can be encoded in different orders. Let `apply` keep
+    /// the hash up to date.
     fn content_hash(&self) -> Option<u64> {
         None
     }
 
-    /// Lowest version that can read `command`. It is refused until every member has that version, so name the earlier
-    /// one for commands that have not changed: they then go on during an upgrade. Default: [`Self::VERSION`].
+    /// Returns the lowest version that can read `command`. Default: [`Self::VERSION`].
+    ///
+    /// A command is refused until every member has the returned version. For commands that have not changed, return the
+    /// earlier version, so that they keep working during an upgrade.
     fn version_of(_command: &Self::Command) -> u32 {
         <Self as State>::VERSION
     }
 
-    /// Decodes a command of an earlier version. The default suits an enum that has only got variants at its end.
+    /// Decodes a command of an earlier version. The default works if the command type is an enum whose only change is
+    /// new variants at its end.
     ///
     /// # Errors
     /// The command cannot be decoded.
@@ -142,20 +158,21 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
         old.decode()
     }
 
-    /// Decodes the state of an earlier version. The default suits a type that has not changed.
+    /// Decodes the state of an earlier version. The default works if the type has not changed.
     ///
-    /// Each node calls it at another command, so derive data in [`Self::migrations`]. If the replicas differ all the
-    /// same, they copy one of them before the version comes into use.
+    /// Each node calls this method at a different point in the log, so data derived here can differ between replicas.
+    /// Derive data in [`Self::migrations`] instead. If the replicas differ nevertheless, they all copy one replica
+    /// before the new version comes into use.
     ///
     /// # Errors
-    /// The state cannot be decoded. Its file stays.
+    /// The state cannot be decoded. The file with the state is then kept.
     fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
         old.decode()
     }
 }
 
-/// Types with which programs talk to a state. Implement it for a [`DiskState`], or in a client that has only these
-/// types. Every [`State`] has it.
+/// Types of the commands, queries and results of a state. Implement this trait for a [`DiskState`], or in a client that
+/// has only these types. Every [`State`] implements it automatically.
 pub trait Messages: 'static {
     /// See [`State::Command`].
     type Command: Serialize + DeserializeOwned + 'static;
@@ -166,7 +183,7 @@ pub trait Messages: 'static {
     /// See [`State::Reply`].
     type Reply: Serialize + DeserializeOwned + 'static;
 
-    /// Version of the encodings of [`Self::Command`] and of the image.
+    /// Version of the encodings of [`Self::Command`] and of the image, which is the serialized content of the state.
     const VERSION: u32 = 1;
 
     /// See [`State::USES_CONTEXT`].
@@ -226,24 +243,28 @@ impl<S: State> Messages for S {
     }
 }
 
-/// State that your program keeps on disk, in a directory that the node gives it. After a restart it resumes at its mark.
+/// State that your program keeps on disk, in a directory that the node provides. With its data, the state stores a
+/// *mark*: bytes that tell the node which commands are applied. After a restart, the node resumes from that mark.
 ///
 /// The methods run on threads where blocking is allowed. A panic counts as an error.
 pub trait DiskState: Messages + Send + Sync {
-    /// The data at one moment, such as a read transaction.
+    /// Consistent view of all data at one moment, such as a read transaction.
     type Image: Send + 'static;
 
-    /// Mark that [`Self::apply`] has stored last; `None` in a new directory.
+    /// Returns the `mark` that the last call of [`Self::apply`] has stored; `None` in a new directory.
     ///
     /// # Errors
-    /// The replica is refilled from another node, and its directory is kept.
+    /// After an error, the node copies the data from another replica, and keeps the old directory.
     fn mark(&self) -> Result<Option<Vec<u8>>, BoxError>;
 
-    /// Applies `commands`, which may be none, and stores `mark`, in one transaction. It need not be durable yet. Returns
-    /// an answer for each command; the rules of [`State::apply`] hold. Required unless [`Messages::USES_CONTEXT`] is set.
+    /// Applies `commands` and stores `mark`, in one transaction. The list of commands may be empty. The transaction
+    /// need not be durable yet. Returns an answer for each command. The rules of [`State::apply`] hold here too.
+    ///
+    /// Required unless [`Messages::USES_CONTEXT`] is set.
     ///
     /// # Errors
-    /// The state is dropped and opened again. If the error stays, the replica stops at that command.
+    /// After an error, the node drops the state and opens it again. If the error persists, the replica stops at the
+    /// failing command.
     fn apply(&mut self, commands: Vec<Self::Command>, mark: &[u8]) -> Result<Vec<Self::Answer>, BoxError> {
         const { assert!(Self::USES_CONTEXT, "{}", NEEDS_APPLY) };
         let commands = commands.into_iter().map(|command| (Context::default(), command));
@@ -267,20 +288,21 @@ pub trait DiskState: Messages + Send + Sync {
     /// Makes all transactions durable. Called once a second while commands arrive, and at shutdown.
     ///
     /// # Errors
-    /// The state is dropped and opened again.
+    /// After an error, the node drops the state and opens it again.
     fn sync(&self) -> Result<(), BoxError>;
 
     /// Answers a query. No command is applied meanwhile.
     ///
     /// # Errors
-    /// Only this query fails.
+    /// An error fails only this query.
     fn query(&self, query: Self::Query) -> Result<Self::Reply, BoxError>;
 
-    /// View of the current data for one query, such as a closure that owns a read transaction. That query then delays
-    /// neither commands nor other queries. Must be quick. Default: `None`, which calls [`Self::query`].
+    /// Returns a view of the current data on which one query runs, such as a closure that owns a read transaction. The
+    /// query then delays neither commands nor other queries. This method must return quickly. Default: `None`, which
+    /// makes the node call [`Self::query`].
     ///
     /// # Errors
-    /// Only this query fails.
+    /// An error fails only this query.
     fn query_view(&self) -> Result<Option<QueryView<Self>>, BoxError> {
         Ok(None)
     }
@@ -288,15 +310,17 @@ pub trait DiskState: Messages + Send + Sync {
     /// See [`State::next_timer`].
     ///
     /// # Errors
-    /// The node reports `state-work-failed`, and asks again.
+    /// After an error, the node reports `state-work-failed`, and calls this method again.
     fn next_timer(&self) -> Result<Option<(SystemTime, Self::Command)>, BoxError> {
         Ok(None)
     }
 
-    /// Image of the current data. Must be quick, because no command is applied meanwhile.
+    /// Returns an image: a consistent view of the current data. Must return quickly, because no command is applied
+    /// meanwhile.
     ///
     /// # Errors
-    /// The refill, backup or comparison fails, and the replica goes on.
+    /// An error fails the operation that needed the image: a copy for another replica, a backup or a comparison. The
+    /// replica keeps running.
     fn image(&self) -> Result<Self::Image, BoxError>;
 
     /// Writes an image for another node or a backup, while further commands are applied. `out` is buffered.
@@ -305,8 +329,10 @@ pub trait DiskState: Messages + Send + Sync {
     /// Like [`Self::image`].
     fn write_image(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError>;
 
-    /// Writes bytes that are equal on replicas with equal data, for their comparison. Default: [`Self::write_image`],
-    /// which suits sorted rows but not a copy of the files.
+    /// Writes the bytes by which replicas are compared. Replicas with equal data must write equal bytes.
+    ///
+    /// The default calls [`Self::write_image`]. That works if the image consists of sorted rows, but not if it is a
+    /// copy of the database files.
     ///
     /// # Errors
     /// Like [`Self::image`].
@@ -314,13 +340,15 @@ pub trait DiskState: Messages + Send + Sync {
         Self::write_image(image, out)
     }
 
-    /// Fills a state that was opened in a new directory with an image of `version`, which is not above its own. It may
-    /// use many transactions: the directory counts only once it is complete. `input` is buffered.
+    /// Loads an image into a state that was opened in a new directory. `version` is the version of the image, and is
+    /// never above the version of the program. `input` is buffered.
     ///
-    /// Remove the rows that `open` creates in a new directory: the result must equal the image.
+    /// You may use many transactions, because the node uses the directory only once it is complete.
+    ///
+    /// The result must equal the image. So remove any rows that `open` creates in a new directory.
     ///
     /// # Errors
-    /// The new directory is deleted, and the node tries again later.
+    /// After an error, the node deletes the new directory, and tries again later.
     fn read_image(&mut self, version: u32, input: &mut dyn Read) -> Result<(), BoxError>;
 }
 
@@ -333,27 +361,28 @@ pub struct Encoded<'a> {
 }
 
 impl Encoded<'_> {
-    /// Version that has encoded it.
+    /// Version of the program that has encoded these bytes.
     #[must_use]
     pub const fn version(&self) -> u32 {
         self.version
     }
 
-    /// Decodes it as the type that it had in that version.
+    /// Decodes the bytes as `T`, which must be the type that the earlier version used.
     ///
     /// # Errors
-    /// The bytes are no `T`, or more than one.
+    /// The bytes are not a valid `T`, or bytes are left over after it.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, BoxError> {
         self.origin.decode(self.bytes)
     }
 }
 
-/// Source of encoded bytes, which decides whether their depth is limited.
+/// Source of encoded bytes. The source decides whether the decoder limits the nesting depth.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Origin {
-    /// A command or query that no replica has accepted yet.
+    /// A command or query that no replica has accepted yet. Its nesting depth is limited.
     Caller,
-    /// The log or an image. An earlier release may have accepted any depth, and its data must open.
+    /// Stored data from the log or an image. Its nesting depth is not limited: an earlier release may have accepted any
+    /// depth, and that data must stay readable.
     Stored,
 }
 
@@ -367,7 +396,7 @@ impl Origin {
     }
 }
 
-/// Decodes all of `bytes`: further ones would be fields of another version.
+/// Decodes all of `bytes`. Trailing bytes are an error, because they would be fields of another version.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BoxError> {
     match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
         (value, []) => Ok(value),

@@ -1,4 +1,4 @@
-//! Methods that handles and other nodes call. `docs/formats/state.md` describes them.
+//! RPC methods of a state, which client handles and other nodes call. `docs/formats/state.md` describes them.
 
 use std::{ops::Range, time::Duration};
 
@@ -28,10 +28,10 @@ pub(crate) const MAX_REPLY_BYTES: usize = 4 << 20;
 /// Maximum number of commands in one batch.
 pub(crate) const MAX_BATCH: usize = 1_024;
 
-/// Time for which the group remembers the key of a command.
+/// Time for which a state remembers the idempotency key of a command.
 pub(crate) const KEY_TIME: Duration = Duration::from_secs(300);
 
-/// Longest time for which a node holds a [`Read`] whose reply has not changed.
+/// Longest time for which a node lets a [`Read`] wait for its reply to change.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// Maximum length of a name in bytes.
@@ -41,7 +41,7 @@ const REQUEST: usize = MAX_REQUEST_BYTES + (16 << 10);
 const REPLY: usize = MAX_REPLY_BYTES + (2 << 20);
 
 methods! {
-    /// Applies a batch of commands once.
+    /// Applies a batch of commands once, even if the batch is sent repeatedly.
     pub(crate) Propose = 0x0700, "state.propose", Client, REQUEST => REPLY,
         Request<Batch> => Result<Proposed, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
@@ -53,26 +53,29 @@ methods! {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
             Request::reads(Cost::READ);
     };
-    /// Report about a state; `None` if the node does not run it.
+    /// Returns the node's report about its replica of a state; `None` if the node does not run the state.
     pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, ReportRequest => Option<Report>;
-    /// Asks the leader of a generation whether the caller may begin with an empty log. Returns its term if so.
+    /// Asks the leader of a state's Raft group whether the caller may join with an empty log. If the caller may join,
+    /// returns the leader's term.
     pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, GroupId => Option<u64>;
-    /// Has the node begin a transfer of [`Image`] to the caller.
+    /// Asks the node to send a full copy of its state to the caller, as an [`Image`] transfer.
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
-    /// Highest command of a generation that the node may have acknowledged; `None` if it does not run the state.
+    /// Returns the highest command index that the node may have acknowledged in the given Raft group; `None` if the
+    /// node does not run the state.
     pub(crate) AskAcknowledged = 0x0706, "state.acknowledged", Control, 128 => 16, GroupId => Option<u64>;
-    /// Answers to the applied commands in a range of indexes, as far as they fit into one reply.
+    /// Returns the answers to the applied commands in a range of indexes, as many as fit into one response.
     pub(crate) FetchAnswers = 0x0707, "state.answers", Client, 256 => REPLY,
         Request<Range<u64>> => Result<Vec<Result<Bytes, StateError>>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
             Request::writes(Cost::READ);
     };
-    /// Applies commands of any form. Needs feature level 8.
+    /// Applies commands in any of the forms of `Commands`. Needs feature level 8.
     pub(crate) Submit = 0x0708, "state.submit", Client, REQUEST => REPLY,
         Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
-    /// Answers a query with its index, at once or when its reply has changed.
+    /// Answers a query, and also returns the index of the queried data. Can wait until the reply differs from the reply
+    /// that the caller already has.
     pub(crate) Read = 0x0709, "state.read", Client, REQUEST => REPLY,
         Request<Reading> => Result<Replied, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
@@ -83,7 +86,8 @@ methods! {
             Some(at_once)
         }
     };
-    /// Shapes of the types of the state; `None` if their messages have the given hash.
+    /// Returns the shapes (structural descriptions) of the state's types. Returns `None` if the request already has the
+    /// hash of the message types.
     pub(crate) Describe = 0x070a, "state.describe", Client, 256 => 256 << 10,
         Request<Option<u64>> => Result<Option<Shapes>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
@@ -98,13 +102,14 @@ methods! {
         Request<JsonCommand> => Result<JsonReply, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
-    /// Origin of the data of a replica; `None` if the node does not run the state.
+    /// Asks whether the data of a replica is a copy from another node, and for its last hash. Returns `None` if the
+    /// node does not run the state.
     pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 64, String => Option<DataOrigin>;
     /// Clock of the node, in milliseconds since 1970.
     pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
 }
 
-/// Guards of a method with the request body `B` and the result `R`.
+/// Declared access rights and admission cost of a method with the request body `B` and the result `R`.
 type Guards<B, R> = Option<Declaration<Request<B>, Result<R, StateError>>>;
 
 impl<B> Request<B> {
@@ -124,12 +129,12 @@ impl<B> Request<B> {
         )
     }
 
-    /// Prefix of the keys whose grant a client needs for this state.
+    /// Key prefix for which a client needs a grant to access this state.
     fn keys(&self) -> String {
         format!("rivven/states/{}/", self.name)
     }
 
-    /// Refusal of a client that lacks the `right` to read or write them.
+    /// Error for a client that lacks the `right` (read or write) for the key prefix of this state.
     fn not_granted(&self, right: &str) -> StateError {
         if let Err(rule) = check_name(&self.name) {
             return StateError::new(StateErrorKind::UnknownState, "?", rule);
@@ -142,7 +147,7 @@ impl<B> Request<B> {
     }
 }
 
-/// Transfer of an image. Its header is the request.
+/// Transfer of an image (a full copy of a state). The header of the transfer is the request that asked for the image.
 pub(crate) struct Image;
 
 impl Transfer for Image {
@@ -154,16 +159,17 @@ impl Transfer for Image {
     type Receipt = ();
 }
 
-/// Commands that a query must see.
+/// Freshness of a query: which commands the query must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Freshness {
-    /// All that were acknowledged before the query began. Costs a round trip to a quorum.
+    /// The query sees all commands that were acknowledged before it began. Costs a round trip to a quorum.
     Linearizable,
-    /// Those that the asked replica has applied, which may be fewer than an earlier query saw. Needs no quorum. After a
-    /// crash, the replica first replays its log.
+    /// The query sees the commands that the answering replica has applied. These may be fewer than an earlier query
+    /// saw. Needs no quorum. After a crash, the replica replays its log before it answers.
     Local,
-    /// All up to the index of this [`Receipt`](crate::Receipt), so that you read your own writes. Needs no quorum.
+    /// The query sees all commands up to this index. Pass the index of a [`Receipt`](crate::Receipt) to read your own
+    /// writes. Needs no quorum.
     AtLeast(u64),
 }
 
@@ -180,7 +186,8 @@ impl From<Consistency> for Freshness {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Request<T> {
     pub(crate) name: String,
-    /// Whether another node has passed the request on, because its own replica does not serve. It is passed on only once.
+    /// Whether another node has forwarded the request, because that node's replica could not serve it. A request is
+    /// forwarded at most once.
     pub(crate) is_relayed: bool,
     pub(crate) body: T,
 }
@@ -192,14 +199,15 @@ pub(crate) struct QueryBody {
     pub(crate) query: Bytes,
 }
 
-/// Commands of one handle.
+/// Batch of commands from one client handle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch {
     /// Random id of the handle.
     pub(crate) proposer: [u8; 16],
-    /// Rises with each batch of the handle.
+    /// Sequence number, which rises with each batch of the handle.
     pub(crate) number: u64,
-    /// Index that the handle had seen before the first attempt, so any attempt has got a higher one.
+    /// Highest index that the handle had seen before it first sent this batch. If any attempt was applied, that attempt
+    /// got a higher index.
     pub(crate) since: u64,
     pub(crate) version: u32,
     pub(crate) commands: Vec<Bytes>,
@@ -212,18 +220,19 @@ pub(crate) enum Proposed {
         first: u64,
         answers: Vec<Result<Bytes, StateError>>,
     },
-    /// Not applied, since the group may have forgotten an earlier attempt. Has the last index.
+    /// This attempt was not applied, because the state can no longer tell whether the batch is a duplicate. The value
+    /// is the index of the state's last command.
     Expired(u64),
 }
 
-/// Hash of the key with which a caller marks the repeats of a command.
+/// Hash of an idempotency key. A caller sends the same key with every retry of a command.
 pub(crate) type Key = [u8; 16];
 
 /// Commands with the name of their caller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Submission {
-    /// `None` for the program of a node. The receiver trusts this field only from another node. For a client, it takes the
-    /// name in the certificate.
+    /// Name of the caller; `None` if the program on a node has sent the commands. The receiver trusts this field only
+    /// in requests from other nodes. For a client, the receiver uses the name in the client's certificate instead.
     pub(crate) caller: Option<String>,
     pub(crate) commands: Commands,
 }
@@ -231,14 +240,15 @@ pub(crate) struct Submission {
 /// Commands of one version. Also part of the log: variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Commands {
-    /// Applied once, however often their handle sends them.
+    /// Commands that are applied once, however often the client handle sends the batch.
     Batch(Batch),
-    /// Each is applied unless its caller has used its key within [`KEY_TIME`].
+    /// Commands with idempotency keys. A command is applied unless its caller has used the same key within
+    /// [`KEY_TIME`].
     Keyed {
         version: u32,
         commands: Vec<(Key, Bytes)>,
     },
-    /// Applied as often as it arrives, so it is sent only once.
+    /// One command without duplicate detection. It is applied each time it arrives, so the sender must not retry it.
     Single { version: u32, command: Bytes },
 }
 
@@ -260,7 +270,7 @@ impl Commands {
         }
     }
 
-    /// Whether they may be sent again after an unknown outcome.
+    /// Whether it is safe to send the commands again after an attempt with an unknown outcome.
     pub(crate) const fn may_repeat(&self) -> bool {
         !matches!(self, Self::Single { .. })
     }
@@ -276,7 +286,7 @@ pub(crate) enum Submitted {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Answered {
-    /// 0 for a command that was refused.
+    /// Index of the command, or 0 if the command was refused.
     pub(crate) index: u64,
     pub(crate) answer: Result<Bytes, StateError>,
 }
@@ -307,15 +317,15 @@ impl From<Submitted> for Proposed {
 pub(crate) struct Reading {
     pub(crate) freshness: Freshness,
     pub(crate) query: Bytes,
-    /// Hash of a reply that the caller has.
+    /// Hash of the reply that the caller already has, if any.
     pub(crate) known: Option<u64>,
-    /// Whether the node waits for another reply than that, for up to [`MAX_WAIT`].
+    /// Whether the node waits, for up to [`MAX_WAIT`], until the hash of the reply differs from `known`.
     pub(crate) may_wait: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Replied {
-    /// Reply of the data at this index.
+    /// Reply that the caller does not have yet. `index` is the last command that the queried data included.
     New {
         index: u64,
         hash: u64,
@@ -335,7 +345,7 @@ pub(crate) struct JsonCommand {
 /// Reply to a query, or answer to a command, as JSON.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JsonReply {
-    /// Index of the command, or of the data that has answered the query.
+    /// For a command, its index. For a query, the index of the last command that the queried data included.
     pub(crate) index: u64,
     pub(crate) json: String,
 }
@@ -344,7 +354,7 @@ pub(crate) struct JsonReply {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReportRequest {
     pub(crate) name: String,
-    /// Whether the receiver is to check its leader, because the caller has lost it.
+    /// Whether the receiver should check that its leader is alive, because the caller has lost contact with the leader.
     pub(crate) checks_leader: bool,
 }
 
@@ -355,25 +365,28 @@ pub(crate) struct GroupId {
     pub(crate) generation: u64,
 }
 
-/// Origin of the data of a replica, which decides whether it is a witness of its own in a comparison.
+/// Where the data of a replica came from. This decides whether the replica counts as an independent vote when the
+/// replicas compare their hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct DataOrigin {
-    /// Node whose data it is a copy of, until a comparison has confirmed it.
+    /// Node from which the data was copied. Cleared once a comparison has confirmed the copy.
     pub(crate) copied_from: Option<NodeId>,
     pub(crate) last_hash: LastHash,
 }
 
-/// Last hash of some data during an upgrade. A copy inherits it, so replicas with the same hash have the same conversion.
+/// Most recent hash of a replica's data during an upgrade. A copy inherits this hash from its source. Replicas with the
+/// same last hash therefore hold the result of the same conversion to the new version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) enum LastHash {
-    /// The data has not been hashed since it was opened or converted, or a refill is about to replace it.
+    /// The data has not been hashed since it was opened or converted, or a copy from another replica is about to
+    /// replace the data.
     #[default]
     Missing,
     /// The data had the hash `state` at the comparison with the log index `id`.
     Known { id: u64, state: u64 },
-    /// The data is that of a node of release 0.1.3, which does not tell its origin.
+    /// The data comes from a node of release 0.1.3, which does not report the origin of its data.
     Untold,
 }
 
@@ -381,7 +394,7 @@ pub(crate) enum LastHash {
 pub(crate) struct ImageRequest {
     pub(crate) name: String,
     pub(crate) generation: u64,
-    /// Lowest index of the image.
+    /// The image must include the commands up to this index.
     pub(crate) at_least: u64,
 }
 
@@ -390,19 +403,20 @@ pub(crate) struct ImageRequest {
 pub(crate) enum LogState {
     #[default]
     Opening,
-    /// The node has no usable log, so it must leave the group before it can take part again.
+    /// The node has no usable log. It must be removed from the Raft group before it can join again.
     Missing,
     Running,
 }
 
-/// Last entry of a Raft log. The greater of two belongs to the newer log, as Raft compares them in elections.
+/// Last entry of a Raft log. Values are ordered as in Raft elections: the greater value belongs to the more up-to-date
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogEnd {
     pub(crate) term: u64,
     pub(crate) index: u64,
 }
 
-/// Replica of one node, as other nodes need to know it.
+/// Status of one node's replica, as the node reports it to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// Version of the program.
@@ -410,14 +424,14 @@ pub(crate) struct Report {
     pub(crate) generation: u64,
     pub(crate) log: LogState,
     pub(crate) log_end: Option<LogEnd>,
-    /// Leader that has proven its quorum to the node.
+    /// Leader of the state, once that leader has proven to this node that it has a quorum.
     pub(crate) leader: Option<NodeId>,
-    /// Index of the last applied command, while the replica applies commands.
+    /// Index of the last applied command; `None` while the replica is not applying commands.
     pub(crate) index: Option<u64>,
     /// Whether the replica has caught up, and applies commands without delay.
     pub(crate) is_serving: bool,
     pub(crate) is_stopped: bool,
-    /// Results of the last comparisons.
+    /// Hashes that the replica has computed for the most recent comparisons.
     pub(crate) digests: Vec<Digest>,
 }
 
@@ -428,11 +442,12 @@ pub(crate) struct Digest {
     /// Log index of the comparison.
     pub(crate) id: u64,
     pub(crate) state: u64,
-    /// Hash of the answers since the comparison before, if the replica has given them all.
+    /// Hash of the answers to all commands since the previous comparison. `None` if the replica has not computed all of
+    /// those answers itself.
     pub(crate) answers: Option<u64>,
 }
 
-/// Refuses `what`, a command or a query for the state `name`, if it is too large.
+/// Refuses a command or a query for the state `name` if it is too large. `what` names the request in the error.
 pub(crate) fn check_size(name: &str, what: &str, bytes: &[u8]) -> Result<(), StateError> {
     match bytes.len() > MAX_REQUEST_BYTES {
         true => Err(StateError::too_large(name, what, bytes.len(), MAX_REQUEST_BYTES)),
@@ -444,7 +459,7 @@ pub(crate) fn key_of(key: &[u8]) -> Key {
     xxhash_rust::xxh3::xxh3_128(key).to_le_bytes()
 }
 
-/// Checks the name of a state, which also names its directory.
+/// Checks the name of a state. The name is also used as the name of the state's directory.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_plain) && !name.starts_with('-') {

@@ -1,4 +1,5 @@
-//! Effects of one kind, which the leader of a state runs until the state records them as done.
+//! Runs the effects of one kind. An effect is an action outside the cluster, such as sending a mail. The leader of a
+//! state retries each effect until the state records the effect as done.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,28 +14,28 @@ use super::{
 };
 use crate::machine::{Effect, EffectKind};
 
-/// Number of effects that run or wait for their next attempt.
+/// Maximum number of effects of one kind that are running or waiting for a retry.
 const WINDOW: usize = 64;
 
 /// Time limit of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pauses between the attempts of an effect.
+/// Backoff between the attempts of an effect.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
-/// Time after its first attempt began from which on a failed effect is reported.
+/// A failing effect is reported only after this time, measured from the start of its first attempt.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
 
-/// Pause before a result is proposed again, or the state is asked again after a failure.
+/// Delay before a retry, after the result of an effect was refused or the pending effects could not be read.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Effect that this leader has begun.
 struct Begun {
-    /// `None` while an attempt runs.
+    /// Time of the next attempt; `None` while an attempt is running.
     next_at: Option<Instant>,
     pauses: Backoff,
     since: Instant,
-    /// Reason why the last attempt has not completed the effect, once that is to be reported.
+    /// Reason why the last attempt did not complete the effect. Set only after `REPORT_AFTER` has passed.
     cause: Option<String>,
 }
 
@@ -45,7 +46,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Those of the `pending` effects that begin now. Forgets the effects that are pending no longer.
+    /// Returns the `pending` effects that must be attempted now. Also forgets the effects that are no longer pending.
     fn start(&mut self, mut pending: Vec<Effect>, now: Instant) -> Vec<Effect> {
         let is_pending = |id: &u64| pending.iter().any(|effect| effect.id == *id);
         self.begun
@@ -65,7 +66,8 @@ impl Schedule {
         pending
     }
 
-    /// Notes the end of an attempt. The effect runs again after a pause, unless its command has removed it.
+    /// Records the end of an attempt, and schedules a retry. The retry is dropped if the command with the result has
+    /// removed the effect from the state.
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
         if let Some(begun) = self.begun.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());
@@ -98,7 +100,8 @@ impl Drop for Attempts {
     }
 }
 
-/// Runs the effects of `kind`, which has this `number` in the leader's work, with the fencing `token`. Never returns.
+/// Runs the effects of `kind`, and passes the fencing `token` to each attempt. Failures are recorded under `number`,
+/// which identifies this kind among the leader's background tasks. Never returns.
 pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind, token: u64) {
     let attempts = Attempts {
         tasks: replica.local.node.tasks.child(),
@@ -145,7 +148,7 @@ pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind
     }
 }
 
-/// Runs `effect` once, and applies the command with its result. Returns its id.
+/// Runs `effect` once, and proposes the command that carries its result. Returns the id of the effect and the outcome.
 async fn attempt(replica: Arc<Replica>, effect: Effect, token: u64) -> (u64, Result<(), String>) {
     let id = effect.id;
     let command = match timeout(ATTEMPT_TIMEOUT, effect.run(token)).await {
@@ -158,7 +161,7 @@ async fn attempt(replica: Arc<Replica>, effect: Effect, token: u64) -> (u64, Res
             );
         }
     };
-    // The effect has happened, so only its command is repeated while that is refused.
+    // The effect has already happened. If its command is refused, retry only the command, and not the effect.
     let end = Instant::now() + ATTEMPT_TIMEOUT;
     loop {
         let deadline = Instant::now() + COMMAND_TIMEOUT;

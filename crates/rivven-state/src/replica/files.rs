@@ -1,4 +1,6 @@
-//! Directories with the data of a replica. The complete one with the highest number is in use; lower ones are set aside.
+//! Data directories of a replica, named `data-N`. The replica uses the complete directory with the highest number.
+//! Directories with lower numbers are *set aside*: kept for the operator, but unused.
+//!
 //! All functions block.
 
 use std::{
@@ -18,7 +20,7 @@ struct Listing {
     next_number: u64,
 }
 
-/// Lists the data directories in `dir`. One is incomplete while a file `data-N.partial` stands beside it.
+/// Lists the data directories in `dir`. A directory `data-N` is incomplete while a file `data-N.partial` exists.
 fn list(dir: &Path) -> io::Result<Listing> {
     let names = if disk::exists(dir)? {
         disk::names(dir)?
@@ -52,13 +54,15 @@ pub(super) fn set_aside(dir: &Path) -> Option<PathBuf> {
     complete.into_iter().next()
 }
 
-/// Has `fill` write a new directory, which is in use once that has succeeded.
+/// Creates a new data directory, and calls `fill` to write its content. The replica uses the new directory only if
+/// `fill` succeeds.
 pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
     let begin = || {
         disk::create_dir(dir)?;
         remove_partial(dir)?;
         let new = dir.join(format!("data-{}", list(dir)?.next_number));
-        // The marker is durable before the directory exists, so a crash never leaves one that passes for complete.
+        // Sync the marker file before creating the directory. Otherwise a crash could leave an incomplete directory
+        // that looks complete.
         mark_partial(&new)?;
         disk::create_dir(&new)?;
         Ok(new)
@@ -75,7 +79,8 @@ pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failur
     Ok(filled)
 }
 
-/// Records that the directory `data` is a copy of the data of `node`; with `None`, that it counts by itself.
+/// Records that the directory `data` is an unconfirmed copy of the data of `node`. `None` removes that record, so that
+/// the data counts as independent when the replicas are compared.
 pub(super) fn set_source(data: &Path, node: Option<NodeId>) -> io::Result<()> {
     let path = data.with_extension("source");
     match node {
@@ -84,13 +89,13 @@ pub(super) fn set_source(data: &Path, node: Option<NodeId>) -> io::Result<()> {
     }
 }
 
-/// Node that [`set_source`] has recorded.
+/// Returns the node from which the directory `data` was copied, as recorded by [`set_source`].
 pub(super) fn source(data: &Path) -> Option<NodeId> {
     let bytes = disk::read(&data.with_extension("source"), 20).ok()?;
     str::from_utf8(&bytes).ok()?.parse().ok()
 }
 
-/// Removes data that a refill has made useless.
+/// Removes a data directory that is no longer needed, because a copy from another replica has replaced it.
 pub(super) fn remove(data: &Path) -> io::Result<()> {
     mark_partial(data)?;
     data.parent().map_or(Ok(()), remove_partial)

@@ -1,4 +1,4 @@
-//! Checks whether the data of a replica is the whole acknowledged history of its state, or only a replay of its start.
+//! Checks whether a replica has all acknowledged commands of its state, or has replayed only the first part of them.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,13 +12,14 @@ use crate::{
     wire::{AskAcknowledged, GroupId},
 };
 
-/// Time after the start of a node in which local reads wait for a leader, which tells how far the replay must go.
+/// For this long after a node starts, local reads wait for a leader. The node learns from the leader how much of the
+/// log it must replay before it serves reads.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reason why a command at which the replicas have stopped may have been acknowledged.
+/// Reason why a command may have been acknowledged to a client, although the replicas now fail to apply it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Risk {
-    /// This node may have applied the command: before a crash, or with another program.
+    /// The named node may have applied the command earlier: before a crash, or with another build of the program.
     Applied(NodeId),
     Silent(NodeId),
 }
@@ -33,13 +34,15 @@ impl fmt::Display for Risk {
 }
 
 impl Replica {
-    /// Stores the highest index that this node may have acknowledged, for the next start.
+    /// Writes the highest index that this node may have acknowledged to disk, so that the node knows it after a
+    /// restart.
     pub(crate) async fn store_acknowledged(&self) {
         let local = Arc::clone(&self.local);
         self.local.blocking(move || local.acknowledged.write_file()).await;
     }
 
-    /// Asks all members about the command `index`. Returns `None` if none can have acknowledged it, or a later one.
+    /// Asks all members whether they may have acknowledged the command `index` or a later command. Returns `None` if no
+    /// member can have done so.
     pub(super) async fn risk(&self, generation: u64, index: u64) -> Option<Risk> {
         let Some(cluster) = self.local.node.raft.get() else {
             return Some(Risk::Silent(self.local.me()));
@@ -74,7 +77,8 @@ impl Replica {
         {
             Ok(Some(highest)) => highest >= index,
             Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
-            // The node runs an earlier release, or a program without the state. As a voter it has run the state before.
+            // The node runs an earlier release, or a program without this state, so it cannot tell us. If it is a voter
+            // of the state's group, it has run the state before and may have applied the command.
             Ok(None) | Err(_) => {
                 let group = self.group.raft();
                 group.is_none_or(|raft| raft.status().voters.contains(&node))
@@ -83,8 +87,10 @@ impl Replica {
         may_have_applied.then_some(Risk::Applied(node))
     }
 
-    /// Index that a local read must wait for after a restart, so that it sees all commands that this node may have
-    /// acknowledged. It is at most the end of this node's own log, so it needs no quorum.
+    /// Index up to which the replica must replay its log after a restart, before it serves a local read. The read then
+    /// sees all commands that this node may have acknowledged.
+    ///
+    /// The index is never beyond the end of this node's own log, so the replay needs no quorum.
     pub(super) async fn replay_end(&self, deadline: Instant) -> u64 {
         let local = &self.local;
         let highest = || local.acknowledged.highest(local.progress.borrow().generation);

@@ -4,25 +4,25 @@ use rivven_cluster::NodeId;
 
 use crate::machine::Failure;
 
-/// Reason why a replica cannot go on. The module `mend` has the way out of each.
+/// Reason why a replica cannot continue to apply commands. The module `mend` recovers from each of these.
 #[derive(Clone, Debug)]
 pub(super) enum Interruption {
-    /// The replica has no data of this state, for this reason.
+    /// The replica has no data of this state. The text gives the reason.
     NoData(String),
     /// The log no longer has the commands that the replica lacks.
     Gap,
-    /// These replicas agree on other data.
+    /// The listed replicas form a majority, and their data differs from the data of this replica.
     Outvoted(Vec<NodeId>),
     /// The data cannot be opened or synced.
     DataFailed(Failure),
     CommandFailed(FailedCommand),
-    /// Commands may have this version, which the program cannot read.
+    /// Commands in the log may have this version, and the program is too old to read them.
     TooOld(u32),
-    /// The program has changed this type without raising its version.
+    /// The program has changed the named type without raising the version of the state.
     OtherType(&'static str),
 }
 
-/// Command that has failed when it was applied alone.
+/// Command that has failed even when it was applied on its own, outside a batch.
 #[derive(Clone, Debug)]
 pub(super) struct FailedCommand {
     pub(super) index: u64,
@@ -30,7 +30,7 @@ pub(super) struct FailedCommand {
 }
 
 impl Interruption {
-    /// Error or panic of the program or of the disk.
+    /// Error or panic that has caused the interruption, if the program or the disk has failed.
     pub(super) const fn failure(&self) -> Option<&Failure> {
         match self {
             Self::DataFailed(failure) | Self::CommandFailed(FailedCommand { failure, .. }) => Some(failure),

@@ -1,4 +1,4 @@
-//! Work of the replica that leads its state: migrations, timers and effects.
+//! Background work of the leader of a state: it starts migrations, fires timers and runs effects.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -11,13 +11,14 @@ use tokio::time::{Instant, sleep};
 use super::{data::Replica, effects, timers};
 use crate::{machine::EffectKind, wire::Freshness};
 
-/// Pause before the replica looks again whether it leads, or whether it has caught up.
+/// Interval at which the replica checks again whether it is the leader, or whether it has caught up.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Time limit for the new leader to catch up in one attempt.
+/// Timeout of one attempt of a new leader to catch up with the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Does the work whenever this node leads, and abandons it when that ends. Never returns.
+/// Runs migrations, timers and effects whenever this node leads the state. Cancels them when the node loses the
+/// leadership. Never returns.
 pub(super) async fn run(replica: Arc<Replica>, effects: Vec<EffectKind>) {
     let me = Some(replica.local.me());
     let mut view = replica.group.view.subscribe();
@@ -50,11 +51,11 @@ async fn work(replica: &Arc<Replica>, effects: &[EffectKind], leadership: Leader
     }
     let is_founded = |record: Option<&StateRecord>| record.filter(|record| record.is_founded).cloned();
     let record = replica.local.await_record(is_founded).await;
-    // The fencing token must rise with each leader. Within a group the term does that. A restore or a recovery may lower
-    // the term, but raises the first index by more.
+    // The fencing token must rise with each new leader. Within one Raft group, the term rises. A restore or a recovery
+    // may lower the term, but it raises `first_index` by a larger amount, so the sum still rises.
     let token = record.first_index.saturating_add(leadership.term);
     let run_effects = async {
-        // Data that is behind would show effects that the leader before has completed.
+        // Catch up first. Stale data would list effects as pending that the previous leader has already completed.
         while !effects.is_empty() && !has_caught_up(replica).await {
             sleep(PAUSE).await;
         }

@@ -1,20 +1,24 @@
-//! Ways of a replica out of an [`Interruption`]: it opens its data, begins the state, gets an image, or tries again.
+//! Recovers a replica from an [`Interruption`]. The replica reopens its data, creates the initial state, copies the
+//! data of another replica, or retries.
 //!
-//! A *refill* replaces the data by the image of another replica, its *source*. A replica is *stopped* if the fault is its
-//! own and an operator may have to act. Otherwise it is *refilling*.
+//! A *refill* replaces the data by an image (a full copy) from another replica, which is called the *source*. During
+//! the recovery, a replica has the status *stopped* if the fault is its own and an operator may have to act. Otherwise
+//! it has the status *refilling*.
 //!
-//! | Interruption | Tries again by itself | Is refilled | Meanwhile |
+//! | Interruption | When the replica retries | When the replica is refilled | Status meanwhile |
 //! |---|---|---|---|
-//! | no data | after a pause | at once; the founder of a group creates the data | refilling |
-//! | gap in the log | no | at once | refilling |
+//! | no data | after a pause | at once; the founder of a group creates the data instead | refilling |
+//! | gap in the log | never | at once | refilling |
 //! | outvoted | during an upgrade, if it has no source | at once, from a node of the majority | refilling |
 //! | an error of the data or of a command | after a pause | once the pause has grown to [`LASTING`] | stopped |
-//! | a panic of the program | no | at once | stopped |
-//! | a program that is too old, or has other types | no | no | stopped |
+//! | a panic of the program | never | at once | stopped |
+//! | a program that is too old, or has other types | never | never | stopped |
 //!
-//! A failed command needs a source that has applied it. The replica also goes on once an operator has skipped that command.
+//! If a command has failed, the source must have applied that command. The replica also resumes once an operator has
+//! skipped the command.
 //!
-//! An error may pass, as that of a full disk does, and another attempt costs far less than a refill. A panic would repeat.
+//! An error is retried first, because it may be temporary, as with a full disk, and a retry costs far less than a
+//! refill. A panic is not retried, because it would happen again.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -42,10 +46,11 @@ use crate::{
     wire::Report,
 };
 
-/// Pauses between two looks at the other replicas.
+/// Backoff between two polls of the other replicas.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
-/// Pause from which on a failure counts as lasting, so that a refill is worth its cost.
+/// Once the retry backoff has grown to this value, a failure counts as persistent. It is then worth the cost to replace
+/// the data by a copy from another replica.
 const LASTING: Duration = Duration::from_millis(800);
 
 impl Applier {
@@ -75,13 +80,13 @@ impl Applier {
         });
         let index = opened.await?;
         self.opened(index);
-        // After a crash of the process, the data may exist only in the page cache, so it needs a sync.
+        // After a crash of the process, the data may exist only in the page cache. Treat the data as not yet synced.
         self.unsynced = Some(Unsynced::starting_now());
         self.replica.note_set_aside().await;
         Ok(())
     }
 
-    /// Returns when the replica can try to go on.
+    /// Recovers from `interruption`. Returns when the replica can try to apply commands again.
     pub(super) async fn mend(&mut self, interruption: Interruption) {
         let began = Instant::now();
         let replica = Arc::clone(&self.replica);
@@ -91,12 +96,14 @@ impl Applier {
         let mut retry_at = began + self.retry.advance();
         let mut refill_at = began;
         for attempt in 0.. {
-            // The record has the skipped commands. A version that is too new is noticed when the replica goes on.
+            // Reload the cluster's record of this state, which lists the skipped commands. Ignore the error for a
+            // version that is too new: the replica detects that version when it resumes.
             let _ = self.update_record();
             if self.may_go_on(&interruption, retry_at) {
                 return;
             }
-            // A restart must not make the command look acknowledged.
+            // Store the highest acknowledged index. Otherwise, after a restart, the node would have to assume that it
+            // may have acknowledged the failed command.
             if interruption.failed_index().is_some() {
                 replica.store_acknowledged().await;
             }
@@ -109,7 +116,7 @@ impl Applier {
             }
             let is_due =
                 Instant::now() >= refill_at && (own_failure.is_none() || self.is_lasting(&interruption));
-            // Each attempt asks the next source, so that one which cannot send does not block the refill.
+            // Rotate through the sources, so that a source that cannot send its data does not block the refill.
             let source = sources.get(attempt % sources.len().max(1)).copied();
             let begins = *local.claimed.borrow() == self.record.generation && !self.record.is_founded;
             let result = match source {
@@ -131,7 +138,8 @@ impl Applier {
                 }
                 None => {}
             }
-            // Other replicas may be about to fail at the same command, and the advice to the operator depends on that.
+            // The advice to the operator depends on whether the other replicas fail at the same command. They may not
+            // have reached that command yet, so give them some time.
             let is_decided = began.elapsed() >= MAX_DELAY
                 || !sources.is_empty()
                 || reports
@@ -146,8 +154,8 @@ impl Applier {
         }
     }
 
-    /// Remembers how far the other replicas have applied. If their nodes are lost, this node still knows that the failed
-    /// command may have been acknowledged.
+    /// Records the highest index that the other replicas have applied. Even if those replicas are lost later, this node
+    /// then knows that the failed command may have been acknowledged.
     fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);
@@ -155,12 +163,12 @@ impl Applier {
         if interruption.failed_index().is_some()
             && let Some(highest) = highest
         {
-            // The next round writes the file again.
+            // The next iteration of `mend` writes the raised index to disk.
             self.replica.local.acknowledged.raise(generation, highest);
         }
     }
 
-    /// Cause of the interruption, if that is a fault of this node's program or disk.
+    /// Returns the cause of the interruption if this node's own program or disk is at fault.
     fn own_failure(&self, interruption: &Interruption) -> Option<String> {
         match interruption {
             Interruption::DataFailed(_) | Interruption::CommandFailed(_) => Some(interruption.reason()),
@@ -173,18 +181,19 @@ impl Applier {
         }
     }
 
-    /// Whether further attempts are unlikely to end the interruption.
+    /// Whether the interruption is persistent, so that further retries are unlikely to end it.
     fn is_lasting(&self, interruption: &Interruption) -> bool {
         let may_pass = interruption.failure().is_some_and(|failure| !failure.is_panic);
         !may_pass || self.retry.pause() >= LASTING
     }
 
-    /// Whether the failed command was skipped, or it is time for another attempt after an error or without data.
+    /// Whether the replica should try to resume now. It resumes if an operator has skipped the failed command. After an
+    /// error, or if its data is missing, it also resumes at `retry_at`.
     fn may_go_on(&mut self, interruption: &Interruption, retry_at: Instant) -> bool {
         let failed_index = interruption.failed_index();
         let is_skipped = failed_index.is_some_and(|index| self.record.skipped.contains(&index));
         let may_pass = interruption.failure().is_some_and(|failure| !failure.is_panic);
-        // An operator may have put missing data back.
+        // Missing data is worth a retry too, because an operator may have put the files back.
         let is_worth_retrying = may_pass || matches!(interruption, Interruption::NoData(_));
         let may_go_on = is_skipped || (is_worth_retrying && Instant::now() >= retry_at);
         if may_go_on && failed_index.is_some() {
@@ -193,7 +202,7 @@ impl Applier {
         may_go_on
     }
 
-    /// Nodes whose image would end the interruption, best first.
+    /// Nodes from which the replica can copy data to end the interruption. The best node comes first.
     fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let local = &self.replica.local;
         let receiver = ImageReceiver {
@@ -204,7 +213,8 @@ impl Applier {
         receiver.sources(interruption, reports)
     }
 
-    /// Publishes that the replica waits for an image, and why it has none yet.
+    /// Publishes in the status that the replica waits for a copy of another replica's data, and why no copy has
+    /// arrived.
     fn wait(&self, interruption: &Interruption, reports: &Reports) {
         let versions = reports
             .values()
@@ -266,8 +276,9 @@ impl Applier {
             );
         }
         self.set_phase(phase);
-        // The replica will be refilled, so its queue may drop commands. The log may forget them too if most voters have
-        // applied them. Otherwise the log would grow for as long as the program fails.
+        // Another replica can supply the data, so this replica's queue may drop commands. If a majority of the voters
+        // has applied those commands, the log may be compacted past them too. Without this, the log would grow for as
+        // long as the program fails.
         if !sources.is_empty() {
             let voters = self
                 .replica
@@ -280,7 +291,8 @@ impl Applier {
         }
     }
 
-    /// Creates the data of a group that this node begins: the initial state, or that of a restore.
+    /// Creates the first data of a new Raft group that this node founds. The data is the initial state, or the content
+    /// of a restored backup.
     async fn begin(&mut self, interruption: &Interruption) -> Result<(), NotRefilled> {
         let mark = self.mark(0);
         let local = &self.replica.local;
@@ -314,7 +326,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Replaces the data by an image of `source`. A replica that `is_stopped` keeps that phase meanwhile.
+    /// Replaces the data by an image (a full copy of the state) from `source`. If `is_stopped` is set, the status keeps
+    /// showing the replica as stopped during the transfer.
     async fn refill(
         &mut self,
         interruption: &Interruption,
@@ -327,7 +340,8 @@ impl Applier {
         }
         local.queue.set_mode(Mode::Holding);
         let needed = interruption.failed_index().unwrap_or(0);
-        // Before its version is in use, a replica is outvoted only to align it.
+        // During an upgrade, being outvoted is no fault. The nodes have converted their data separately, and this
+        // replica copies the others so that all have the same data.
         let aligns = matches!(interruption, Interruption::Outvoted(_)) && local.is_upgrading();
         let reason = match aligns {
             true => format!("after the upgrade, {}", interruption.reason()),
@@ -357,11 +371,13 @@ impl Applier {
         Ok(())
     }
 
-    /// Directory of the present data, if it may be removed once new data is in place.
+    /// Returns the current data directory if it may be removed once new data is in place.
     ///
-    /// Data that is merely behind the log is removed. Any other data may be the last copy of something, and is set aside for
-    /// the operator. The exception is data that this process has received, while an earlier directory is set aside already:
-    /// repeated refills must not fill the disk.
+    /// Data that is merely too old for the log is removed. Any other data may be the last copy of something, so it is
+    /// set aside for the operator.
+    ///
+    /// One exception keeps repeated refills from filling the disk. If an earlier directory is already set aside, data
+    /// that this process has received from another replica is removed.
     async fn replaced_data(&self, interruption: &Interruption) -> Option<PathBuf> {
         let dir = self.replica.local.dir.clone();
         let is_received = self.is_received;
@@ -382,14 +398,14 @@ impl Applier {
         *lock(&self.replica.answers) = Answers::default();
         lock(&self.replica.notes).difference = None;
         if let Some(old) = old {
-            // If the removal fails, the directory counts as set aside.
+            // If the removal fails, the old directory is reported as set aside.
             drop(self.replica.local.blocking(move || files::remove(&old)).await);
         }
         self.replica.note_set_aside().await;
     }
 }
 
-/// Advice for the command `index`, at which all replicas have stopped.
+/// Advice to the operator when all replicas have stopped at the command `index`.
 fn remedy_for_command(name: &str, index: u64, risk: Option<Risk>) -> String {
     let deploy = "deploy a program that applies it";
     let skip = format!("rivven-node state skip {name} {index}");

@@ -1,4 +1,5 @@
-//! Exhaustive check of the refill and the upgrade of three replicas: every order of their steps, for short scripts.
+//! Model check of the protocols for refill (copying the data of another replica) and upgrade. For each short script of
+//! events, it explores every order of the steps of three replicas.
 //!
 //! `docs/design/state-replicas.md` states the bounds, and what is not covered.
 
@@ -21,13 +22,13 @@ use self::{
     },
 };
 
-/// Planted defect, the rule that it breaks, and a script that finds it.
+/// Test case: a deliberately injected defect, the rule that the defect breaks, and a script that exposes the defect.
 type Case = (&'static str, Rule, &'static [Event]);
 
-/// Upgrade for which all nodes convert their data at the same index.
+/// Script of an upgrade in which all nodes convert their data at the same index.
 const PLAIN_UPGRADE: &[Event] = &[Deploy(1), Deploy(2), Deploy(3), Rest, Compare, ProposeNew];
 
-/// Upgrade for which each node converts its data at another index.
+/// Script of an upgrade in which each node converts its data at a different index.
 #[rustfmt::skip]
 const SPLIT_UPGRADE: &[Event] = &[
     Deploy(1), Propose(1), Rest, Deploy(2), Propose(1), Rest, Deploy(3), Rest, Compare,
@@ -56,7 +57,7 @@ const CASES: &[Case] = &[
     ("state-any-side-is-majority", DriftIsRepaired, &[Propose(1), Drift(1)]),
 ];
 
-/// Each kind of fault that ends a process or needs a refill, on each of `nodes`.
+/// Returns all faults for each of `nodes`: a crash, lost data, a lost disk, and a snapshot that replaces log entries.
 fn faults(nodes: &[NodeId]) -> Vec<Event> {
     let of_node = |&id: &NodeId| [Crash(id), LoseData(id), LoseDisk(id), Snapshot(id)];
     nodes.iter().flat_map(of_node).collect()

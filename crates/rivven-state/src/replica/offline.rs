@@ -16,16 +16,19 @@ use crate::{group::FOUNDING_FILE, image::ImageReader, local::STATES_DIR, machine
 pub struct FileCheck {
     /// Name of the state.
     pub name: String,
-    /// Number of entries in its log; `None` if it has no usable log.
+    /// Number of entries in the state's log; `None` if the state has no usable log.
     pub log_entries: Option<u64>,
-    /// Index of the last command in its image; `None` for a state on disk, whose files only its program can read.
+    /// Index of the last command in the state's image file. `None` for a state on disk, because only your program can
+    /// read the files of such a state.
     pub image_index: Option<u64>,
     /// Files that are damaged or missing, each with its cause.
     pub faults: Vec<String>,
 }
 
-/// Verifies the log of each state in the data directory of a stopped node, and the image of each state in memory. Needs no
-/// types of the program, and changes nothing. Blocks.
+/// Verifies the files of all states in the data directory of a stopped node. It checks the log of every state. For a
+/// state in memory, it also checks the image, which is the file with the state's content.
+///
+/// The check does not need the types of your program, and changes nothing. Blocks.
 ///
 /// # Errors
 /// The directory of the states cannot be listed.
@@ -46,7 +49,7 @@ fn check_state(states: &Path, name: String) -> FileCheck {
         name,
         ..FileCheck::default()
     };
-    // A restore leaves only an image, from which the first start makes the log and the data.
+    // A restore writes only an image file. The node creates the log and the data from that image when it first starts.
     let restored = dir.join("restored");
     let (log, image) = match disk::exists(&restored).unwrap_or(false) {
         true => (Ok(None), check_image(&restored).map(Some)),
@@ -63,7 +66,7 @@ fn check_state(states: &Path, name: String) -> FileCheck {
     check
 }
 
-/// Checks the log of the last generation, and returns its number of entries.
+/// Checks the state's newest log, which is the one with the highest generation. Returns its number of entries.
 fn check_log(dir: &Path) -> Result<u64, String> {
     let names = disk::names(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let generation = |name: &String| {
@@ -79,7 +82,7 @@ fn check_log(dir: &Path) -> Result<u64, String> {
     Ok(checked.log.entries)
 }
 
-/// Checks the data that is in use, if that is an image.
+/// Checks the current data directory if it holds the image of a state in memory. Other data is not checked.
 fn check_data(dir: &Path) -> Result<Option<u64>, String> {
     let data = files::current(dir).map_err(|failure| failure.to_string())?;
     let data = data.ok_or_else(|| format!("{} has no data", dir.display()))?;
@@ -87,7 +90,7 @@ fn check_data(dir: &Path) -> Result<Option<u64>, String> {
     if names.is_empty() {
         return Err(format!("{} is empty", data.display()));
     }
-    // A crash may have left the next image beside it.
+    // After a crash, the next image may still lie beside the current image, with the suffix `.new`.
     let is_image = |name: &String| name.strip_suffix(".new").unwrap_or(name) == IMAGE_FILE;
     let is_in_memory = names.iter().all(is_image);
     is_in_memory

@@ -1,4 +1,4 @@
-//! [`Pace`]: the rate limit of images.
+//! [`Pace`]: limits the rate at which a node sends images (full copies of a state) to other nodes.
 
 use std::{num::NonZeroU64, sync::Mutex, time::Duration};
 
@@ -6,7 +6,7 @@ use rivven_cluster::raft::MIN_SNAPSHOT_RATE;
 use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep_until};
 
-/// Limit for the images that a node sends, all together.
+/// Rate limit that is shared by all images (full copies of a state) that a node sends.
 pub(crate) struct Pace {
     rate: Option<NonZeroU64>,
     next: Mutex<Instant>,

@@ -1,4 +1,4 @@
-//! Queries, and watches of their replies.
+//! Serves queries, and watches that wait for the reply to a query to change.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -12,18 +12,19 @@ use crate::{
     wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
 };
 
-/// Time after which a query that waits behind others gets a thread of its own.
+/// If a query has no reply after this time, another thread is started for the waiting queries.
 const HURRY_AFTER: Duration = Duration::from_millis(20);
 
-/// A watch asks its query again at most this often, and for at most a quarter of the time.
+/// Minimum interval between two runs of a watch's query. The interval is also at least `WATCH_REST_FACTOR` times the
+/// duration of the query, so the query runs for at most a quarter of the time.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 const WATCH_REST_FACTOR: u32 = 4;
 
-/// Time before the deadline at which a watch stops waiting, so that its last query can end.
+/// A watch stops waiting this long before its deadline, so that its last query has time to finish.
 const WATCH_MARGIN: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Answers a query. Also returns the index of the data that has answered.
+    /// Answers a query. Returns the reply, and the index of the last command that the queried data includes.
     pub(crate) async fn query(
         self: &Arc<Self>,
         freshness: Freshness,
@@ -35,7 +36,7 @@ impl Replica {
         self.query_from(lowest, query, hashing, deadline).await
     }
 
-    /// Answers a query once its reply differs from the one that the caller knows.
+    /// Waits until the reply to a query differs from the reply that the caller already has, and returns the new reply.
     pub(crate) async fn read_changed(
         self: &Arc<Self>,
         reading: &Reading,
@@ -69,7 +70,8 @@ impl Replica {
                 sleep_until(rested).await;
                 tokio::select! {
                     biased;
-                    // A node that has lost its leader must fail, and not report that nothing changes.
+                    // Check the freshness again. If the node has lost its leader, the watch must fail instead of
+                    // reporting that nothing has changed.
                     _ = view.changed() => reading.freshness,
                     _ = progress.changed() => Freshness::AtLeast(index),
                 }
@@ -81,7 +83,7 @@ impl Replica {
         }
     }
 
-    /// Asks the data, which must have the command `lowest`.
+    /// Runs `query` on the replica's data. Fails unless the data includes the command with the index `lowest`.
     async fn query_from(
         self: &Arc<Self>,
         lowest: u64,

@@ -1,4 +1,4 @@
-//! The setting `state-size`. Without it, nothing is measured.
+//! Enforces the size quota of a state, which is the setting `state-size`. If no quota is set, the size is not measured.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::error::{StateError, StateErrorKind};
 const SETTING: &str = "state-size";
 
 impl Replica {
-    /// Refuses a command of a client that may add to a state which has reached its quota.
+    /// Returns an error if the state has reached its size quota. Called for client commands that may make the state
+    /// grow.
     pub(super) fn check_quota(self: &Arc<Self>) -> Result<(), StateError> {
         let local = &self.local;
         let quota = local
@@ -40,7 +41,8 @@ impl Replica {
     async fn measure_size(self: Arc<Self>, index: u64) {
         let bytes = match self.read(|open| open.machine.size()).await {
             Some(Ok(measure)) => self.local.blocking(measure).await.ok(),
-            // The comparison of the replicas reports an image that cannot be written.
+            // Ignore the error here. If the state cannot be serialized, the comparison of the replicas reports that
+            // failure.
             Some(Err(_)) | None => None,
         };
         lock(&self.size).end(index, bytes, Instant::now());

@@ -1,5 +1,5 @@
-//! [`Readers`]: the threads that answer queries. Queries that arrive together share one, since waking a thread costs
-//! more than most queries.
+//! [`Readers`]: the threads that answer queries. Queries that arrive together share one thread, because waking a thread
+//! costs more than most queries.
 
 use std::{
     collections::VecDeque,
@@ -10,18 +10,20 @@ use rivven_cluster::transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::oneshot;
 
-/// Maximum number of threads: for queries as they arrive, and for those that wait behind slow ones.
+/// Arriving queries start at most `THREADS` threads. If queries are stuck behind slow queries, more threads are
+/// started, up to `MAX_THREADS` in total.
 const THREADS: usize = 4;
 const MAX_THREADS: usize = 16;
 
-/// Number of waiting queries from which on a further one is refused.
+/// Maximum number of waiting queries. Further queries are refused.
 pub(super) const MAX_WAITING: usize = 16_384;
 
 #[derive(Default)]
 struct Line {
     waiting: VecDeque<Box<dyn FnOnce() + Send>>,
     threads: usize,
-    /// Whether a thread has yet to take its first query. Queries that arrive meanwhile need no further thread.
+    /// Whether a new thread has not yet taken its first query. Queries that arrive meanwhile do not start another
+    /// thread.
     is_starting: bool,
 }
 
@@ -29,7 +31,8 @@ struct Line {
 pub(super) struct Readers(Arc<Mutex<Line>>);
 
 impl Readers {
-    /// Runs `work`, unless its receiver is dropped before. `None` if too many wait.
+    /// Queues `work`, and returns a receiver for its result. The work is skipped if the receiver is dropped before the
+    /// work starts. Returns `None` if too many queries are waiting.
     pub(super) fn run<T: Send + 'static>(
         &self,
         tasks: &TaskGroup,

@@ -1,4 +1,4 @@
-//! Conditions under which a replica serves a request, and its errors when it does not.
+//! Decides whether a replica can serve a request, and builds the error if it cannot.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
     wire::Freshness,
 };
 
-/// Time limit for a backup to reach the last acknowledged command.
+/// Time for which a backup waits for the replica to apply the last acknowledged command.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn remaining(deadline: Instant) -> Duration {
@@ -22,16 +22,17 @@ pub(super) fn remaining(deadline: Instant) -> Duration {
 }
 
 impl Replica {
-    /// Leader of the state, or else of the cluster.
+    /// Returns the leader of the state. If the state has no known leader, returns the leader of the cluster.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leader = self.group.view.borrow().leader;
         leader.or_else(|| self.local.controller())
     }
 
-    /// Shapes of the types of the state, unless the caller has the same hash of its messages.
+    /// Returns the shapes (structural descriptions) of the state's types. Returns `None` if `known` equals the hash of
+    /// the message types, which means that the caller has the same types.
     pub(crate) fn describe(&self, known: Option<u64>) -> Result<Option<Shapes>, StateError> {
         let progress = self.local.progress.borrow().clone();
-        // Only a program that has opened the data is known to have its types.
+        // The program's types are known to match the state only after the program has opened the data.
         let has_data = matches!(
             progress.phase,
             Phase::Applying | Phase::Searching | Phase::Stopped { index: Some(_), .. }
@@ -44,7 +45,7 @@ impl Replica {
         Ok((known != Some(shapes.messages_hash)).then(|| Shapes::clone(shapes)))
     }
 
-    /// Image for a backup.
+    /// Returns the whole content of the state as a part of a backup.
     pub(crate) async fn backup_part(self: &Arc<Self>, is_stale: bool) -> Result<BackupPart, StateError> {
         let deadline = Instant::now() + BACKUP_TIMEOUT;
         let progress = self.local.progress.borrow().clone();
@@ -77,7 +78,7 @@ impl Replica {
         Ok(BackupPart::new(&self.local.name, write))
     }
 
-    /// Waits until the data is as fresh as required. Returns the index that it must have.
+    /// Waits until the replica's data satisfies `freshness`. Returns the lowest index that satisfies it.
     pub(super) async fn await_fresh(
         &self,
         freshness: Freshness,
@@ -99,7 +100,8 @@ impl Replica {
         let progress = self.await_index(needed, deadline).await;
         match progress.phase {
             Phase::Applying if progress.index >= needed => Ok(needed),
-            // All replicas have stopped at one command, and the data is whole up to that command.
+            // All replicas have stopped at the same command. The data is complete up to that command, so it can still
+            // be read.
             Phase::Stopped {
                 index: Some(_),
                 is_alone: false,
@@ -109,7 +111,8 @@ impl Replica {
         }
     }
 
-    /// Waits until the replica has applied `index`, or will not do so in time.
+    /// Waits until the replica has applied `index`. Returns earlier at the deadline, or if the replica is opening its
+    /// data, is being refilled or has stopped.
     pub(super) async fn await_index(&self, index: u64, deadline: Instant) -> Progress {
         let mut progress = self.local.progress.subscribe();
         let has_ended = |now: &Progress| match now.phase {
@@ -124,7 +127,8 @@ impl Replica {
         progress.borrow().clone()
     }
 
-    /// Raft node of the group, if this node is a current member of the cluster and of the group.
+    /// Returns this node's Raft node in the state's group. Fails unless this node is an up-to-date member of both the
+    /// cluster and the group.
     pub(super) fn current_raft(&self) -> Result<RaftNode<Sequencer>, StateError> {
         let context = &self.local.node.context;
         if let Some(cause) = context.abandonment() {
@@ -146,7 +150,8 @@ impl Replica {
         if let Some(cause) = view.loss(&self.local.name) {
             return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
         }
-        // A slow follower refuses, so that the request is passed on to the leader. The leader has nobody to pass it to.
+        // A lagging follower refuses the request, so that the request is forwarded to the leader. A lagging leader
+        // serves the request, because it cannot forward it.
         if self.local.queue.delay() >= MAX_DELAY && view.leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica applies its commands late"));
         }
@@ -165,7 +170,8 @@ impl Replica {
         })
     }
 
-    /// Runs a request to the leader, and has that leader checked whenever the answer is overdue.
+    /// Awaits a `request` to the leader. Each time an election timeout passes without an answer, triggers a check of
+    /// whether the leader is still alive.
     pub(super) async fn with_leader_checks<T>(&self, request: impl Future<Output = T>) -> T {
         let overdue = Duration::from_millis(self.local.node.context.config.election_timeout_ms.end);
         let mut request = pin!(request);
@@ -178,7 +184,7 @@ impl Replica {
         }
     }
 
-    /// Error for a request that the replica cannot serve at `progress`.
+    /// Builds the error for a request that the replica cannot serve. The cause is taken from `progress`.
     pub(super) fn not_serving(&self, progress: &Progress) -> StateError {
         match &progress.phase {
             Phase::Stopped {

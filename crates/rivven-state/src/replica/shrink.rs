@@ -1,6 +1,7 @@
-//! [`ShrinkCheck`]: finds a state in memory that has become much smaller than its image.
+//! [`ShrinkCheck`]: detects that a state in memory has become much smaller than its image file.
 //!
-//! An image is otherwise replaced when the commands since are as large as it, but one small command can delete everything.
+//! Normally the image is rewritten once the commands since the last image add up to the size of that image. But one
+//! small command can delete all data, and the large image would then stay on disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,13 +9,14 @@ use tokio::time::Instant;
 
 use super::data::Replica;
 
-/// Shortest time from a command to the check.
+/// Minimum delay between a command and the check whether the state has shrunk.
 const DELAY: Duration = Duration::from_secs(30);
 
-/// The delay is at least this many times the duration of the last check, because commands wait for a check.
+/// The delay before a size check is at least this many times the duration of the previous check, because a check blocks
+/// commands.
 const REST_FACTOR: u32 = 500;
 
-/// Smallest image that is replaced for its size, in bytes.
+/// An image file below this size in bytes is not rewritten merely because the state has shrunk.
 const MIN_IMAGE_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -44,7 +46,7 @@ impl ShrinkCheck {
             let bytes = measure()?;
             Ok((bytes <= stored / 2).then_some(bytes))
         });
-        // The next image or comparison reports a state that cannot be encoded.
+        // Ignore errors here. If the state cannot be encoded, the next image write or comparison reports that failure.
         self.shrunk_bytes = measured.await.and_then(Result::ok).flatten();
         self.took = began.elapsed();
         self.due_at = None;
@@ -55,7 +57,8 @@ impl ShrinkCheck {
         self.due_at
     }
 
-    /// Size of the state, if the last check has found it shrunk. Its image may fit where the last one would not.
+    /// Size of the state, if the last check found that the state has shrunk. The disk may have room for an image of
+    /// this size even if it has no room for one of the previous size.
     pub(super) const fn shrunk_bytes(&self) -> Option<u64> {
         self.shrunk_bytes
     }

@@ -7,25 +7,26 @@ use tokio::time::Instant;
 /// Shortest pause between two measurements.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// The pause is also at least this many times the duration of the last measurement.
+/// The pause between two measurements is also at least this many times the duration of the last measurement.
 const REST_FACTOR: u32 = 10;
 
-/// Size of the image of a replica.
+/// Last measured size of a replica's serialized data.
 ///
-/// A measurement reads the whole state, so a command never waits for one. It uses the last, and begins the next if that
-/// is due.
+/// A measurement reads the whole state, so commands never wait for a measurement. A command uses the last result, and
+/// starts a new measurement in the background if one is due.
 #[derive(Default)]
 pub(super) struct Size {
     pub(super) bytes: u64,
-    /// Index of the data that was measured.
+    /// Index of the last command that the measured data included.
     index: Option<u64>,
-    /// Start of the measurement that runs.
+    /// Start time of the measurement in progress, if any.
     began: Option<Instant>,
     next_at: Option<Instant>,
 }
 
 impl Size {
-    /// Returns `true` if the caller is to measure the data, which is at `index`, and then to call [`Self::end`].
+    /// Returns `true` if a measurement of the data at `index` is due. The caller must then measure the data, and call
+    /// [`Self::end`].
     pub(super) fn begin(&mut self, index: u64, now: Instant) -> bool {
         let has_rested = self.began.is_none() && self.next_at.is_none_or(|at| at <= now);
         let is_due = has_rested && self.index != Some(index);

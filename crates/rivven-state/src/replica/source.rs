@@ -1,4 +1,6 @@
-//! Rules for the *source* of a refill: which replicas may send the image, and whose copy the new data is.
+//! Rules for the *source* of a refill. A refill replaces the data of a replica by an image (a full copy) from another
+//! replica, the source. The rules decide which replicas may be the source, and which node the new data counts as a copy
+//! of.
 
 use rivven_cluster::NodeId;
 
@@ -9,7 +11,7 @@ use crate::{
     wire::{DataOrigin, LastHash},
 };
 
-/// Replica that needs an image.
+/// Replica that needs an image (a full copy of the data) from another replica.
 pub(super) struct ImageReceiver {
     pub(super) node: NodeId,
     /// Version of its program.
@@ -18,8 +20,8 @@ pub(super) struct ImageReceiver {
 }
 
 impl ImageReceiver {
-    /// Nodes whose image would end the interruption. Those that serve come first, and of them the leader comes last, since
-    /// it has other work.
+    /// Returns the nodes from which this replica can copy data to end the interruption. Serving replicas come first.
+    /// Among them the leader comes last, because the leader has other work.
     pub(super) fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let needed = interruption.failed_index().unwrap_or(0);
         let able = reports.iter().filter(|(node, report)| {
@@ -36,10 +38,11 @@ impl ImageReceiver {
     }
 }
 
-/// Whether a replica without a source goes on with its own data, until a later comparison chooses a side again.
+/// Whether an outvoted replica stops waiting for a copy during an upgrade, because no node can supply one. The replica
+/// then continues with its own data, until a later comparison chooses again which data to copy.
 ///
-/// The side that an alignment has chosen may be a single node. If that node has lost its data, it needs an image of the
-/// replicas that wait for it.
+/// This avoids a deadlock. The data chosen for the upgrade may exist on a single node. If that node loses its data, it
+/// needs a copy from the same replicas that are waiting for it.
 pub(super) const fn gives_up_alignment(
     interruption: &Interruption,
     is_upgrading: bool,
@@ -48,13 +51,13 @@ pub(super) const fn gives_up_alignment(
     matches!(interruption, Interruption::Outvoted(_)) && is_upgrading && sources.is_empty()
 }
 
-/// Origin of the data in an image, from the answers of its source `before` and `after` it took that image. `None` if the
-/// origin is in doubt, so that the image must not be used.
+/// Determines where the data in an image came from. The source reports the origin of its data `before` and `after` it
+/// takes the image. Returns `None` unless both reports are equal; the image must then not be used.
 pub(super) fn origin_of_image(before: DataOrigin, after: Option<DataOrigin>) -> Option<DataOrigin> {
     (after == Some(before) || is_planted("state-origin-precedes-image")).then_some(before)
 }
 
-/// Image that a replica installs.
+/// Image (a full copy of the data) that a replica has received and is installing.
 pub(super) struct ReceivedImage {
     pub(super) source: NodeId,
     /// Result of [`origin_of_image`].
@@ -67,13 +70,15 @@ pub(super) struct ReceivedImage {
 impl ReceivedImage {
     /// Origin of the receiver's new data.
     pub(super) fn origin_of_copy(&self) -> DataOrigin {
-        // If the source is itself an unconfirmed copy, the new data counts as a copy of the original.
+        // If the source is itself an unconfirmed copy of a third node, the new data counts as a copy of that third
+        // node.
         let original = self.origin.copied_from;
         let witness = original
             .filter(|_| !is_planted("state-copy-of-copy-is-witness"))
             .unwrap_or(self.source);
         DataOrigin {
-            // Before its first command, the data cannot have drifted from that of the others.
+            // Data without any applied command cannot have diverged from the other replicas, so it need not count as a
+            // copy.
             copied_from: Some(witness).filter(|_| self.index > 0),
             last_hash: match self.is_converted {
                 true => LastHash::Missing,

@@ -16,8 +16,9 @@ use crate::{
     wire::{DataOrigin, LogEnd, LogState, Report},
 };
 
-/// Time after which a state that is not founded, or has no leader, no longer keeps its node from being ready. The state may
-/// need nodes that a rolling deployment starts only once this node is ready.
+/// A state that is not yet founded (created), or has no leader, keeps its node unready for at most this time. The limit
+/// avoids a deadlock: the state may need further nodes, which a rolling deployment starts only after this node is
+/// ready.
 const READINESS_GRACE: Duration = Duration::from_secs(5);
 
 /// Condition of a replica, as its status shows it.
@@ -35,7 +36,7 @@ impl Assessment {
         is_ready: true,
     };
 
-    /// Replica that does not serve, and keeps its node from being ready.
+    /// Assessment of a replica that does not serve, and that makes its node report as not ready.
     fn unready(condition: StateCondition, cause: impl Into<String>) -> Self {
         Self {
             condition,
@@ -82,12 +83,13 @@ impl Replica {
         lock(&self.notes).origin
     }
 
-    /// Cause of a lasting failure of a timer or an effect.
+    /// Cause of a persistent failure of a timer or an effect, if there is one.
     pub(crate) fn work_failure(&self) -> Option<String> {
         lock(&self.notes).work_failures.values().next().cloned()
     }
 
-    /// Records whether the leader's `work` fails.
+    /// Records the `failure` of one of the leader's background tasks, or clears it with `None`. `work` identifies the
+    /// task: the timers, or one kind of effect.
     pub(super) fn note_work(&self, work: usize, failure: Option<String>) {
         let failures = &mut lock(&self.notes).work_failures;
         let Some(cause) = failure else {
@@ -136,7 +138,8 @@ impl Replica {
 
     fn assess(&self, view: &View, progress: &Progress, is_founded: bool) -> Assessment {
         if let Phase::Stopped { cause, is_alone, .. } = &progress.phase {
-            // If all replicas have stopped, unready nodes would only block the deployment of a corrected program.
+            // If all replicas have stopped, report the node as ready. Unready nodes would only block the deployment of
+            // a corrected program.
             return Assessment::unready(StateCondition::Stopped, cause).ready_if(!is_alone);
         }
         if !is_founded {
@@ -159,7 +162,7 @@ impl Replica {
         self.assess_delay(view, progress)
     }
 
-    /// Assesses a replica that has its data, and so either serves or is behind.
+    /// Assesses a replica that has its data. Such a replica is either serving or lagging.
     fn assess_delay(&self, view: &View, progress: &Progress) -> Assessment {
         let behind = |cause: &str| Assessment::unready(StateCondition::Behind, cause);
         let me = self.local.me();
@@ -199,7 +202,7 @@ impl Replica {
         Assessment::SERVING
     }
 
-    /// Reason why the state is not founded.
+    /// Reason why the state is not founded yet, that is, why its Raft group does not take commands yet.
     pub(super) fn founding_cause(&self) -> String {
         let obstacle = lock(&self.notes)
             .unfounded
@@ -208,7 +211,8 @@ impl Replica {
         obstacle.unwrap_or_else(|| "it takes commands once more than half of the voters run it".into())
     }
 
-    /// Notes for how long and why the state is not founded. Never returns.
+    /// While the state waits to be founded (created), records since when it has waited and why, for the status. Never
+    /// returns.
     pub(super) async fn watch_founding(&self) {
         let local = &self.local;
         loop {

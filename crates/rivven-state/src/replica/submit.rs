@@ -22,17 +22,17 @@ use crate::{
 /// Permission to add an entry to the log.
 struct Admitted {
     raft: RaftNode<Sequencer>,
-    /// Lowest index of a command.
+    /// Lowest index that a new command may get.
     lowest: u64,
 }
 
 struct CheckedCommands {
     count: usize,
-    /// Whether one of them may add to the state.
+    /// Whether any of the commands may make the state grow.
     may_grow: bool,
 }
 
-/// Index of a command, or the reason why it has got none.
+/// Index that a command was given, or the reason why the command was refused.
 type Place = Result<u64, StateError>;
 
 impl Replica {
@@ -45,7 +45,8 @@ impl Replica {
         self.submit_at(submission, 0, deadline).await
     }
 
-    /// Applies a command of the program itself, with a time of at least `earliest_ms`. Its answer has no use.
+    /// Proposes a command from a timer or an effect, and waits until it is applied. The command gets a timestamp of at
+    /// least `earliest_ms`. Its answer is discarded.
     pub(super) async fn submit_own(
         self: &Arc<Self>,
         command: EncodedCommand,
@@ -62,7 +63,7 @@ impl Replica {
         self.submit_at(submission, earliest_ms, deadline).await.map(drop)
     }
 
-    /// Has all replicas apply their migrations up to `version`.
+    /// Appends a log entry at which all replicas apply their migrations up to `version`.
     pub(super) async fn begin_version(&self, version: u32, deadline: Instant) -> Result<(), StateError> {
         let Admitted { raft, lowest } = self.admit(version)?;
         self.local.level.require(&self.local.name).await?;
@@ -77,7 +78,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers that did not fit into the reply to their commands.
+    /// Returns the answers to the commands with these `indexes`. A caller fetches answers this way if they did not fit
+    /// into the original response.
     pub(crate) fn answers(&self, indexes: Range<u64>) -> Result<Vec<Result<Bytes, StateError>>, StateError> {
         let answers = lock(&self.answers);
         if !answers.has(indexes.start) {
@@ -103,7 +105,7 @@ impl Replica {
     ) -> Result<Submitted, StateError> {
         let Admitted { raft, lowest } = self.admit(submission.commands.version())?;
         let checked = self.check(&submission)?;
-        // The quota concerns only clients, and never a command that frees space.
+        // The size quota applies only to commands of clients, and never to a command that frees space.
         let is_limited = checked.may_grow && submission.caller.is_some();
         let places = match self.check_room(is_limited) {
             Err(refusal) => self.find_repeats(&raft, submission, refusal, deadline).await?,
@@ -121,7 +123,8 @@ impl Replica {
         self.await_answers(places, deadline).await.map(Submitted::Done)
     }
 
-    /// Refuses commands while the disk is full, and with `is_limited` also at the quota of the state.
+    /// Refuses commands while the disk is full. If `is_limited` is set, also refuses them once the state has reached
+    /// its size quota.
     fn check_room(self: &Arc<Self>, is_limited: bool) -> Result<(), StateError> {
         let local = &self.local;
         match local.free_space.shortage(&local.node.tasks) {
@@ -131,8 +134,9 @@ impl Replica {
         }
     }
 
-    /// Places of commands that there is no room for in the log. New commands get the `refusal`. A repeated command with a
-    /// key gets its earlier index, because its caller must not be told that it was not done.
+    /// Handles commands that cannot be appended, because the disk is full or the quota is reached. New commands get the
+    /// `refusal`. A retry of a command with an idempotency key gets the index of the earlier attempt, because the
+    /// caller must not be told that an applied command has failed.
     async fn find_repeats(
         &self,
         raft: &RaftNode<Sequencer>,
@@ -167,7 +171,7 @@ impl Replica {
         }
     }
 
-    /// Checks that every replica can read commands of `version`, and that this one serves.
+    /// Checks that every replica can read commands of `version`, and that this replica is serving.
     fn admit(&self, version: u32) -> Result<Admitted, StateError> {
         let local = &self.local;
         let raft = self.current_raft()?;
@@ -216,7 +220,8 @@ impl Replica {
         })
     }
 
-    /// Entry of the log for `submission`. Only one that needs a time or a caller has the form of feature level 8.
+    /// Builds the log entry for `submission`. Only an entry that needs a timestamp or a caller uses `Entry::Stamped`,
+    /// which requires feature level 8.
     async fn entry(
         &self,
         submission: Submission,
@@ -224,7 +229,8 @@ impl Replica {
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
         let level = &self.local.level;
-        // While an upgrade introduces the context, commands of the earlier version must not wait for the feature level.
+        // An upgrade may turn on `USES_CONTEXT`, which requires feature level 8. Commands of the earlier version must
+        // not wait for that level, so they get no context until the level is finalised.
         let is_earlier = submission.commands.version() < self.program.version;
         let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {
@@ -270,7 +276,8 @@ impl Replica {
             return Err(error);
         }
         let answers = lock(&self.answers);
-        // A refilled replica has not applied these commands itself. The request is then passed on to the leader.
+        // If this replica got these commands as part of a copy from another replica, it has not applied them itself and
+        // lacks their answers. The error causes the request to be forwarded to the leader.
         let lacks_answers = first.is_some_and(|first| first <= progress.index && !answers.has(first));
         if lacks_answers && self.group.view.borrow().leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica lacks the answers").or_acted(true));

@@ -1,4 +1,4 @@
-//! Commands that the leader of a state proposes by itself: the start of a new version, and those of timers.
+//! Commands that the leader of a state proposes on its own: the start of a new version, and the commands of due timers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,37 +12,38 @@ use crate::{
     machine::Timer,
 };
 
-/// Number of the timers among the kinds of the leader's work.
+/// Id under which `note_work` records failures of timers. The kinds of effects use the ids from 1 on.
 const WORK: usize = 0;
 
-/// Shortest and longest pause after the state was asked for its timer or its effects. Within these bounds, the pause is
-/// [`REST_FACTOR`] times as long as the question took.
+/// Bounds of the pause after the leader has polled the state for its next timer or its pending effects. Within these
+/// bounds, the pause is [`REST_FACTOR`] times the duration of the poll.
 const MIN_REST: Duration = Duration::from_millis(10);
 const MAX_REST: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 10;
 
-/// Number of equal timers in a row at which their command counts as having no effect. Shorter rows are usual, because the
-/// commands of one entry share their time, and so set equal timers.
+/// If the same timer fires this many times in a row, the leader reports that the timer's command does not remove the
+/// timer. Shorter runs are normal: all commands of one log entry have the same timestamp, so they can set identical
+/// timers.
 const MAX_EQUAL_TIMERS: u32 = 4_096;
 
-/// Pauses after a failure.
+/// Backoff after a failure.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
-/// Longest sleep before the time of a timer is compared with the clocks again.
+/// Longest sleep while waiting for a timer. After it, the leader compares the due time with the cluster's time again.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// Time limit of a command.
+/// Timeout of a command that the leader proposes on its own.
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Result of one look at the state.
+/// Result of one check for a due timer or migration.
 enum Step {
-    /// Nothing is due before the state changes, or before this time has passed.
+    /// Nothing is due now. Check again when the state changes, or after the given time.
     Wait(Option<Duration>),
-    /// The command of this timer was applied; `None` for the start of a version.
+    /// The command of this timer was applied. `None` if the leader has started a new version instead.
     Proposed(Option<Timer>),
 }
 
-/// Runs while this node leads. Never returns.
+/// Proposes due migrations and timer commands. Never returns; the caller cancels it when this node stops leading.
 pub(super) async fn run(replica: &Arc<Replica>) {
     let local = &replica.local;
     let mut progress = local.progress.subscribe();
@@ -70,7 +71,7 @@ pub(super) async fn run(replica: &Arc<Replica>) {
             }
         }
         let failure = step.as_ref().err().filter(|error| !error.is_transient());
-        // Report a failure only once it has lasted, because an upgrade can cause a single one.
+        // Report a failure only if it persists, because an upgrade can cause a single failure.
         if failure.is_none() || pauses.pause() >= MAX_REST {
             replica.note_work(
                 WORK,
@@ -96,12 +97,14 @@ pub(super) async fn run(replica: &Arc<Replica>) {
     }
 }
 
-/// Pause after a look at the state that took `took`, so that a busy state is not asked after each of its commands.
+/// Length of the pause after a poll of the state, given the duration `took` of that poll. The pause keeps the leader
+/// from polling a busy state after every command.
 pub(super) fn rest(took: Duration) -> Duration {
     (took * REST_FACTOR).clamp(MIN_REST, MAX_REST)
 }
 
-/// Proposes what is due. Sets `took` to the time of the program's `next_timer`.
+/// Proposes the start of a new version or the command of a timer, if either is due. Sets `took` to the duration of the
+/// call of the program's `next_timer`.
 async fn step(replica: &Arc<Replica>, took: &mut Duration) -> Result<Step, StateError> {
     let local = &replica.local;
     if local.progress.borrow().phase != Phase::Applying {

@@ -1,4 +1,5 @@
-//! Images between two nodes. They are streamed: neither side needs a file or memory of their size.
+//! Transfers an image (a full copy of a state) between two nodes. The image is streamed, so neither node needs a
+//! temporary file or a buffer for the whole image.
 
 use std::{
     cell::OnceCell,
@@ -30,21 +31,23 @@ use crate::{
     wire::{DataOrigin, Describe, Image, ImageRequest, Request, SendImage},
 };
 
-/// Number of pieces that are buffered between the program and the network. The receiver buffers 32 MiB, so that the
-/// transfer goes on while its program syncs.
+/// Number of chunks of an image that the sender and the receiver buffer between the program and the network. The
+/// receiver's buffer holds 32 MiB, so that the transfer continues while the receiving program syncs.
 const SENT_PIECES: usize = 8;
 const RECEIVED_PIECES: usize = 128;
 
-/// Bytes of a received image between two looks at the free space.
+/// While it receives an image, the node checks its free disk space each time this many bytes have arrived.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
-/// Time limit for the other node to reach the index and to take the image, and for the program to make progress.
+/// Timeout of the request for an image, during which the source catches up and takes the image. It is also the idle
+/// timeout of the transfer, within which the program must make progress.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit for a source to reach the requested index.
+/// Time for which the sender of an image waits to apply the requested index. Also the timeout for asking the sender for
+/// its types, and for the transfer to begin.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reason why a replica has not got its data.
+/// Reason why a replica has failed to get new data.
 pub(super) enum NotRefilled {
     /// The program or the disk of this node has failed.
     Here(Failure),
@@ -53,7 +56,8 @@ pub(super) enum NotRefilled {
 }
 
 impl Replica {
-    /// Replaces the data by an image of `source` from `lowest` on. Returns its index.
+    /// Replaces the data by an image (a full copy) from `source`. The image must have reached at least `lowest`.
+    /// Returns the index of the last command in the image.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         lock(&self.notes).begin_replacement();
         self.check_types_of(source).await?;
@@ -118,8 +122,8 @@ impl Replica {
         installed
     }
 
-    /// Refuses the image of a node whose program has the same version and other types. One of release 0.1.3 does not
-    /// tell its types.
+    /// Fails if the program of `source` has the same version as this program, but different types. A node of release
+    /// 0.1.3 does not report its types, and passes the check.
     async fn check_types_of(&self, source: NodeId) -> Result<(), NotRefilled> {
         let request = Request {
             name: self.local.name.clone(),
@@ -142,8 +146,8 @@ impl Replica {
         }
     }
 
-    /// Asks `source` for an image, and for the origin of the data in it. Without that origin, a copy of a copy would pass
-    /// for a further witness.
+    /// Requests an image from `source`, and asks whether the source's data is itself a copy. Without that information,
+    /// a copy of a copy would count as an independent vote when the replicas are compared.
     async fn request_with_origin(
         &self,
         source: NodeId,
@@ -181,7 +185,7 @@ impl Replica {
             .ok_or_else(|| "its transfer did not begin".to_owned())
     }
 
-    /// Passes a transfer to the refill that expects it, and waits for its end.
+    /// Hands an incoming image transfer to the task that has requested the image, and waits until the transfer ends.
     pub(crate) async fn accept(&self, request: &ImageRequest, offered: Offered) -> Result<(), Rejection> {
         let unexpected = || Rejection::new("state-unavailable", "this node does not wait for the image");
         let ExpectedImage { arrived, .. } = lock(&self.expected)
@@ -212,7 +216,7 @@ impl Replica {
             .map_err(|failure| failure.to_string())?;
         let (pieces, received) = self.pipe(SENT_PIECES);
         let tasks = self.local.node.tasks.clone();
-        // The receiver notices an image that ends early.
+        // A write error can be ignored here, because the receiver detects a truncated image.
         tasks.blocking(move || content(&mut PipeWriter(pieces)));
         tasks.spawn(async move {
             let received = &tokio::sync::Mutex::new(received);
@@ -238,8 +242,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Channel for so many `pieces`. A simulation runs blocking work to its end at once, so there the channel must take a
-    /// whole image.
+    /// Creates a channel that buffers `pieces` chunks of an image. A simulation runs each blocking task to completion
+    /// without interleaving, so in a simulation the channel must hold a whole image.
     fn pipe(&self, pieces: usize) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
         mpsc::channel(if self.is_simulated() { 1 << 20 } else { pieces })
     }
@@ -249,13 +253,14 @@ impl Replica {
     }
 }
 
-/// Reader of a received image. It fails once the image would take the space that the log of the cluster needs.
+/// Reader of an incoming image. It fails if storing the image would use the disk space that is reserved for the
+/// cluster's Raft log.
 struct WithinReserve<'a> {
     input: PipeReader,
     replica: &'a Replica,
     /// Bytes read so far.
     bytes: u64,
-    /// Cause and remedy of that failure.
+    /// Set if the reader has failed for lack of disk space. The text gives the cause and the remedy.
     no_room: &'a OnceCell<String>,
 }
 
@@ -267,7 +272,8 @@ impl Read for WithinReserve<'_> {
         if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES {
             return Ok(read);
         }
-        // A state in memory stores its image at the end. One on disk has already written what it has read.
+        // A state in memory writes its image only at the end, so it still needs space for all bytes read so far. A
+        // state on disk has already written those bytes.
         let unwritten = if self.replica.opener.is_in_memory() {
             self.bytes
         } else {

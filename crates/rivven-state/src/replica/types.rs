@@ -1,4 +1,5 @@
-//! File with the shapes of the types that have written the data of a replica. All functions block.
+//! File that records the shapes (structural descriptions) of the types with which a replica's data was written. All
+//! functions block.
 
 use std::path::Path;
 
@@ -14,9 +15,10 @@ const FILE: &str = "types";
 /// Maximum size of the file in bytes.
 const MAX_BYTES: u64 = 256 << 10;
 
-/// Name of a type that the program has changed since the state `id` in `dir` was written with the same version.
+/// Detects a type that has changed without a new version. Compares the program's types, `own`, with the types recorded
+/// for the state `id` in `dir`, and returns the name of a changed type.
 ///
-/// Data of release 0.1.3 has no such file, and a damaged one proves nothing.
+/// Returns `None` if the file is damaged or missing. Release 0.1.3 did not write the file.
 pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str> {
     let bytes = disk::read(&dir.join(FILE), MAX_BYTES).ok()?;
     let (content, checksum) = bytes.split_last_chunk()?;
@@ -25,7 +27,8 @@ pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str>
     stored.changed_type(own).filter(|_| counts)
 }
 
-/// Records `own` as the types of the state `id`. After a failure, the next start tries again.
+/// Records `own` as the types of the state `id`. Errors are ignored, because the node writes the file again at its next
+/// start.
 pub(super) fn store(dir: &Path, id: u64, own: &Shapes) {
     let Ok(mut bytes) = encode(&(id, own)) else { return };
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());

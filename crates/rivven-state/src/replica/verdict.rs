@@ -1,4 +1,5 @@
-//! [`Verdict`]: the judgement of a replica about itself, from the hashes of all replicas at one entry of the log.
+//! [`Verdict`]: a replica's conclusion about its own data. The replica compares the hashes that all replicas have
+//! computed at the same log entry.
 
 use std::{
     cmp::Reverse,
@@ -15,29 +16,31 @@ use crate::{
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// No replica differs, or a majority agrees with this one.
+    /// No replica differs from this replica, or a majority agrees with this replica.
     Agreed,
-    /// These nodes agree on the state that counts.
+    /// The listed nodes form a majority, and their data differs from the data of this replica.
     Outvoted(Vec<NodeId>),
-    /// The states of these nodes differ, and there is no majority.
+    /// The data of the listed nodes differs from the data of this replica, and no version of the data has a majority.
     Disputed(Vec<NodeId>),
-    /// These nodes have given other answers.
+    /// The listed nodes have the same data as this replica, but have returned different answers to commands.
     OtherAnswers(Vec<NodeId>),
 }
 
-/// Hashes of the replicas that have answered.
+/// Hashes of the replicas that have answered in one comparison.
 ///
-/// A *witness* is a replica that has computed its data itself. A copy has every fault of its source, so both are one
-/// witness until a comparison confirms the copy. Only witnesses from a majority of the voters outvote a replica, and
-/// never a single witness.
+/// A *witness* is an independent vote: a replica that has computed its data itself. A replica that was copied from
+/// another has every fault of its source. The copy and its source therefore count as one witness, until a comparison
+/// confirms the copy.
+///
+/// To outvote a replica, the witnesses must make up a majority of the voters. A single witness is never enough.
 pub(super) struct Poll {
     pub(super) me: NodeId,
-    /// Includes that of this node.
+    /// Hashes by node, including this node.
     pub(super) digests: BTreeMap<NodeId, Digest>,
     pub(super) voters: BTreeSet<NodeId>,
-    /// Members of the cluster. Each may have data, also while it is no member of the state's group.
+    /// Members of the cluster. Any member may hold data of the state, even while it is outside the state's Raft group.
     pub(super) members: BTreeSet<NodeId>,
-    /// Source of each replica that is an unconfirmed copy.
+    /// For each replica that is a copy and that no comparison has confirmed yet, the node from which it was copied.
     pub(super) sources: BTreeMap<NodeId, NodeId>,
 }
 
@@ -58,11 +61,15 @@ impl Poll {
         }
     }
 
-    /// Nodes from which this replica must copy before a new version comes into use; `None` if it keeps its data.
+    /// Chooses the nodes whose data this replica must copy before a new version comes into use. Returns `None` if this
+    /// replica keeps its data.
     ///
-    /// Each node has converted its data at another command, so all may differ, and each is as right as the others. They
-    /// copy the side with the most voters, and of equal sides that with the lowest id. A copy only adds to that side, so
-    /// later comparisons choose it too, unless a fault intervenes.
+    /// Each node has converted its data at a different command, so all results may differ and still be equally valid.
+    /// Nodes with equal data form a *side*. All replicas copy the side with the most voters. In a tie, the side with
+    /// the lowest node id wins.
+    ///
+    /// Copying only makes the chosen side larger. Later comparisons therefore choose the same side, unless a fault
+    /// intervenes.
     pub(super) fn side_to_copy(&self) -> Option<Vec<NodeId>> {
         let rank = |side: &Vec<NodeId>| {
             let voters = side.iter().filter(|node| self.voters.contains(node)).count();
@@ -72,8 +79,11 @@ impl Poll {
         chosen.filter(|side| !side.contains(&self.me))
     }
 
-    /// Whether this replica counts as a witness of its own from now on: another witness agrees, or all members do, so that
-    /// no other data is left to outvote.
+    /// Whether this comparison confirms a replica that was copied from another, so that it counts as an independent
+    /// vote from now on.
+    ///
+    /// The copy is confirmed if an independent replica has the same hash. It is also confirmed if all members have the
+    /// same hash, because no different data is then left that the copy could outvote.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
         let has_other_witness = side
@@ -97,7 +107,8 @@ impl Poll {
     fn is_majority(&self, nodes: &[NodeId]) -> bool {
         let voters = nodes.iter().filter(|node| self.voters.contains(node));
         let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
-        // Lost disks can leave a single voter, whose data is no better than that of a learner.
+        // Require a second independent replica, which may be a learner. After disk losses the group can have a single
+        // voter, and that voter's data is no more trustworthy than a learner's.
         let with_learners: BTreeSet<NodeId> = nodes.iter().map(|node| self.witness(*node)).collect();
         let is_seconded = with_learners.len() > 1 || is_planted("state-one-witness-outvotes");
         (witnesses.len() > self.voters.len() / 2 && is_seconded) || is_planted("state-any-side-is-majority")
@@ -118,15 +129,17 @@ impl Poll {
     }
 }
 
-/// Whether the replica of `report` takes part in the comparisons of a replica with this `version` and `generation`.
+/// Whether the replica that sent `report` takes part in the comparisons of a replica with this `version` and
+/// `generation`.
 ///
-/// In an alignment, a replica that has begun to copy still takes part, so that slower replicas choose the same side.
+/// `is_alignment` marks a comparison during an upgrade, which chooses the data that all replicas copy. A replica that
+/// has already begun to copy still takes part in it, so that slower replicas make the same choice.
 pub(super) fn is_comparable(report: &Report, version: u32, generation: u64, is_alignment: bool) -> bool {
     let takes_part = report.index.is_some() || (is_alignment && !report.is_stopped);
     (report.version, report.generation) == (version, generation) && takes_part
 }
 
-/// Digests that `reports` have for the comparison `id`.
+/// Extracts from `reports` the hashes of each node for the comparison `id`.
 pub(super) fn digests_at(reports: &Reports, id: u64) -> BTreeMap<NodeId, Digest> {
     let digests = reports
         .iter()

@@ -1,4 +1,4 @@
-//! [`Keys`]: the keys of recent commands, by which a repeated command is applied once.
+//! [`Keys`]: the idempotency keys of recent commands. They ensure that a retried command is applied only once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,21 +10,22 @@ use crate::{
     wire::{KEY_TIME, Key},
 };
 
-/// Maximum number of keys of all callers together. Replicas must agree on it, so a change needs a feature level.
+/// Maximum number of idempotency keys of all callers together. All replicas must use the same limit, so changing it
+/// needs a new feature level.
 pub(crate) const MAX_KEYS: usize = 262_144;
 
-/// Result for a command with a key. Variants are appended, never reordered.
+/// Result for a command with an idempotency key. Variants are appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Placement {
-    /// The command has this index, by this attempt or an earlier one.
+    /// Index of the command. If the command is a retry, this is the index from the earlier attempt.
     At(u64),
-    /// The caller has used the key for another command.
+    /// The caller has already used the key for a different command.
     Reused,
-    /// The caller has its share of the keys.
+    /// The command is refused, because the caller has used up its share of the key table.
     Full,
 }
 
-/// Key of one caller.
+/// Idempotency key together with the caller that has used it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Id {
     /// Hash of the name of the caller.
@@ -47,21 +48,24 @@ struct Used {
     time_ms: u64,
 }
 
-/// Keys of the last [`KEY_TIME`].
+/// Idempotency keys that were used within the last [`KEY_TIME`].
 ///
-/// A key is never forgotten earlier, since its command could then be applied twice. New keys are refused instead. One
-/// caller may have as many as are still free, so it can take half of the table, and the next one half of the rest.
+/// A key is never evicted early, because its command could then be applied twice. New keys are refused instead.
+///
+/// A caller is refused once it holds as many keys as the table has free slots. So one caller can fill at most half of
+/// the table, and a second caller half of the rest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "VecDeque<Used>", into = "VecDeque<Used>")]
 pub(super) struct Keys {
-    /// Sorted by index, and so by time.
+    /// Keys in the order of their commands' indexes, which is also the order of their times.
     used: VecDeque<Used>,
     indexes: BTreeMap<Id, u64>,
     counts: BTreeMap<u64, usize>,
 }
 
 impl Keys {
-    /// Finds the earlier attempt of a command, or else gives it the index `next`.
+    /// Returns the result of an earlier use of `key`, if there is one. Otherwise records the key with the index `next`,
+    /// unless the caller has used up its share of the table.
     pub(super) fn place(
         &mut self,
         caller: Option<&str>,
@@ -87,7 +91,7 @@ impl Keys {
         Placement::At(next)
     }
 
-    /// Result for a command whose key is in use.
+    /// Looks up an earlier use of `key` by `caller`. Returns `None` if the key is not in use.
     pub(super) fn earlier(&self, caller: Option<&str>, key: Key, command: &[u8]) -> Option<Placement> {
         let earlier = self.find(Id::new(caller, key))?;
         Some(match earlier.command == ByteSum::of(command) {
@@ -106,7 +110,7 @@ impl Keys {
                 self.counts.insert(oldest.id.caller, count - 1);
             }
         }
-        // Returns the memory of a burst.
+        // Release the memory that a burst of keys has allocated.
         if self.used.len() < self.used.capacity() / 4 {
             self.used.shrink_to_fit();
         }

@@ -7,9 +7,9 @@ use std::{
 
 /// Facts about a command that are equal on all replicas. See [`State::apply_with`](crate::State::apply_with).
 ///
-/// A command that a program without [`USES_CONTEXT`](crate::State::USES_CONTEXT) has accepted has no caller, and the time
-/// of the command before it, or else the year 1970. That concerns only commands of earlier versions, up to the end of the
-/// upgrade.
+/// If the program that accepted a command did not set [`USES_CONTEXT`](crate::State::USES_CONTEXT), the command has no
+/// caller. Its time is that of the previous command, or the year 1970 if no earlier command had a time. This affects
+/// only commands of earlier versions, and only until the upgrade is complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub(crate) index: u64,
@@ -35,30 +35,31 @@ impl Context {
         Self { index, stamp }
     }
 
-    /// The same context with a caller, for your tests.
+    /// Returns this context with `caller` set, for your tests.
     #[must_use]
     pub fn with_caller(mut self, caller: &str) -> Self {
         self.stamp.caller = Some(caller.into());
         self
     }
 
-    /// Index of the command, as in its [`Receipt`](crate::Receipt). It rises with each command, so it suits as an id or a
-    /// fencing token. Only a [migration](crate::State::migrations) may share its index with the next command.
+    /// Index of the command, as in its [`Receipt`](crate::Receipt). The index rises with each command, so you can use
+    /// it as an id or a fencing token. Only a [migration](crate::State::migrations) may share its index with the next
+    /// command.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.index
     }
 
-    /// Time at which a node has accepted the command, in whole milliseconds. It never goes back, and follows the median
-    /// of the voters' clocks, so a minority of wrong clocks does not move it.
+    /// Time at which a node accepted the command, in whole milliseconds. This time never goes back. It follows the
+    /// median of the voters' clocks, so a minority of wrong clocks does not affect it.
     #[must_use]
     pub fn time(&self) -> SystemTime {
         let time = UNIX_EPOCH.checked_add(Duration::from_millis(self.stamp.time_ms));
         time.unwrap_or(UNIX_EPOCH)
     }
 
-    /// Name of the certificate or token that has sent the command, such as `client/billing` or `token/ci`. `None` for
-    /// the program of a node, which includes timers and effects.
+    /// Name of the certificate or token of the command's sender, such as `client/billing` or `token/ci`. `None` if the
+    /// program on a node has sent the command, which includes the commands of timers and effects.
     #[must_use]
     pub fn caller(&self) -> Option<&str> {
         self.stamp.caller.as_deref()

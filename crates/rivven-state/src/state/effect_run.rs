@@ -4,9 +4,10 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EffectRun {
-    /// Id that the state has given the effect. It is the same in every attempt, so a receiver can drop repeats by it.
+    /// Id that the state has given the effect. The id is the same in every attempt, so a receiver can use it to drop
+    /// duplicates.
     pub id: u64,
-    /// Fencing token: higher for each new leader of the state, also after a restore or a recovery. A receiver that
-    /// refuses lower tokens than it has seen shuts out a former leader.
+    /// Fencing token. It is higher for each new leader of the state, even after a restore or a recovery. To shut out a
+    /// former leader, a receiver refuses any token below the highest that it has seen.
     pub token: u64,
 }

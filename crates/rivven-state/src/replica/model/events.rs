@@ -11,35 +11,36 @@ use super::{
 };
 use crate::local::upgrade;
 
-/// Event of a script. Each happens once, at any time after the one before.
+/// Event in the script of a model check. Each event happens once, at any time after the previous event.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Event {
-    /// A batch of so many commands of the old version is committed.
+    /// A batch with this number of commands is committed. The commands have the old version.
     Propose(u8),
-    /// A client offers a command of the new version. It is committed if a node admits it.
+    /// A client submits a command of the new version. The command is committed if any node accepts it.
     ProposeNew,
     /// The last batch is committed again.
     Repeat,
     Compare,
     /// The script waits until no node has a step to take.
     Rest,
-    /// A fault changes the open data of a replica that has applied a command.
+    /// A fault silently changes the open data of a replica. Possible only after the replica has applied a command.
     Drift(NodeId),
-    /// The process ends without a sync.
+    /// The process crashes without syncing its data.
     Crash(NodeId),
     /// The process ends, and its data is lost.
     LoseData(NodeId),
     /// The process ends, and its data and its log are lost.
     LoseDisk(NodeId),
-    /// The node is behind, and gets a snapshot of the log in place of its entries.
+    /// The node is lagging, and receives a Raft snapshot instead of the log entries.
     Snapshot(NodeId),
-    /// The source of this node's refill does not tell its origin in time.
+    /// This node is copying data from another node, and asks that source where the data came from. The call times out.
     LoseOrigin(NodeId),
-    /// The process syncs and ends. The next one has the new program.
+    /// The process syncs its data and exits. The node restarts with the new program.
     Deploy(NodeId),
-    /// The process ends before the new version is in use. The next one has the old program.
+    /// The node restarts with the old program, before the new version is in use.
     RollBack(NodeId),
-    /// The same once the new version is in use, which the node may not know yet.
+    /// The node restarts with the old program, after the new version has come into use. The node may not know yet that
+    /// the version is in use.
     RollBackLate(NodeId),
 }
 
@@ -118,7 +119,8 @@ impl World {
         }
     }
 
-    /// Whether the node `id` is behind, and another has applied the whole log, so that its log may forget it.
+    /// Whether the node `id` can be sent a snapshot. The node must be lagging, and another node must have applied the
+    /// whole log, so that the other node can compact its log.
     fn may_get_snapshot(&self, product: &Product, id: NodeId) -> bool {
         let takes_part = |id| self.node(id).is_running() && self.node(id).gets_entries();
         let is_current = |id| takes_part(id) && self.node(id).is_applying() && !self.has_task(product, id);

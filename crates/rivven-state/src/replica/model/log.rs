@@ -1,4 +1,5 @@
-//! [`Log`]: the committed entries of the group, and their way through the real sequencer and queue of a node.
+//! [`Log`]: the committed entries of the modelled Raft group. The model passes these entries through the real
+//! `Sequencer` and `Queue`.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ pub(super) const GENERATION: u64 = 1;
 /// Entry of the log.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Logged {
-    /// The commands `first..=last` of the only handle. A command is its number.
+    /// The commands `first..=last`, sent by the model's only client handle. The content of a command is its number.
     Batch {
         first: u8,
         last: u8,
@@ -78,9 +79,9 @@ impl Log {
         self.entries.iter().rfind(is_batch).copied()
     }
 
-    /// History that a replica must have at `index`. No code of the product takes part in computing it.
+    /// History that a replica must have at `index`. It is computed independently of the production code.
     pub(super) fn expected(&self, index: u64) -> History {
-        // Command and version at each index. The start of a version has no command.
+        // Command and version at each index. An entry that starts a new version takes an index, but has no command.
         let mut places = Vec::new();
         for (position, entry) in self.entries.iter().enumerate() {
             let is_repeat = self.entries[..position].contains(entry);
@@ -108,13 +109,13 @@ impl Log {
 /// Position of one node in the log. The node gets each entry as soon as it is committed.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
-    /// Entries that the node has only as a snapshot.
+    /// Number of entries that the node has only in the form of a snapshot.
     pub(super) compacted: usize,
-    /// Items that have left its queue since its Raft node started or installed that snapshot.
+    /// Number of items removed from the node's queue since its Raft node last started or installed a snapshot.
     pub(super) removed: usize,
 }
 
-/// [`Next`] for one command at a time, without requests to sync.
+/// Simplified [`Next`]: it has only one command at a time, and no requests to sync.
 #[derive(Clone)]
 pub(super) enum Task {
     Apply(Command),
@@ -123,13 +124,13 @@ pub(super) enum Task {
     Wait,
 }
 
-/// Answers of a queue.
+/// Result of polling the command queue of a node.
 #[derive(Clone)]
 pub(super) struct Polled {
-    /// [`Queue::floor`] before the queue was asked for the task.
+    /// Value of [`Queue::floor`] before the poll.
     pub(super) floor: u64,
     pub(super) task: Task,
-    /// Position afterwards.
+    /// Position of the node after the poll.
     pub(super) position: Position,
 }
 
@@ -140,7 +141,8 @@ struct Question {
     entries: Vec<Logged>,
 }
 
-/// Real sequencers and queues. They cannot be cloned, so they are built for each question, and their answers are kept.
+/// Cache of the results of the real `Sequencer` and `Queue`. These types cannot be cloned, so the model builds them
+/// from scratch for each new input, and caches the result.
 #[derive(Default)]
 pub(super) struct Queues {
     answers: Mutex<BTreeMap<Question, Polled>>,
@@ -180,7 +182,8 @@ fn answer(question: &Question) -> Polled {
     }
 }
 
-/// Queue of a node that has installed a snapshot of the first `compacted` entries, and has applied the others.
+/// Builds the queue of a node that has installed a snapshot of the first `compacted` entries, and has then applied the
+/// remaining entries.
 fn filled_queue(entries: &[Logged], compacted: usize) -> Arc<Queue> {
     let new_queue = || Arc::new(Queue::new(Admission::default(), 1));
     let mut numbered = (1..).zip(entries);

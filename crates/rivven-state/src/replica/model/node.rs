@@ -12,7 +12,7 @@ use crate::{
     wire::{DataOrigin, Digest, LastHash, LogState, Report},
 };
 
-/// Part of a node in the state's group. Every node is a voter of the cluster.
+/// Role of a node in the Raft group of the state. In the cluster's own Raft group, every node is a voter.
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) enum Role {
     Voter,
@@ -20,7 +20,7 @@ pub(super) enum Role {
     Removed,
 }
 
-/// Those of [`Interruption`] that a refill ends.
+/// The kinds of [`Interruption`] from which a replica recovers by copying the data of another replica.
 #[derive(Clone, Debug, Hash, PartialEq)]
 pub(super) enum Need {
     NoData,
@@ -41,11 +41,11 @@ impl Need {
     }
 }
 
-/// Source that a replica has chosen.
+/// Node from which a replica has chosen to copy the data.
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct ChosenSource {
     pub(super) source: NodeId,
-    /// Answer of the source to the question for its origin.
+    /// Origin of the source's data, as the source reported it before sending the data.
     pub(super) origin: Option<DataOrigin>,
 }
 
@@ -61,15 +61,15 @@ pub(super) enum Activity {
     Stopped,
 }
 
-/// Comparison for which a replica has hashed its data, and has yet to judge itself.
+/// Comparison in progress: the replica has hashed its data, but has not yet checked its hash against the others.
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct OpenComparison {
     pub(super) own: Digest,
-    /// Whether the version of the program was not in use at the hash.
+    /// Whether the replica hashed its data during an upgrade, before the version of its program came into use.
     pub(super) is_alignment: bool,
-    /// Whether the replica has sent an image since the hash.
+    /// Whether the replica has sent its data to another replica since it computed the hash.
     pub(super) has_sent_image: bool,
-    /// Whether the hashed data had drifted. Only the rules read that.
+    /// Whether a fault had changed the hashed data. Only the model's invariant checks read this field.
     pub(super) had_drifted: bool,
 }
 
@@ -77,26 +77,27 @@ pub(super) struct OpenComparison {
 pub(super) struct Node {
     /// Version of the program.
     pub(super) version: u32,
-    /// Version in use, as far as the node has applied the cluster's log.
+    /// Version in use, as this node knows it from the part of the cluster's log that it has applied.
     pub(super) version_in_use: u32,
-    /// Whether the node has gone back to the old program although the new version was in use. Only the rules read that.
+    /// Whether the node was rolled back to the old program after the new version came into use. Only the model's
+    /// invariant checks read this field.
     pub(super) was_rolled_back_late: bool,
     pub(super) role: Role,
     pub(super) has_log: bool,
     pub(super) position: Position,
     pub(super) activity: Activity,
-    /// Data that is open.
+    /// Data that the running process has open.
     pub(super) data: Option<Data>,
-    /// Data that is durable.
+    /// Data on disk, which survives a crash.
     pub(super) stored: Option<Data>,
-    /// Its `copied_from` is durable too.
+    /// Origin of the data. Only the field `copied_from` survives a crash.
     pub(super) origin: DataOrigin,
     pub(super) digests: Vec<Digest>,
     pub(super) comparison: Option<OpenComparison>,
 }
 
 impl Node {
-    /// Voter of a state that was just founded.
+    /// Creates a node that is a voter of a newly created state.
     pub(super) fn founded() -> Self {
         Self {
             version: OLD,
@@ -114,7 +115,7 @@ impl Node {
         }
     }
 
-    /// Ends the process, which forgets all that is not durable.
+    /// Ends the process. The node loses everything that is not on disk.
     pub(super) fn kill(&mut self) {
         self.activity = Activity::Down;
         self.position.removed = 0;

@@ -55,7 +55,7 @@ impl Programs {
     }
 }
 
-/// Everything that was applied to some data. Each field is a list of up to eight bytes.
+/// Commands and migrations that were applied to the data of a replica. Each field packs a list of up to eight bytes.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 pub(super) struct History {
     pub(super) commands: u64,
@@ -73,22 +73,23 @@ impl History {
     }
 }
 
-/// Data of a replica, or an image of it.
+/// Data of a replica, or an image (a full copy) of that data.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 pub(super) struct Data {
-    /// Fields of its mark.
+    /// Index of the last applied command. Together with `migrated`, it models the `Mark` of the data.
     pub(super) index: u64,
     pub(super) migrated: u32,
     pub(super) history: History,
-    /// Index at which the new program has converted the data; `None` while it has the old version. The conversion
-    /// derives data, so conversions at different indexes differ.
+    /// Index at which the new program converted the data; `None` while the data has the old version. The conversion
+    /// derives new data from the existing data, so conversions at different indexes give different results.
     pub(super) converted_at: Option<u64>,
     /// Whether a fault of a replica has changed the data.
     pub(super) has_drifted: bool,
 }
 
 impl Data {
-    /// The data as the program of `version` reads it from an image; `None` if the image is too new.
+    /// Returns the data as a program of `version` would load it from an image. Returns `None` if the image is too new
+    /// for that program.
     pub(super) fn read_by(mut self, version: u32) -> Option<Self> {
         if version == OLD {
             return self.converted_at.is_none().then_some(self);
@@ -97,7 +98,7 @@ impl Data {
         Some(self)
     }
 
-    /// Hash of the content, without the mark.
+    /// Hash of the content. It does not cover `index` and `migrated`.
     pub(super) fn content_hash(self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.history, self.converted_at, self.has_drifted).hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! [`search`]: every order of the steps of three nodes, while the events of a script happen.
+//! [`search`]: explores every order of the steps of three nodes, interleaved with the events of a script.
 
 use std::sync::OnceLock;
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::state::planted::PLANTED;
 
-/// Transitions at which a search fails as incomplete, which bounds its time and memory.
+/// A search that reaches this number of transitions fails as incomplete. The limit bounds its time and memory.
 const MAX_TRANSITIONS: usize = 1_000_000;
 
 const SAFE: &str = "no rule is broken";
@@ -28,7 +28,8 @@ pub(super) enum Outcome {
     Serves,
     /// No rule is broken, but the replicas cannot all serve after the script.
     Stuck,
-    /// No rule is broken, and an event has no occasion, such as a snapshot for a node that is never behind.
+    /// No rule is broken, but an event of the script can never happen. An example is a snapshot for a node that never
+    /// lags.
     NoOccasion,
 }
 
@@ -51,7 +52,10 @@ impl Action {
     }
 }
 
-/// Action with its result. Only an attempt shows whether a step is possible, and [`Event::Rest`] needs to know that.
+/// Action together with the state that it leads to.
+///
+/// The state is computed in advance, because only trying a step shows whether the step is possible. [`Event::Rest`]
+/// needs to know that no step is possible.
 #[derive(Clone, PartialEq)]
 struct Transition {
     action: Action,
@@ -60,7 +64,7 @@ struct Transition {
 
 struct Search {
     script: Vec<Event>,
-    /// Rules whose breach ends the search.
+    /// Rules to check. The search ends as soon as one of them is broken.
     rules: Vec<Rule>,
     planted: &'static str,
     product: Product,
@@ -68,7 +72,8 @@ struct Search {
 }
 
 impl Search {
-    /// Whether `world` is the first state that breaks a rule. The checker would replace its path by a later, longer one.
+    /// Whether `world` is the first state found that breaks a rule. Later violations are hidden from the checker, which
+    /// would otherwise replace the first trace by a longer one.
     fn is_first_breach(&self, world: &World) -> bool {
         !world.broken.is_empty() && self.first_breach.get_or_init(|| world.clone()) == world
     }
@@ -84,7 +89,8 @@ impl Search {
         })
     }
 
-    /// The next event after `done` events of the script, or the last comparison after all of them.
+    /// Transition for the next event of the script, given that `done` events have happened. After the last event, the
+    /// transition starts the final comparison of the replicas.
     fn event(&self, world: &World, done: usize, is_at_rest: bool) -> Option<Transition> {
         let Some(&event) = self.script.get(done) else {
             return (is_at_rest && world.all_serve()).then(|| begin_last_comparison(world));
@@ -123,7 +129,7 @@ impl Model for Search {
         if !world.broken.is_empty() {
             return;
         }
-        // The checker has a thread of its own.
+        // `PLANTED` is thread-local, and the checker runs on its own thread.
         PLANTED.set(self.planted);
         match world.stage {
             Stage::Script(done) => {
@@ -132,7 +138,8 @@ impl Model for Search {
                 transitions.extend(self.event(world, done, is_at_rest));
             }
             Stage::LastComparison { is_disputed } => {
-                // No replica times out: all hash their data before any of them judges.
+                // The final comparison models no timeouts: all replicas hash their data before any replica compares the
+                // hashes.
                 let follows = |taken: &&Transition| matches!(taken.action, Action::Step(_, NodeStep::Follow));
                 let steps = Vec::from_iter(self.steps(world));
                 match steps.iter().find(follows) {
@@ -166,7 +173,7 @@ impl Model for Search {
     }
 }
 
-/// Explores all states, or stops at a breach of `rules` and prints a shortest way to it.
+/// Explores all states of the model. If a state breaks one of `rules`, stops and prints a shortest trace to that state.
 pub(super) fn search(script: &[Event], rules: &[Rule], planted: &'static str) -> Outcome {
     let started = Instant::now();
     let search = Search {
@@ -188,7 +195,7 @@ pub(super) fn search(script: &[Event], rules: &[Rule], planted: &'static str) ->
         started.elapsed()
     );
     let mut discoveries = checker.discoveries();
-    // The checker has repeated the actions of its paths on this thread.
+    // The checker has replayed its traces on this thread, which has set `PLANTED` here. Reset it.
     PLANTED.set("");
     if let Some(path) = discoveries.remove(SAFE) {
         let rule = path.last_state().broken[0];

@@ -1,4 +1,5 @@
-//! [`NodeStep`]: the work of the nodes. This module stands in for their tasks, and leaves the decisions to the product.
+//! [`NodeStep`]: the steps that the modelled nodes take. This module replaces the nodes' async tasks, but calls the
+//! production code for the decisions.
 
 use std::collections::BTreeSet;
 
@@ -29,11 +30,12 @@ pub(super) enum NodeStep {
     Start,
     /// The replica takes the next task from its queue: it applies a command, hashes its data, or notices a gap.
     Follow,
-    /// The replica chooses this source, and asks for the origin of its data.
+    /// The replica chooses this node as the source of a copy, and asks the node where its data came from.
     Ask(NodeId),
-    /// The replica installs an image of its source, or gives that source up.
+    /// The replica installs a copy of its source's data, or abandons that source.
     Receive,
-    /// The replica has no source for an alignment, and goes on with its own data.
+    /// During an upgrade, the replica should copy the data of others, but finds no source. It continues with its own
+    /// data.
     Resume,
     /// The node learns from the cluster's log that the new version is in use.
     LearnVersion,
@@ -43,7 +45,7 @@ pub(super) enum NodeStep {
     Lead,
     /// The leader appends the entry that begins the new version.
     BeginVersion,
-    /// The replica judges itself by the digests that exist by now.
+    /// The replica compares its own hash with the hashes that the other replicas have computed so far.
     Judge,
 }
 
@@ -99,7 +101,7 @@ impl World {
             NodeStep::Judge => self.judge(id),
         }
         if self.node(id).is_applying() {
-            // An applier without work has asked its queue, which has then dropped the applied items.
+            // An idle replica has polled its queue, and the poll has removed the applied items from the queue.
             let polled = self.poll(product, id);
             if matches!(polled.task, Task::Wait) {
                 self.node_mut(id).position = polled.position;
@@ -112,7 +114,7 @@ impl World {
         !matches!(self.poll(product, id).task, Task::Wait)
     }
 
-    /// Steps of the leader, which is the first voter that runs with its log.
+    /// Possible steps of the leader. In the model, the leader is the first voter that is running and has its log.
     fn leader_steps(&self, product: &Product) -> Vec<(NodeId, NodeStep)> {
         let is_full_voter = |node: &Node| node.role == Role::Voter && node.has_log;
         let may_lead = |id: &NodeId| is_full_voter(self.node(*id)) && self.node(*id).is_running();
@@ -140,7 +142,7 @@ impl World {
         node.position = polled.position;
         match polled.task {
             Task::Apply(command) => self.apply(product, id, command),
-            // A replica judges one comparison at a time.
+            // A replica finishes one comparison before it starts the next.
             Task::Compare(_) if node.comparison.is_some() => return None,
             Task::Compare(comparison_id) => hash(node, comparison_id),
             Task::Gap { is_in_log: true } => node.position.removed = 0,
@@ -217,7 +219,8 @@ impl World {
             index: data.index,
             is_converted: source.version < node.version,
         };
-        // Only the confirmation of a copy depends on this, so other replicas need no further states.
+        // `has_sent_image` matters only if the source is itself an unconfirmed copy. Leaving it unset for other sources
+        // keeps the number of model states small.
         let source = self.node_mut(request.source);
         if let Some(comparison) = &mut source.comparison {
             comparison.has_sent_image = source.origin.copied_from.is_some();
@@ -225,7 +228,7 @@ impl World {
         let node = self.node_mut(id);
         node.activity = Activity::Applying;
         node.data = Some(data);
-        // The stored image keeps the version in which it came.
+        // The image is stored as it was received, without conversion to the receiver's version.
         node.stored = image;
         node.origin = received.origin_of_copy();
         if !node.is_upgrading() {
@@ -297,7 +300,7 @@ impl World {
         NODES.into_iter().filter(is_voter).collect()
     }
 
-    /// Models `compare::compare` after the hash, with `compare::ask`.
+    /// Models the part of `compare::compare` after the data is hashed, including `compare::ask`.
     fn judge(&mut self, id: NodeId) {
         let comparison = self.node_mut(id).comparison.take().unwrap();
         let version = self.node(id).version;
@@ -368,7 +371,8 @@ fn hash(node: &mut Node, id: u64) {
     });
 }
 
-/// Interrupts the replica if it still applies commands. Returns whether it has done so.
+/// Marks the replica as outvoted by `majority`, if the replica is still applying commands. Returns whether the replica
+/// was marked.
 fn outvote(node: &mut Node, majority: Vec<NodeId>) -> bool {
     let is_current = node.is_applying();
     if is_current {

@@ -13,17 +13,20 @@ pub(super) const NODES: [NodeId; 3] = [1, 2, 3];
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// A replica has applied each command up to its index once, in the order of the log.
+    /// Each replica has applied every command up to its index exactly once, in the order of the log.
     EachCommandOnce,
     /// A replica has applied the migration once, at the first entry of the new version.
     MigrationAtOneEntry,
-    /// No command reaches a replica whose program lacks its version, unless its node was rolled back too late.
+    /// No replica receives a command whose version is too new for its program. The exception is a node that was rolled
+    /// back after the new version came into use.
     KnownVersion,
-    /// All replicas have the same conversion of the data when the new version comes into use.
+    /// When the new version comes into use, all replicas hold the same converted data.
     AlignedAtUpgrade,
-    /// Data that has not drifted is never outvoted. At most one replica drifts, so only a copy could outvote it.
+    /// A replica whose data no fault has changed is never outvoted. The model corrupts at most one replica, so a
+    /// violation means that a copy of the corrupt replica was counted as a second vote.
     SoundDataStays,
-    /// After the last comparison all replicas are equal, unless one is an unconfirmed copy and a dispute is reported.
+    /// After the final comparison, all replicas have equal data. They may differ only if a replica is an unconfirmed
+    /// copy of another and the disagreement is reported.
     DriftIsRepaired,
 }
 
@@ -42,14 +45,14 @@ impl Rule {
 pub(super) enum Stage {
     /// The script is running. Contains the number of its events that have happened.
     Script(usize),
-    /// The replicas have come to rest after the script, and compare their data once more.
+    /// The script has ended and all replicas are idle. They now compare their data one last time.
     LastComparison {
         is_disputed: bool,
     },
     Ended,
 }
 
-/// Parts of the product that all states of a search share.
+/// Objects of the production code that all states of a search share.
 pub(super) struct Product {
     pub(super) programs: Programs,
     pub(super) queues: Queues,
@@ -103,7 +106,8 @@ impl World {
         }
     }
 
-    /// Checks [`Rule::DriftIsRepaired`], once the last comparison and its refills have ended.
+    /// Checks [`Rule::DriftIsRepaired`]. Called after the final comparison, and the repairs that it started, have
+    /// ended.
     pub(super) fn end(&mut self, is_disputed: bool) {
         let are_equal = self.nodes.iter().all(|node| node.data == self.nodes[0].data);
         let has_copy = self.nodes.iter().any(|node| node.origin.copied_from.is_some());
@@ -115,7 +119,7 @@ impl World {
         &self.nodes[usize::try_from(id - 1).unwrap()]
     }
 
-    /// Asks the queue of the node `id`.
+    /// Polls the command queue of the node `id`.
     pub(super) fn poll(&self, product: &Product, id: NodeId) -> Polled {
         let node = self.node(id);
         let known = if node.gets_entries() {
