@@ -1,4 +1,4 @@
-//! Whole batches out of a partition and into one, for backups.
+//! Reads and restores whole batches of a partition, for backups.
 
 use super::handle::PartitionLog;
 use crate::{
@@ -7,19 +7,22 @@ use crate::{
     wire::{MAX_READ_BYTES, Read, ReadRequest, Restore},
 };
 
-/// Leader epochs that restored batches get. It must be the same for all batches of a partition.
+/// Choice of the leader epochs that restored batches get. Use the same choice for all batches of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoredEpochs {
-    /// The epoch of the present leader. Readers can continue at an offset, but not at a stored position.
+    /// Batches get the epoch of the current leader. Readers can resume from an offset, but not from a stored position,
+    /// because a position includes the epoch.
     Current,
-    /// The saved epochs, so that stored positions stay valid. Only for the partition that the batches came from.
+    /// Batches keep their saved epochs, so positions that readers have stored stay valid. Use this only to restore into
+    /// the partition that the batches came from.
     Saved,
 }
 
 impl PartitionLog {
-    /// Reads like [`Self::read`] without waiting, and does not decode the batches. The first one begins at `offset`.
-    /// Records whose loss was accepted come as [placeholders](Batch::placeholder).
+    /// Like [`Self::read`], but does not wait for new records and does not decode the batches. The first batch begins
+    /// at `offset`. Lost records whose loss an operator has accepted are returned as
+    /// [placeholders](Batch::placeholder).
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -40,14 +43,17 @@ impl PartitionLog {
             .collect())
     }
 
-    /// Stores consecutive saved batches with their offsets and times, and returns the committed end of the log. An empty
-    /// log first moves to `start`, the first offset of the saved partition. Batches that the log has are skipped.
+    /// Stores consecutive batches from a backup, with their original offsets and times. Returns the committed end of
+    /// the log.
+    ///
+    /// `start` is the first offset of the saved partition. If the log is empty, it is first moved to that offset.
+    /// Batches that the log already has are skipped.
     ///
     /// Needs feature level 8, and a topic with [`RESTORING_SETTING`](crate::RESTORING_SETTING).
     ///
     /// # Errors
-    /// [`LogError`], with the code `restore-conflict` if the batches do not continue the log. Some may be stored after
-    /// any error, and the call can be repeated.
+    /// [`LogError`], with the code `restore-conflict` if the batches do not continue the log. After any error, some of
+    /// the batches may be stored, and it is safe to repeat the call.
     pub async fn restore(
         &self,
         start: u64,

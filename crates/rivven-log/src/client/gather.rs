@@ -1,8 +1,11 @@
 //! [`Gather`]: sends the batches of many partitions in one call to their leader.
 //!
-//! A batch costs each replica several times as much as a small record. A client that sends the next batch of each of
-//! many partitions at once would keep them all queued at the nodes, with few records in each. So under such a load, a
-//! partition *rests* after each answer: its records wait in the client instead, where they still join one batch.
+//! On each replica, the overhead of a batch is several times the cost of a small record, so large batches are cheaper.
+//! If a client of many partitions sent each next batch immediately, the batches would queue at the nodes, with few
+//! records in each.
+//!
+//! Under such a load, a partition therefore *rests*: it pauses after each answer. Its records wait in the client
+//! meanwhile, where they can still be merged into one batch.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -31,39 +34,42 @@ use crate::{
     wire::{AppendMany, AppendRequest, Gathered, MAX_PIECES},
 };
 
-/// Number of unanswered batches of a client up to which each has a call of its own.
+/// While a client has at most this many unanswered batches, each batch is sent in its own call. Above this threshold,
+/// batches share calls.
 const MAX_SINGLE: usize = 8;
 
-/// Size of the largest batch that shares a call.
+/// A batch above this size is always sent in its own call.
 const MAX_BATCH_BYTES: usize = 128 << 10;
 
-/// Size from which a call takes no further batch.
+/// A shared call takes no more batches once it has reached this size.
 const CALL_BYTES: usize = 512 << 10;
 
-/// Number of calls to one node for which further batches wait, and the longest time for which a call counts.
+/// At most `MAX_CALLS` shared calls to one node run at a time, and further batches wait. A call that takes longer than
+/// `SLOW_CALL_AFTER` stops counting towards this limit.
 const MAX_CALLS: usize = 3;
 const SLOW_CALL_AFTER: Duration = Duration::from_millis(100);
 
-/// Number of waiting batches that are worth a further call.
+/// One more concurrent call to a node is started each time this many batches have queued up for the node.
 const BATCHES_PER_CALL: usize = 64;
 
-/// Time limit of a call, after which its batches are sent one by one.
+/// Timeout of a shared call. After a timeout, each batch of the call is retried separately.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for which a node of an earlier release is not asked again.
+/// If a node runs an earlier release without shared calls, the client sends it no shared call for this long.
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 
-/// Number of unanswered batches of a client up to which no partition rests. So many keep the nodes busy.
+/// If a client has more unanswered batches than this, its partitions pause between batches. This many batches are
+/// enough to keep the nodes busy.
 const MAX_WITHOUT_REST: usize = 128;
 
-/// Longest rest of a partition.
+/// Longest pause of a partition between two batches.
 const MAX_REST: Duration = Duration::from_millis(100);
 
-/// Batches of all handles of one [`LogClient`](crate::LogClient) on their way.
+/// Batches in flight from all handles of one [`LogClient`](crate::LogClient).
 #[derive(Debug)]
 pub(super) struct Gather {
     unanswered: AtomicUsize,
-    /// Shortest time that a batch has needed, in microseconds.
+    /// Lowest latency of any batch so far, in microseconds.
     fastest_us: AtomicU64,
     lanes: Mutex<BTreeMap<NodeId, Lane>>,
 }
@@ -92,7 +98,7 @@ struct Waiting {
     answer: oneshot::Sender<Gathered>,
 }
 
-/// Counts an unanswered batch until it is dropped.
+/// Guard that counts one unanswered batch until the guard is dropped.
 struct Counted<'a>(&'a AtomicUsize);
 
 impl Drop for Counted<'_> {
@@ -107,9 +113,11 @@ impl Gather {
         self.unanswered.load(Relaxed) > MAX_SINGLE
     }
 
-    /// Rest of a partition whose batch was stored after `took`: twice the time that it has spent in queues, so that
-    /// about a third of the partitions have a batch in flight. The time of the fastest batch is that of the link and
-    /// the disks, which a rest would not shorten.
+    /// Returns how long a partition should pause before its next batch, given the latency `took` of its last batch.
+    ///
+    /// The pause is twice the time that the batch spent in queues, so that about a third of the partitions have a batch
+    /// in flight. The time in queues is `took` minus the lowest latency seen. That lowest latency is due to the network
+    /// and the disks, and a pause would not reduce it.
     pub(super) fn rest_after(&self, took: Duration) -> Duration {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let fastest_us = self.fastest_us.fetch_min(took_us, Relaxed);
@@ -120,7 +128,7 @@ impl Gather {
         MAX_REST.min(queued.saturating_mul(2))
     }
 
-    /// Appends one batch. Its number makes it safe to repeat.
+    /// Appends one batch. Retries are safe, because the batch has a sequence number.
     pub(super) async fn append(
         self: &Arc<Self>,
         link: &Arc<Link>,
@@ -161,7 +169,7 @@ impl Gather {
         })
     }
 
-    /// Makes one attempt in a shared call.
+    /// Makes one attempt to append the batch, in a call that it shares with other batches.
     async fn share(self: &Arc<Self>, link: &Arc<Link>, request: &AppendRequest) -> Gathered {
         let Some(leader) = link.leader().await else {
             return Gathered::NotDone;
@@ -190,7 +198,7 @@ impl Gather {
         answered.await.unwrap_or(Gathered::Unknown)
     }
 
-    /// Calls `leader` until no batch waits for it.
+    /// Sends shared calls to `leader` until no more batches are waiting for that leader.
     async fn send_all(self: Arc<Self>, leader: NodeId) {
         while let Some(batches) = self.take(leader) {
             let tasks = batches.first().map(|first| first.link.requester.tasks());
@@ -201,7 +209,8 @@ impl Gather {
         }
     }
 
-    /// Batches for the next call. If there are none, the task of the caller no longer counts.
+    /// Takes the batches for the next call to `leader`. If no batch is waiting, returns `None`, and the calling task
+    /// stops counting towards `MAX_CALLS`.
     fn take(&self, leader: NodeId) -> Option<Vec<Waiting>> {
         let mut lanes = self.lanes();
         let lane = lanes.get_mut(&leader)?;
@@ -226,7 +235,8 @@ impl Gather {
         };
         let (requests, answers): (Vec<_>, Vec<_>) =
             batches.into_iter().map(|of| (of.request, of.answer)).unzip();
-        // The call follows the leader of the first partition. Another node answers for the others that it does not lead them.
+        // The call goes to the current leader of the first batch's partition. If the leader has changed, the new node
+        // refuses the batches of the partitions that it does not lead.
         let results = match link
             .call_once::<AppendMany>(&requests, CallCtx::timeout(CALL_TIMEOUT))
             .await

@@ -24,7 +24,8 @@ pub(super) struct Shared {
     pub(super) timeout: Duration,
 }
 
-/// Log of one partition, wherever its leader is. Clones are one producer, whose concurrent appends share batches.
+/// Handle to the log of one partition. Its calls go to the current leader. All clones act as one producer, and their
+/// concurrent appends share batches.
 #[derive(Clone, Debug)]
 pub struct PartitionLog {
     pub(super) link: Arc<Link>,
@@ -54,21 +55,23 @@ impl PartitionLog {
 
     /// Appends a record, and returns its offset once all in-sync replicas have synced it.
     ///
-    /// The record is stored once, also if the call is repeated at another leader. For throughput, append from many
-    /// tasks, or use [`Self::submit`] or [`Self::append_all`]. Calls wait while 8 MiB of earlier ones are unanswered.
+    /// The record is stored only once, even if the client retries the call at another leader. For throughput, append
+    /// from many tasks, or use [`Self::submit`] or [`Self::append_all`]. A call waits while 8 MiB of earlier appends
+    /// are unanswered.
     ///
-    /// Cancel safety: the record of a dropped future may be stored.
+    /// Cancel safety: if the future is dropped, the record may still be stored.
     ///
     /// # Errors
-    /// [`LogError`]. The record is not stored, unless it is [`LogError::Unknown`].
+    /// [`LogError`]. After [`LogError::Unknown`] the record may be stored. After any other error it is not stored.
     pub async fn append(&self, record: impl Into<NewRecord>) -> Result<u64, LogError> {
         self.append_all([record]).await
     }
 
-    /// Appends all of the records or none, in order and without others between them. Returns the offset of the first.
+    /// Appends the records atomically, in order and at consecutive offsets. Returns the offset of the first record.
     ///
     /// # Errors
-    /// As [`Self::append`]. Together the records have the limit of one, with 4 bytes between two of them.
+    /// As [`Self::append`]. The size limit of a single record applies to all the records together. Each record after
+    /// the first counts 4 extra bytes.
     pub async fn append_all<R: Into<NewRecord>>(
         &self,
         records: impl IntoIterator<Item = R>,
@@ -76,8 +79,8 @@ impl PartitionLog {
         Ok(self.appender.submit(Records::new(records)?).await?.await?.offset)
     }
 
-    /// Queues a record behind all that were submitted before, and returns without waiting for the leader. So one task
-    /// can keep many records in flight, in their order. Await each receipt.
+    /// Queues a record behind all records that were submitted before, and returns without waiting for the leader. This
+    /// lets one task keep many records in flight, in order. Await each receipt to learn the result.
     ///
     /// # Errors
     /// [`LogError`]. The record is not stored.
@@ -85,14 +88,18 @@ impl PartitionLog {
         self.appender.submit(Records::new([record])?).await
     }
 
-    /// Appends records as a batch of a producer that numbers its batches itself, such as the client of your protocol.
+    /// Appends records as one batch with a sequence number that you supply. Use this for a producer that numbers its
+    /// own batches, such as a client of your protocol.
     ///
-    /// If it is one of the last five batches of that producer, nothing is appended, and its offset is returned again.
-    /// Five batches may be in flight: one that overtakes another waits half a second for it.
+    /// If the batch repeats one of the producer's last five batches, nothing is appended, and the original offset is
+    /// returned. Five batches may be in flight. A batch that arrives before its predecessor waits up to half a second
+    /// for the predecessor.
     ///
-    /// A partition forgets a producer when 4,096 others have appended after it, or when its records are gone and it has
-    /// been silent for [`producer_expiry`](crate::LogOptions::producer_expiry). It then refuses all its batches but
-    /// number 0, which begins a new producer. So use [`Self::repeat_numbered`] for a batch whose outcome is unknown.
+    /// A partition forgets a producer in two cases: when 4,096 other producers have appended after it, or when its
+    /// records are gone and it has been silent for [`producer_expiry`](crate::LogOptions::producer_expiry).
+    ///
+    /// The partition then refuses all batches of that producer except number 0, which starts a new producer. A retry of
+    /// batch 0 could thus be stored twice. So use [`Self::repeat_numbered`] to retry a batch whose outcome is unknown.
     ///
     /// # Errors
     /// As [`Self::append_all`], or [`LogError::OutOfSequence`].
@@ -105,12 +112,13 @@ impl PartitionLog {
         appended.await.map_err(Failed::into_error)
     }
 
-    /// Repeats a call of [`Self::append_numbered`] whose outcome is unknown, also in a later process. `first_sent_ms` is
-    /// the time of that call, in milliseconds since 1970. The batch is never stored twice, even if it is number 0.
+    /// Retries a call of [`Self::append_numbered`] whose outcome is unknown. The retry may come from a later process.
+    /// `first_sent_ms` is the time of the original call, in milliseconds since 1970. The batch is never stored twice,
+    /// even if it is number 0.
     ///
     /// # Errors
-    /// [`LogError::ProducerForgotten`] if the partition can no longer tell whether it has the batch. Otherwise as
-    /// [`Self::append_numbered`], and the outcome stays unknown.
+    /// [`LogError::ProducerForgotten`] if the partition can no longer tell whether it has the batch. Other errors are
+    /// as for [`Self::append_numbered`], and leave the outcome of the original call unknown.
     pub async fn repeat_numbered<R: Into<NewRecord>>(
         &self,
         sequence: Sequence,
@@ -124,7 +132,7 @@ impl PartitionLog {
         })
     }
 
-    /// Like [`Self::repeat_numbered`], but returns the leader's last answer as it is.
+    /// Like [`Self::repeat_numbered`], but returns the leader's last error unchanged.
     pub(crate) async fn replay_numbered(
         &self,
         sequence: Sequence,
@@ -148,7 +156,7 @@ impl PartitionLog {
             .await
     }
 
-    /// Id of the topic. A topic that is created again has another, and needs another handle.
+    /// Id of the topic. A topic that is deleted and created again gets a new id, and needs a new handle.
     #[must_use]
     pub fn topic_id(&self) -> TopicId {
         self.link.target.topic_id
@@ -160,10 +168,12 @@ impl PartitionLog {
         self.link.target.partition
     }
 
-    /// Offset of the first record that was appended at `time_ms` or later, in milliseconds since 1970; the end of the
-    /// log if there is none. It takes one read for each doubling of the number of batches.
+    /// Returns the offset of the first record that was appended at or after `time_ms` (milliseconds since 1970). If
+    /// there is no such record, returns the end of the log. The search is binary: it needs one more read for each
+    /// doubling of the number of batches.
     ///
-    /// The clocks of two leaders may differ by a second, and so may the result around a change of the leader.
+    /// The clocks of two leaders may differ by a second. Around a change of the leader, the result may therefore be off
+    /// by a second too.
     ///
     /// # Errors
     /// As [`Self::offsets`].
@@ -171,7 +181,8 @@ impl PartitionLog {
         self.offset_at_time_within(self.offsets().await?, time_ms).await
     }
 
-    /// Like [`Self::offset_at_time`], among the records of `offsets`; their end if none is as late.
+    /// Like [`Self::offset_at_time`], but searches only the range `offsets`. Returns the end of that range if all its
+    /// records are older than `time_ms`.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -181,8 +192,9 @@ impl PartitionLog {
 
     /// Offsets of the records that [`Self::delete_before`] can delete now.
     ///
-    /// They are [`Self::offsets`], but need no follower in sync: a new leader without enough of them tells the records
-    /// that it knows to be committed, which may lack those of the last seconds before its start.
+    /// The range is normally that of [`Self::offsets`], but this call also works without in-sync followers. A new
+    /// leader that has too few in-sync followers returns the records that it knows to be committed. That range may lack
+    /// the records from the last seconds before the leader started.
     ///
     /// # Errors
     /// As [`Self::offsets`].
@@ -196,12 +208,14 @@ impl PartitionLog {
         }
     }
 
-    /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the space
-    /// of whole segments at their next upkeep. Needs feature level 7, and for a restricted client the permission to
-    /// write `rivven/deleted-records/NAME/`.
+    /// Deletes the records below `offset` for all readers, and returns the new start of the log. Replicas free the
+    /// space of whole segments at their next periodic upkeep.
+    ///
+    /// Needs feature level 7. A restricted client also needs the permission to write `rivven/deleted-records/NAME/`.
     ///
     /// # Errors
-    /// [`LogError`], such as [`LogError::OffsetOutOfRange`] beyond the end. The call can be repeated.
+    /// [`LogError`], such as [`LogError::OffsetOutOfRange`] if `offset` is beyond the end of the log. It is safe to
+    /// repeat the call.
     pub async fn delete_before(&self, offset: u64) -> Result<u64, LogError> {
         let link = &self.link;
         let request = (self.link.target.clone(), offset);
@@ -210,25 +224,27 @@ impl PartitionLog {
             .await
             .map_err(|failed| failed.error)
         {
-            // A leader of an earlier release has only the other methods.
+            // A leader of an earlier release lacks `DeleteBefore`, which also shows as `NotStored`. If `offsets` works,
+            // the leader does store records, so report the missing feature level.
             Err(LogError::NotStored) => self.offsets().await.and(Err(LogError::LevelNotFinalized)),
             result => result,
         }
     }
 
-    /// Offsets of the committed records: the first that retention has kept, and the one after the last.
+    /// Range of the offsets of the committed records. It starts at the first record that retention has kept, and ends
+    /// after the last committed record.
     ///
     /// # Errors
-    /// [`LogError`]. A new leader knows the end only once `min-in-sync-replicas` are in sync.
+    /// [`LogError`]. A new leader knows the end of the log only once `min-in-sync-replicas` replicas are in sync.
     pub async fn offsets(&self) -> Result<Range<u64>, LogError> {
         reader::offsets(&self.link).await
     }
 
-    /// Reads committed records from `offset` on: whole batches of about `max_bytes`, at least one, and at most 1 MiB.
-    /// At the end of the log it waits up to `wait` for further ones.
+    /// Reads committed records from `offset` on. Returns whole batches of about `max_bytes` in total: at least one
+    /// batch, and at most 1 MiB. At the end of the log, the call waits up to `wait` for new records.
     ///
-    /// An offset alone cannot show that an unclean election has replaced earlier records. To continue a read, use
-    /// [`Self::read_after`].
+    /// A read by offset cannot detect that an unclean election has replaced records that you have already read. To
+    /// continue an earlier read, use [`Self::read_after`].
     ///
     /// # Errors
     /// [`LogError`], such as [`LogError::OffsetOutOfRange`].
@@ -237,7 +253,8 @@ impl PartitionLog {
     }
 
     /// Reads like [`Self::read`] from the offset of `position` on, and checks that the log still has the record before
-    /// it. Take `position` from [`position_after`](crate::Record::position_after); one with the epoch 0 is not checked.
+    /// that offset. Take `position` from [`position_after`](crate::Record::position_after). If the epoch of `position`
+    /// is 0, the check is skipped.
     ///
     /// # Errors
     /// As [`Self::read`], or [`LogError::Truncated`].
@@ -256,7 +273,8 @@ impl PartitionLog {
         self.resume(Position::new(Position::EMPTY.epoch, offset))
     }
 
-    /// Follows the log from the [`Tail::position`] of an earlier reader on, with the check of [`Self::read_after`].
+    /// Follows the log from `position` on, which is the [`Tail::position`] of an earlier reader. Detects a truncated
+    /// log in the same way as [`Self::read_after`].
     #[must_use]
     pub fn resume(&self, position: Position) -> Tail {
         Tail::new(Arc::clone(&self.link), position)

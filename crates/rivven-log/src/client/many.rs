@@ -23,19 +23,21 @@ use crate::{
     wire::{MAX_PIECES, ReadMany, ReadManyRequest, ReadManyResponse},
 };
 
-/// Time for the answer to a shared call after its wait. Its partitions are then read one by one.
+/// Time that a read of several partitions may take beyond its long-poll wait. After this timeout, each partition is
+/// read separately.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// Size of a read of a single partition, which many may make at once.
+/// Byte limit of a read of a single partition. It is small, because many such reads may run at once.
 const SINGLE_BYTES: usize = 64 << 10;
 
 type Key = (TopicId, u32);
 
-/// Partition, and the number that tells this reading of it from an earlier one.
+/// Partition, and a serial number that changes each time the partition is inserted. The number identifies stale results
+/// from an earlier insertion.
 type Ticket = (Key, u64);
 
-/// Reader that follows any partitions of one cluster, each from its own position, with the check of
-/// [`PartitionLog::read_after`]. One call serves up to 1,024 partitions of a leader.
+/// Reader that follows any set of partitions of one cluster, each from its own position. It detects a truncated log in
+/// the same way as [`PartitionLog::read_after`]. One call reads up to 1,024 partitions of a leader.
 ///
 /// ```no_run
 /// # async fn run(client: rivven_log::LogClient) -> Result<(), rivven_log::LogError> {
@@ -53,7 +55,7 @@ type Ticket = (Key, u64);
 pub struct Reader {
     entries: BTreeMap<Key, Entry>,
     tickets: u64,
-    /// Partitions for the next shared calls, those that were served last at the end.
+    /// Partitions that wait for the next shared call. The most recently served partitions come last.
     idle: VecDeque<Ticket>,
     shared: Vec<Shared>,
     single: FuturesUnordered<BoxFuture<'static, (Ticket, Result<Fetched, LogError>)>>,
@@ -70,12 +72,14 @@ struct Entry {
 struct Shared {
     leader: NodeId,
     parts: Vec<Ticket>,
-    /// Fails with the time for which the partitions then wait one by one.
+    /// Response to the call. After a failure, each partition is read separately, and the error value is the long-poll
+    /// wait of those reads.
     answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
 }
 
 impl Reader {
-    /// Follows a partition from `position` on, in place of an earlier position. One with the epoch 0 is not checked.
+    /// Follows a partition from `position` on. If the reader already follows the partition, the position is replaced. A
+    /// position with the epoch 0 is not checked for a truncation.
     pub fn insert(&mut self, log: &PartitionLog, position: Position) {
         self.tickets += 1;
         let key = (log.topic_id(), log.partition());
@@ -97,8 +101,8 @@ impl Reader {
         self.entries.remove(&partition);
     }
 
-    /// Waits for further records of any partition, for ever if there is none. After an error that partition is removed;
-    /// insert it again to continue.
+    /// Waits for new records of any partition. If the reader has no partitions, it waits forever. After an error, the
+    /// failed partition is removed from the reader; insert it again to continue.
     ///
     /// Cancel safety: no record is lost.
     pub async fn next(&mut self) -> ((TopicId, u32), Result<Fetched, LogError>) {
@@ -124,7 +128,8 @@ impl Reader {
                 }
                 return (key, result);
             }
-            // Answers that have arrived meanwhile would be lost if their calls were replaced.
+            // Collect finished calls first. `call` may replace a running call, which would lose an answer that has
+            // already arrived.
             if poll_fn(|cx| Poll::Ready(self.poll_calls(cx))).await.is_pending() {
                 self.call().await;
                 poll_fn(|cx| self.poll_calls(cx)).await;
@@ -136,7 +141,8 @@ impl Reader {
         self.entries.get(&key).filter(|entry| entry.ticket == ticket)
     }
 
-    /// Begins the calls for the idle partitions. They replace a call to the same leader that has room for them.
+    /// Starts the calls that read the idle partitions. If a running call to the same leader has room for these
+    /// partitions, it is replaced by one call for both sets of partitions.
     async fn call(&mut self) {
         let links = self
             .idle
@@ -182,7 +188,7 @@ impl Reader {
             let answer = link
                 .call_once::<ReadMany>(&request, CallCtx::timeout(MAX_WAIT + ANSWER_TIME))
                 .await;
-            // Too many reads wait at this leader.
+            // An early empty answer means that too many reads are waiting at this leader, so back off.
             if answer.as_ref().is_ok_and(Vec::is_empty) && sent.elapsed() < MAX_WAIT / 2 {
                 sleep(POLL_INTERVAL).await;
             }
@@ -201,7 +207,8 @@ impl Reader {
         })
     }
 
-    /// Reads one partition by a call that follows its leader, explains its errors, and checks for a truncation.
+    /// Reads one partition in its own call. Unlike a shared call, this call follows leader changes, returns detailed
+    /// errors, and checks for a truncation.
     fn read_singly(&mut self, ticket: Ticket, wait: Duration) {
         if let Some(Entry { link, position, .. }) = self.entry(ticket) {
             let link = Arc::clone(link);
@@ -216,7 +223,7 @@ impl Reader {
         }
     }
 
-    /// Handles the calls that have ended. Ready if there was one.
+    /// Handles the calls that have ended. Returns `Ready` if at least one call has ended.
     fn poll_calls(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut poll = Poll::Pending;
         while let Poll::Ready(Some(read)) = self.single.poll_next_unpin(cx) {
@@ -251,7 +258,8 @@ impl Reader {
             else {
                 continue;
             };
-            // A leader never changes what it has written, so only a change of the epoch needs a check.
+            // A leader never changes records that it has written. A check for a truncation is therefore needed only if
+            // the leader epoch has changed.
             let continues = |fetched: &Fetched| {
                 let first = fetched.records.first();
                 first.is_some_and(|first| [first.epoch, Position::EMPTY.epoch].contains(&position.epoch))

@@ -17,17 +17,18 @@ use super::{
 };
 use crate::{LogError, NewRecord};
 
-/// Size of the records without a key that go to one partition before the next, so that they share batches.
+/// Records without a key go to the same partition until they add up to this size, so that they share batches. The
+/// producer then moves to the next partition.
 const STICKY_BYTES: u64 = 16 << 10;
 
-/// Size that such a record counts besides its value.
+/// Bytes that a record without a key counts towards `STICKY_BYTES`, in addition to its value.
 const RECORD_OVERHEAD: u64 = 16;
 
-/// Appends records to the partitions of one topic. From [`LogClient::producer`](crate::LogClient::producer); clones are
-/// one producer.
+/// Appends records to the partitions of one topic. Get it from [`LogClient::producer`](crate::LogClient::producer). All
+/// clones act as one producer.
 ///
-/// Records with equal keys go to the partition that `partition_for_key` of the topic names, and so stay in order until
-/// the topic gets more partitions. Records without a key go to each partition in turn, 16 KiB at a time.
+/// Records with equal keys go to the same partition, which the topic's `partition_for_key` chooses. They therefore stay
+/// in order until the topic gets more partitions. Records without a key go to each partition in turn, 16 KiB at a time.
 #[derive(Clone, Debug)]
 pub struct Producer(Arc<Inner>);
 
@@ -37,7 +38,8 @@ struct Inner {
     topic: String,
     topic_id: TopicId,
     logs: Mutex<BTreeMap<u32, PartitionLog>>,
-    /// Size of all records without a key, after a random start.
+    /// Total size of the records without a key, plus a random start value. It selects the partition for the next such
+    /// record.
     unkeyed_bytes: AtomicU64,
 }
 
@@ -53,15 +55,16 @@ impl Producer {
         }))
     }
 
-    /// Appends a record, and returns its place once all in-sync replicas have synced it. See [`PartitionLog::append`].
+    /// Appends a record, and returns its partition and offset once all in-sync replicas have synced it. See
+    /// [`PartitionLog::append`].
     ///
     /// # Errors
-    /// [`LogError`]. The record is not stored, unless it is [`LogError::Unknown`].
+    /// [`LogError`]. After [`LogError::Unknown`] the record may be stored. After any other error it is not stored.
     pub async fn send(&self, record: impl Into<NewRecord>) -> Result<Appended, LogError> {
         self.submit(record).await?.await
     }
 
-    /// Queues a record behind all that were submitted before. See [`PartitionLog::submit`].
+    /// Queues a record behind all records that were submitted before. See [`PartitionLog::submit`].
     ///
     /// # Errors
     /// [`LogError`]. The record is not stored.
@@ -102,7 +105,7 @@ impl Producer {
         Ok(self.open(partition))
     }
 
-    /// Handle to one partition, which is the same producer as this one.
+    /// Returns a handle to one partition. Appends through the handle count as appends of this producer.
     ///
     /// # Errors
     /// As [`Self::partition_count`], or [`LogError::Leader`] if the topic has no such partition.

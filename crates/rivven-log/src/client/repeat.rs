@@ -1,5 +1,7 @@
-//! Attempts to append one batch. They tell the leader if the first batch of a producer may be stored already, because a
-//! partition that has forgotten the producer would store it again.
+//! Appends one batch, with retries.
+//!
+//! A retry of a producer's first batch tells the leader that the batch may already be stored. Without that hint, a
+//! partition that has forgotten the producer would store the batch a second time.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -13,10 +15,12 @@ use tokio::time::Instant;
 use super::route::{Failed, Link};
 use crate::wire::{Append, AppendRequest, SingleAppend};
 
-/// Time limit of one repeat of a first batch. It counts as part of its age, since the batch may arrive that late.
+/// Timeout of one retry of a producer's first batch. The retry tells the leader the age of the batch. That age includes
+/// this timeout, because the retry may take this long to arrive.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Point in time by both clocks: the monotonic one stops while a machine sleeps, and the other can be set back.
+/// Point in time by both the monotonic clock and the wall clock. Neither is enough alone: the monotonic clock stops
+/// while the machine sleeps, and the wall clock can be set back.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SendTime {
     pub(super) at: Instant,
@@ -52,7 +56,8 @@ impl Attempts {
         }
     }
 
-    /// Attempts without an answer, of which the first began at `unix_ms`, perhaps in another process.
+    /// Describes earlier attempts with an unknown outcome. The first attempt began at `unix_ms`, possibly in another
+    /// process.
     pub(super) fn since(unix_ms: u64) -> Self {
         Self {
             first: SendTime {
@@ -64,7 +69,7 @@ impl Attempts {
     }
 }
 
-/// Appends a batch in calls of its own, until the leader gives a final answer.
+/// Appends a batch without sharing a call with other batches. Retries until the leader gives a final answer.
 pub(super) async fn append_alone(
     link: &Link,
     request: &AppendRequest,

@@ -1,11 +1,11 @@
 //! Adoption: a leader takes over records that a follower has beyond the end of the leader's log.
 //!
-//! This happens after an unclean election, a recovery or a restore, when the leader was elected before the follower's
-//! log could be compared. The leader stores the records at their original offsets, as if it had had them at its
-//! election.
+//! This happens after an unclean election, a recovery or a restore, if the leader was elected before the follower's log
+//! could be compared. The leader stores the records at their original offsets, as if they had been in its log when it
+//! was elected.
 //!
 //! Adoption is possible only until the leader appends a record of its own. After that, the follower can only set its
-//! extra records aside.
+//! extra records aside, by saving them to a separate file.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,8 +48,9 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Offers the leader this replica's extra records, if `piece` is a probe that ends before them. Returns `None` if
-    /// the offer must be repeated.
+    /// Offers the leader the records that this replica has beyond the end of the leader's log. Acts only if `piece`,
+    /// the leader's replication message, is a probe without batches that ends before those records. Returns `None` if
+    /// the offer must be retried.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
         let key = replica.key;
         let epoch = piece.epoch;

@@ -1,8 +1,10 @@
-//! [`Arrivals`]: puts the batches of a producer in order before they are paced.
+//! [`Arrivals`]: puts the batches of each producer in order before they enter flow control.
 //!
-//! A producer has several batches in flight, and a partition takes them only in order. But the network delivers them in
-//! any order, and [`Pace`](super::pace::Pace) admits small ones first. A batch that was admitted before its predecessor
-//! would use the window that the predecessor waits for. After a pause that window holds a single batch.
+//! A producer has several batches in flight, and a partition accepts them only in order. But the network delivers
+//! batches in any order, and the flow control, [`Pace`](super::pace::Pace), admits small batches first.
+//!
+//! If a batch were admitted before its predecessor, it would occupy the flow-control window while the predecessor waits
+//! for room in that window. After an idle period, the window has room for only one batch.
 
 use std::{
     collections::BTreeMap,
@@ -14,28 +16,29 @@ use tokio::sync::Notify;
 
 use crate::Sequence;
 
-/// Batches that have arrived at this node, and are not yet queued for a round. The calls in flight bound their number.
+/// Batches that have arrived at this node, and are not yet queued for writing. Their number is bounded by the number of
+/// calls in flight.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(Mutex<Batches>);
 
 #[derive(Debug, Default)]
 struct Batches {
-    /// Each is woken when it becomes the first of its producer.
+    /// Waiting batches. A batch is woken when no earlier batch of its producer is left.
     waiting: BTreeMap<BatchId, Arc<Notify>>,
     last_serial: u64,
 }
 
-/// Sorts by partition, producer and number.
+/// Identifies a batch. Ids sort by partition, then producer, then sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct BatchId {
     partition: (TopicId, u32),
     producer: u64,
     number: u64,
-    /// Tells a repeated batch from its first copy.
+    /// Distinguishes a retried batch from the earlier copy of the same batch.
     serial: u64,
 }
 
-/// Batch that holds back the later ones of its producer until it is dropped.
+/// Guard for an arrived batch. Later batches of the same producer wait until this guard is dropped.
 pub(super) struct Arrival<'a> {
     arrivals: &'a Arrivals,
     id: BatchId,

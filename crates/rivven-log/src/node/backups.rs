@@ -1,4 +1,4 @@
-//! Backups of records in the status: the time of the last one of each topic, and restores that are not finished.
+//! Supplies the node's status with the time of the last backup of each topic's records, and with unfinished restores.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,10 +7,10 @@ use rivven_cluster::{Consistency, HealthState, KvOp, KvTxn, TopicId, services::S
 use super::state::Node;
 use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};
 
-/// Time limit of a read or a removal of the keys.
+/// Timeout for reading or removing the cluster keys that hold the backup times.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Number of keys of deleted topics that one upkeep removes.
+/// Maximum number of keys of deleted topics that one periodic upkeep removes.
 const MAX_REMOVED: usize = 128;
 
 pub(super) fn restoring_message(topic: &str) -> String {
@@ -27,7 +27,7 @@ impl Node {
             .is_some_and(|topic| topic.settings.get(RESTORING_SETTING).is_some())
     }
 
-    /// Note about the first topic whose restore is not finished.
+    /// Status finding for the first topic whose restore is not finished.
     fn unfinished_restore(&self) -> Option<ServiceFinding> {
         let map = self.partitions.assignments();
         let topic = map
@@ -37,14 +37,14 @@ impl Node {
         Some(ServiceFinding::new(RESTORING, HealthState::Healthy, message))
     }
 
-    /// Reads the times of the last backups, and removes those of deleted topics.
+    /// Reads the time of each topic's last backup, and removes the stored times of deleted topics.
     pub(super) async fn review_backups(&self) {
         let kv = self.kv.clone().with_timeout(TIMEOUT);
         let most = self.partitions.assignments().topics().count() + MAX_REMOVED;
         let Ok(entries) = kv.list(SAVED_RECORDS, most, Consistency::Stale).await else {
             return;
         };
-        // Read after the keys, so it has each of their topics that still exists.
+        // Read the map after the keys. A topic that has a key but is missing from the map is then certainly deleted.
         let map = self.partitions.assignments();
         let mut times_s = BTreeMap::new();
         let mut obsolete = KvTxn::new();
@@ -64,7 +64,7 @@ impl Node {
         drop(map);
         self.service.set_backups(times_s, self.unfinished_restore());
         if !obsolete.then.is_empty() {
-            // The next upkeep tries again.
+            // Ignore a failure, because the next periodic upkeep tries again.
             let _ = kv.txn(obsolete).await;
         }
     }

@@ -9,11 +9,11 @@ use rivven_cluster::disk::Space;
 
 use crate::{Batch, segments::reserved};
 
-/// Upper bound of a safety margin. It equals the bytes of appends that a node can have in flight.
+/// Largest safety margin above a size limit or a disk reserve. It equals the bytes of appends that a node can have in
+/// flight.
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 
-/// A disk with this much free space never counts as low. A small disk counts as low when less than a tenth of it is
-/// free.
+/// A disk counts as low on space if its free space is below both this value and a tenth of the disk's size.
 const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Figures of a store at one time, in bytes.
@@ -21,7 +21,7 @@ const AMPLE_BYTES: u64 = 1 << 30;
 pub(super) struct Capacity {
     /// Size of all replicas.
     pub(super) used: u64,
-    /// Size from which appends are refused; [`u64::MAX`] if there is none.
+    /// Appends are refused once the store has reached this size. [`u64::MAX`] means no limit.
     pub(super) limit: u64,
     /// Size and free space of the disk, or `None` if the store does not report them.
     pub(super) space: Option<Space>,
@@ -30,10 +30,12 @@ pub(super) struct Capacity {
 }
 
 impl Capacity {
-    /// `max_bytes` is the configured limit. `raft_bytes` is the reserve of a Raft log on the same volume, or 0.
+    /// `max_bytes` is the configured size limit of the store. `raft_bytes` is the space reserved for a Raft log on the
+    /// same volume, or 0 if there is no such log.
     pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
         let share = space.map(default_limit);
-        // The margin above the Raft log's reserve leaves room for checkpoints, and for the copies of a segment split.
+        // Keep a margin on top of the Raft log's reserve. Checkpoints need that room, and so do the copies that are
+        // made when a segment is split.
         let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
         Self {
             used,
@@ -48,7 +50,8 @@ impl Capacity {
         self.bytes().saturating_sub(self.used)
     }
 
-    /// Total size that the replicas may reach: the limit, or the volume's space above the reserve if that is less.
+    /// Total size that the replicas may reach. It is the lower of `limit` and the size at which only `reserve` would
+    /// remain free on the volume.
     pub(super) fn bytes(&self) -> u64 {
         self.leaving(self.reserve)
     }
@@ -69,7 +72,8 @@ impl Capacity {
         self.lacks(Batch::MAX_BYTES as u64)
     }
 
-    /// Whether the store has too little room to take a replica back.
+    /// Whether the store counts as full. A full store does not take back a replica that the node has given up for lack
+    /// of space.
     pub(super) fn is_full(&self) -> bool {
         self.lacks(self.space.map_or(0, |space| reserved(space.size) / 4))
     }
@@ -91,13 +95,13 @@ impl Capacity {
     }
 }
 
-/// Running size of a store between two upkeeps, and its limit.
+/// Current size of a store, and its limit. Each write updates the size, and each periodic upkeep measures it again.
 #[derive(Debug)]
 pub(super) struct Usage {
     used: AtomicU64,
     limit: AtomicU64,
-    /// Held while `used` changes together with the sizes of the replicas. Otherwise a measurement could miss a write,
-    /// or count it twice. Locked before the state of a replica.
+    /// Held while `used` and the sizes of the replicas are updated together. Without this lock, a measurement could
+    /// miss a write or count it twice. Take this lock before the lock of a replica's state.
     counting: Mutex<()>,
 }
 
@@ -119,15 +123,16 @@ impl Usage {
         capacity
     }
 
-    /// Counts a write of `bytes`, synced or not. `grow_replica` adds it to the size that [`Self::recount`] reads.
+    /// Counts a write of `bytes`, whether or not it is synced. The callback `grow_replica` must add the bytes to the
+    /// replica's size, which [`Self::recount`] reads.
     pub(super) fn add(&self, bytes: u64, grow_replica: impl FnOnce()) {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         grow_replica();
         self.used.fetch_add(bytes, Relaxed);
     }
 
-    /// Recomputes a default limit from the volume's `space` once the limit is reached. The volume may have grown since
-    /// the last count.
+    /// If the store has reached its default limit, recomputes that limit from the volume's `space`. The volume may have
+    /// grown since the last measurement.
     pub(super) fn follow_volume(&self, space: impl FnOnce() -> Option<Space>) {
         if let Some(space) = self.refuses_appends().then(space).flatten() {
             self.limit.store(default_limit(space), Relaxed);
@@ -138,8 +143,8 @@ impl Usage {
         self.used.load(Relaxed) >= self.limit.load(Relaxed)
     }
 
-    /// Whether this node refuses replicated batches. Followers accept a margin above the limit, so that they stay in
-    /// sync with leaders that reach the same limit.
+    /// Whether this node refuses batches that leaders replicate to it. A follower accepts a margin above its size
+    /// limit, so that it stays in sync with a leader that fills up to the same limit.
     pub(super) fn refuses_pieces(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         self.used.load(Relaxed) >= limit.saturating_add(margin(limit))

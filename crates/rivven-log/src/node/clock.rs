@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::state::{Node, Reading, lock};
 
-/// Difference up to which two clocks count as equal.
+/// Two clocks count as equal if they differ by less than this.
 const TOLERANCE: Duration = Duration::from_secs(1);
 
 impl Node {

@@ -1,7 +1,7 @@
 //! Tracks the records that an operator has deleted.
 //!
-//! For each partition, a cluster key stores the position below which records are deleted. Every later leader reads the
-//! key, and every replica frees the space of those records.
+//! For each partition, a key in the cluster's key-value store holds the position below which records are deleted. Every
+//! later leader reads the key, and every replica frees the space of those records.
 
 use std::time::Duration;
 
@@ -11,20 +11,21 @@ use rivven_cluster::{
 
 use super::state::{Key, Node, Replica, lock};
 
-/// Prefix of the keys. The name of the topic, its id and the partition follow.
+/// Prefix of the keys that hold the deletion positions. A full key continues with the topic name, the topic id and the
+/// partition number.
 const PREFIX: &str = crate::wire::DELETED_RECORDS;
 
 /// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Number of keys of deleted topics that one upkeep removes.
+/// Maximum number of keys of deleted topics that one periodic upkeep removes.
 const MAX_REMOVED: usize = 128;
 
 fn key_of(topic: &str, (id, partition): Key) -> String {
     format!("{PREFIX}{topic}/{}/{partition}", id.0)
 }
 
-/// Topic and replica of a key.
+/// Parses a deletion key into the topic name and the replica's topic id and partition.
 fn parse_key(key: &str) -> Option<(&str, Key)> {
     let (rest, partition) = key.strip_prefix(PREFIX)?.rsplit_once('/')?;
     let (topic, id) = rest.rsplit_once('/')?;
@@ -88,7 +89,7 @@ impl Node {
         let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
         let most = self.partitions.assignments().partition_count() + MAX_REMOVED;
         let entries = kv.list(PREFIX, most, Consistency::Stale).await;
-        // Read the map after the keys, so that it has every topic of those keys that still exists.
+        // Read the map after the keys. A topic that has a key but is missing from the map is then certainly deleted.
         let map = self.partitions.assignments();
         let mut obsolete = KvTxn::new();
         for (key, entry) in entries.unwrap_or_default() {
@@ -96,7 +97,8 @@ impl Node {
                 continue;
             };
             match map.topic_of(replica.0) {
-                // Write permission is checked for the topic name in the key, so the name must match the topic id.
+                // A client's write permission is checked against the topic name in the key, not against the id. So
+                // honour the key only if the name belongs to that topic id.
                 Some(topic) if topic.name.as_str() == name => {
                     self.replicas
                         .get(replica)
@@ -110,7 +112,7 @@ impl Node {
         }
         drop(map);
         if !obsolete.then.is_empty() {
-            // The next upkeep tries again.
+            // Ignore a failure, because the next periodic upkeep tries again.
             let _ = kv.txn(obsolete).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Calls of the methods that release 0.1.2 lacks.
+//! Calls RPC methods that a peer lacks if it runs release 0.1.2.
 
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use super::state::Node;
 use crate::wire::Replicate;
 
 impl Node {
-    /// Calls `peer`. Returns `None` if it runs an earlier release.
+    /// Calls the method `M` on `peer`. Returns `None` if the peer runs an earlier release that lacks the method.
     ///
-    /// A node that is starting lacks the method too, and must not get the trust of an earlier release. It lacks
-    /// [`Replicate`] as well, which every release has and which is registered last.
+    /// A peer that is still starting lacks the method too. It must not be mistaken for an earlier release, because
+    /// callers skip checks for earlier releases. So if the method is unknown, this function calls [`Replicate`], which
+    /// every release has and registers last. If that call works, the peer has finished starting, and `M` is tried once
+    /// more.
     pub(super) async fn call_unless_earlier<M: Method>(
         &self,
         peer: NodeId,

@@ -1,8 +1,8 @@
-//! Erases deleted records that ordinary retention leaves in place, because they are too few to be worth a segment
-//! split. Otherwise a file could keep them forever.
+//! Erases deleted records from the disk. Ordinary retention leaves deleted records in place if they are too few to be
+//! worth splitting a segment. Without erasure, a file could keep those records forever.
 //!
-//! Each erasure copies up to one segment. So the node erases one replica at a time, and pauses between two erasures of
-//! the same replica.
+//! Each erasure copies up to one segment. To limit that cost, the node erases one replica at a time, and pauses between
+//! two erasures of the same replica.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) async fn run(node: Arc<Node>) {
             let began = Instant::now();
             lock(&replica.state).erased = Some(began);
             node.exclusively_untimed(&replica, erase).await;
-            // Appends get at least half of the disk's time.
+            // Pause as long as the erasure took, so that appends get at least half of the disk's time.
             sleep(began.elapsed().min(node.options.upkeep_interval)).await;
         }
     }
@@ -43,7 +43,8 @@ fn is_due(node: &Node, replica: &Replica) -> bool {
 
 /// Erases the deleted records of one replica. Blocks.
 fn erase(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot) -> Option<()> {
-    // Skip a replica whose files were deleted, because its open files may be the last copy.
+    // Skip a replica whose files were deleted from the directory. The handles that are still open may hold the last
+    // copy of its records.
     let is_usable = replica.is_intact() && !node.replicas.has_lost_files(replica);
     let storage = slot.as_mut().filter(|_| is_usable)?;
     let map = node.partitions.assignments();

@@ -1,7 +1,7 @@
 //! Handles replicas that stay out of sync because their store is full.
 //!
-//! The node fails such a replica, so that the cluster rebuilds it on another node. Retention continues meanwhile, and
-//! the replica returns if retention frees enough space.
+//! The node marks such a replica as failed, so that the cluster rebuilds it on another node. Retention continues
+//! meanwhile. If retention frees enough space, the node takes the replica back.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use super::{
     state::{Faults, Key, Node, Replica, lock},
 };
 
-/// Number of upkeep intervals for which a replica must have lacked space before the node gives it up.
+/// The node marks a replica as failed after the replica has lacked disk space for this many upkeep intervals.
 const FULL_INTERVALS: u32 = 3;
 
 /// The store may use the node's memory budget divided by this number.
 const BUDGET_SHARES: usize = 4;
 
 impl Node {
-    /// Measures the store, and applies its reserve and its limits. Occupies a blocking thread for as long as the disk
-    /// hangs.
+    /// Measures the store, and applies its disk reserve and its limits. If the disk hangs, this call occupies a
+    /// blocking thread until the disk recovers.
     pub(super) async fn review_capacity(&self) -> Option<Capacity> {
         let replicas = Arc::clone(&self.replicas);
         let raft_reserve = self.raft_reserve.clone();
@@ -43,13 +43,16 @@ impl Node {
         }))
     }
 
-    /// Renews or clears the reports of writes that a full store has refused.
+    /// Renews or clears the status reports about writes that were refused because the store was full.
     ///
-    /// A refused append stays reported while the next append would be refused too, and this node has the last copy of a
-    /// partition. All reports end once a full store has room again, so that no operator deletes further records because
-    /// of them.
+    /// The report of a refused append is renewed while two conditions hold: the next append would be refused too, and
+    /// this node has the last copy of a partition.
     ///
-    /// If `capacity` never shows the cause of a refusal, such as a file system quota, the report expires by age.
+    /// Once a full store has room again, all reports are cleared. Stale reports could lead an operator to delete more
+    /// records.
+    ///
+    /// Some causes of a refusal, such as a file system quota, never show in `capacity`. Their reports expire after some
+    /// time.
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {
@@ -62,7 +65,7 @@ impl Node {
         }
     }
 
-    /// Fails the followers that have had no room for a while, if another node can take them.
+    /// Marks follower replicas as failed if they have lacked disk space for a while and another node can take them.
     pub(super) fn give_up_full_replicas(&self, capacity: &Capacity) {
         if !capacity.is_full() {
             return;
@@ -76,7 +79,7 @@ impl Node {
                 && self.can_move(replica.key)
                 && !std::mem::replace(&mut lock(&replica.state).is_given_up, true)
             {
-                // The failure takes effect without waiting.
+                // The replica is marked as failed even if the result is not awaited.
                 drop(
                     self.cluster
                         .fail_replica(replica.key, "its store of records is full"),

@@ -1,7 +1,7 @@
 //! Repair of *holes*: runs of damaged batches in a replica.
 //!
-//! The node fetches the batches of a hole from any other replica that has them, and reports the hole if no replica
-//! does. The damaged replica stays in sync meanwhile, so only the records in the hole are unavailable.
+//! The node fetches the batches of a hole from any other replica that has them. If no replica has them, the node
+//! reports the hole. The damaged replica stays in sync meanwhile, so only the records in the hole are unavailable.
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -21,27 +21,30 @@ use crate::{
     wire::{Fetch, MAX_READ_BYTES, Verified, Verify},
 };
 
-/// Setting of a topic that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST@EPOCH,…`.
+/// Topic setting that lists the records whose loss an operator has accepted: `PARTITION:FIRST-LAST@EPOCH,…`.
 ///
-/// An unclean election can give the same offsets to later records. The leader epoch keeps an entry from covering those
-/// records too.
+/// After an unclean election, new records can get the same offsets as the lost records. Each entry has a leader epoch,
+/// so that it does not also cover those new records.
 pub(super) const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
-/// Time after a failed search in which reads of the hole do not ask the other replicas again.
+/// If no other replica could supply a range of damaged records, reads of that range fail for this long without asking
+/// the other replicas again.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout of a call for batches.
+/// Timeout of a call that fetches batches from another replica.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of a call of [`Verify`].
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Most reads that the leader makes to answer one call of [`Verify`].
+/// Maximum number of reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 
-/// Bytes of fetched batches that are collected for one write. The write must cover a bad sector entirely.
+/// A repair collects up to about this many bytes of fetched batches, and writes them at once. The write must be large
+/// enough to cover a bad sector entirely.
 const PATCH_BYTES: usize = 16 << 20;
 
-/// Most holes that a node keeps track of. Reads and scrubs find any further holes again.
+/// Maximum number of holes (runs of damaged batches) that a node tracks. Further holes are not recorded, but later
+/// reads and scrubs find them again.
 const MAX_HOLES: usize = 4_096;
 
 pub(super) fn serve(router: &Router, node: &Arc<Node>) {
@@ -53,7 +56,7 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
     });
 }
 
-/// Tries to mend the known holes once per upkeep interval, until the node stops.
+/// Tries to repair the known holes (runs of damaged batches) once per upkeep interval, until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(node.options.upkeep_interval).await;
@@ -68,8 +71,8 @@ pub(super) async fn run(node: Arc<Node>) {
 }
 
 impl Node {
-    /// Reads a replica at `offset`. If the read hits damage, mends the damage and reads again. Returns `None` if the
-    /// replica is closed or has failed.
+    /// Reads a replica at `offset`. If the read hits damaged batches, repairs them and reads again. Returns `None` if
+    /// the replica is closed or has failed.
     pub(super) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -101,7 +104,7 @@ impl Node {
         is_accepted(accepted_losses(&self.partitions.assignments(), key), key.1, hole)
     }
 
-    /// Whether the leader of a partition can read all its records, so that another replica may be deleted.
+    /// Whether the leader of a partition can read all its records. Only then is it safe to delete another replica.
     pub(super) async fn has_intact_leader(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let Some(leader) = map.partition_of(key.0, key.1).and_then(|of| of.leader()) else {
@@ -121,8 +124,8 @@ impl Node {
         }
     }
 
-    /// Mends the last batch that would remain if `piece` truncates the replica, because a stored log cannot end in a
-    /// hole. Returns `None` if the piece has to wait.
+    /// If the leader's message `piece` would truncate the replica, first repairs the last batch that would remain. A
+    /// stored log cannot end in a damaged batch. Returns `None` if the message cannot be applied yet.
     pub(super) async fn mend_before_truncation(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -143,13 +146,14 @@ impl Node {
             .await?
         {
             Ok(_) => Some(()),
-            // The truncation then fails the replica, which is copied whole.
+            // If an operator has accepted the loss, go ahead. The truncation then fails the replica, and the whole
+            // replica is copied again.
             Err(hole) => self.is_accepted(replica.key, &hole).then_some(()),
         }
     }
 
-    /// Fetches the damaged batches around `offset` from the other replicas. `None` if the replica is closed or has
-    /// failed.
+    /// Repairs the damaged batches around `offset` with copies from the other replicas. Returns `None` if the replica
+    /// is closed or has failed.
     async fn mend(self: &Arc<Self>, replica: &Arc<Replica>, offset: u64) -> Option<Result<(), Hole>> {
         let _turn = replica.mending.lock().await;
         let key = replica.key;
@@ -187,8 +191,9 @@ impl Node {
         }
     }
 
-    /// Replaces the first or last batches of a hole by copies from another replica. Returns `false` if no other replica
-    /// has them. Returns an error if the hole can be mended only by copying the whole replica.
+    /// Replaces the first or last batches of a damaged range, `hole`, by copies from another replica. Returns `false`
+    /// if no other replica has those batches. Returns an error if the damage can be repaired only by copying the whole
+    /// replica.
     async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
         let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
@@ -238,8 +243,8 @@ impl Node {
         Some(result)
     }
 
-    /// Fetches the first batches of a hole from `peer`, or the last batches if `peer` lacks the first. Returns `None`
-    /// if `peer` runs an earlier release.
+    /// Fetches the first batches of the damaged range `hole` from `peer`. If `peer` lacks the first batches, fetches
+    /// the last batches instead. Returns `None` if `peer` runs an earlier release.
     async fn fetch_edge(
         &self,
         peer: NodeId,
@@ -250,8 +255,8 @@ impl Node {
         if !first.as_ref().is_some_and(Vec::is_empty) {
             return Ok(first);
         }
-        // The peer also has a hole at this offset, and its end is unknown. Fetch backwards from the end of our hole,
-        // twice as far with each attempt.
+        // The peer's copy is damaged at this offset too, and we do not know where its damage ends. Fetch backwards from
+        // the end of our damaged range, and go twice as far back with each attempt.
         let mut last = Vec::new();
         let mut from = hole.end - 1;
         while from > hole.start {
@@ -270,7 +275,8 @@ impl Node {
         Ok(Some(last))
     }
 
-    /// Fetches the batches of `peer` from the beginning of a hole on. Returns `None` if `peer` runs an earlier release.
+    /// Fetches batches from `peer`, starting at the beginning of the damaged range `hole`. Returns `None` if `peer`
+    /// runs an earlier release.
     async fn fetch(
         &self,
         peer: NodeId,
@@ -297,8 +303,8 @@ impl Node {
         Ok(Some(batches))
     }
 
-    /// Answers [`Fetch`]. If this node's copy is damaged too, only records the hole. It does not mend the hole here,
-    /// because the calling node may hold the needed batches.
+    /// Answers a [`Fetch`] call of another replica. If this node's copy is damaged too, the damage is only recorded. It
+    /// is not repaired during this call, because the calling node may hold the needed batches.
     async fn supply(self: &Arc<Self>, key: Key, offset: u64) -> Option<Vec<Batch>> {
         let replica = self.replicas.get(key).filter(|of| lock(&of.state).is_assigned)?;
         let read = move |storage: &Storage| {
@@ -343,8 +349,9 @@ impl Node {
         Some(Verified::Until(offset))
     }
 
-    /// Fails a replica that cannot be mended in place. If the replica is the partition's last copy, it keeps serving
-    /// its intact records, and the hole is reported and returned.
+    /// Handles damage that cannot be repaired in place, normally by marking the replica as failed. If the replica is
+    /// the partition's last copy, it keeps serving its intact records instead. The damaged range is then reported and
+    /// returned.
     fn give_up(&self, replica: &Replica, damage: &Damage) -> Option<Hole> {
         if self.is_last_copy(replica.key) {
             return Some(self.note_hole(replica.key, damage, Some(Instant::now())));
@@ -362,7 +369,8 @@ impl Node {
             given_up,
         };
         self.change_faults(|faults| {
-            // A hole changes its bounds when a part is mended or trimmed.
+            // Replace the known holes that overlap this hole. The bounds of a hole change when a part of it is repaired
+            // or removed by retention.
             let before = faults.holes.range((key, 0)..(key, offsets.end)).rev();
             let overlapped = before.take_while(|(_, known)| known.offsets.end > offsets.start);
             for start in overlapped.map(|(start, _)| *start).collect::<Vec<_>>() {
@@ -376,7 +384,8 @@ impl Node {
         hole
     }
 
-    /// Hole at `offset`, if a search for its batches has just failed and should not be repeated yet.
+    /// Returns the hole (run of damaged batches) at `offset`, if an attempt to repair it has failed too recently for a
+    /// retry.
     fn hole_in_pause(&self, key: Key, offset: u64) -> Option<Hole> {
         let faults = lock(&self.faults);
         let (_, hole) = faults.holes.range((key, 0)..=(key, offset)).next_back()?;
@@ -420,9 +429,9 @@ impl Damage {
     }
 }
 
-/// Records around `offset` that cannot be read. Blocks.
+/// Finds the range of unreadable records around `offset`. Returns `None` if the record at `offset` is readable. Blocks.
 fn find(storage: &Storage, offset: u64) -> Option<Damage> {
-    // Retention may have removed the beginning of a hole.
+    // Retention may have removed the beginning of the damaged range.
     let offset = offset.max(storage.summary().start);
     let error = storage.read(offset, 0).err()?;
     let offsets = storage
@@ -440,7 +449,7 @@ pub(super) fn accepted_losses(map: &PartitionMap, (topic, _): Key) -> &str {
     value.unwrap_or_default()
 }
 
-/// Whether one entry of the `setting` covers the whole hole.
+/// Whether a single entry of `setting`, the list of accepted losses, covers all records of `hole`.
 pub(super) fn is_accepted(setting: &str, partition: u32, hole: &Hole) -> bool {
     let covers = |entry: &str| {
         let (number, rest) = entry.trim().split_once(':')?;

@@ -1,18 +1,21 @@
-//! Handles replicas whose files are deleted or replaced while the node runs. Writes to the open files still succeed,
-//! but would be lost at the next start.
+//! Handles replicas whose files are deleted or replaced while the node runs. Writes to the open file handles still
+//! succeed, but the data would be lost at the next restart.
 //!
-//! The open files may be the partition's last copy. So followers are refilled first, and the leader after them.
+//! The open handles may hold the partition's last copy. So affected followers copy their records again first, and an
+//! affected leader does so after them.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use super::state::{Condition, Key, Node, Replica, Replicas, lock};
 use crate::protocol::Storage;
 
-/// Number of file checks for which a leader keeps its open files, so that its followers check their own files first.
+/// A leader whose files were deleted keeps them open for this many periodic file checks. That gives its followers time
+/// to check their own files first.
 const LEADER_CHECKS: u32 = 2;
 
 impl Node {
-    /// Fails the replicas that have lost their files, and reports the replicas that must keep their open files for now.
+    /// Marks the replicas whose files were deleted or replaced as failed. A replica that must keep its open files for
+    /// now is only reported.
     pub(super) async fn review_files(self: Arc<Self>) {
         let replicas = Arc::clone(&self.replicas);
         let suspects = self.tasks.blocking(move || {
@@ -22,14 +25,14 @@ impl Node {
         });
         let mut waiting = BTreeMap::new();
         for replica in suspects.await.unwrap_or_default() {
-            // Checked again under the lock, since the node removes files too.
+            // Check again under the replica's lock, because the node itself also removes files.
             let key = replica.key;
             let replicas = Arc::clone(&self.replicas);
             let locked = Arc::clone(&replica);
             let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
             let is_lost = match is_lost.await {
                 Some(is_lost) => is_lost,
-                // A last copy stays open although it has failed.
+                // The replica has failed or is closed. The last copy of a partition stays open even after a failure.
                 None => self.is_last_copy(key) && self.is_open(&replica).await,
             };
             if !is_lost {
@@ -47,15 +50,17 @@ impl Node {
         self.change_faults(|faults| faults.lost_files = waiting);
     }
 
-    /// Keeps a failed replica open if its files are lost and the partition may depend on it. Reopening the replica
+    /// Keeps a failed replica open if its files were deleted and the partition may depend on it. Reopening the replica
     /// would lose its records.
     ///
-    /// Returns whether the replica serves from its open files again, or `None` if it has to be reopened. Blocks.
+    /// Returns `Some(true)` if the replica serves from its open files again, and `Some(false)` if it stays open without
+    /// serving. Returns `None` if the replica has to be reopened. Blocks.
     pub(super) fn keep_open(&self, replica: &Replica, storage: &mut Storage) -> Option<bool> {
         if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
             return None;
         }
-        // If the map does not show the last copy, the cluster has not recorded the failure yet. A later repair decides.
+        // If the map does not show this replica as the last copy, the cluster has not recorded the failure yet. Keep
+        // the replica open, and let a later repair attempt decide.
         let is_last_copy = self.is_last_copy(replica.key);
         if is_last_copy {
             self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));

@@ -1,7 +1,8 @@
-//! Sets aside records that the leader lacks, before their replica is truncated or deleted.
+//! Saves the records that a replica has and its leader lacks, before the replica is truncated or deleted.
 //!
 //! After an ordinary election, such records were never acknowledged and can be dropped. After an unclean election, a
-//! recovery or a restore, they may have been acknowledged, so the node first saves them to a file.
+//! recovery or a restore, they may have been acknowledged. The node then *sets them aside*: it first saves them to a
+//! separate file.
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -24,11 +25,11 @@ use crate::{
     wire::Locate,
 };
 
-/// Smallest rise of the leader epoch that indicates a restore or a recovery.
+/// If the leader epoch rises by at least this much, the node assumes that a restore or a recovery has happened.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
-/// Number of nodes whose first instance ids a set-aside file stores to identify its cluster. Several are stored because
-/// a backup may lack some nodes.
+/// A file of set-aside records identifies its cluster by the first instance ids of up to this many nodes. One id would
+/// not be enough, because a cluster that is restored from a backup may lack some nodes.
 const HISTORY_NODES: usize = 8;
 
 /// Timeout of a call of [`Locate`].
@@ -68,7 +69,7 @@ impl Node {
             let (topic, partition) = replica.key;
             let map = node.partitions.assignments();
             let is_mine = |found: Partition<'_>| found.replicas().any(|id| id == node.cluster.me().node);
-            // The replica was added again, and a leader may count on its data already.
+            // The replica was assigned to this node again, and a leader may already rely on its data.
             if map.partition_of(topic, partition).is_some_and(is_mine) {
                 return;
             }
@@ -88,7 +89,7 @@ impl Node {
         self.end_keeping(key);
     }
 
-    /// Repeats the deletions that had to wait, or have failed.
+    /// Retries the deletions of replicas that were postponed or have failed.
     pub(super) async fn close_kept(self: &Arc<Self>) {
         let kept: Vec<Key> = lock(&self.faults).kept.keys().copied().collect();
         for replica in kept.into_iter().filter_map(|key| self.replicas.get(key)) {
@@ -108,8 +109,8 @@ impl Node {
         }
     }
 
-    /// Whether a damaged replica of `partition` may be deleted and copied whole. First sets aside the records that its
-    /// leader lacks.
+    /// Whether a damaged replica of `partition` may be deleted and then copied again in full. Before it returns `true`,
+    /// this function saves any possibly acknowledged records that the leader lacks.
     pub(super) async fn may_discard(self: &Arc<Self>, replica: &Arc<Replica>, partition: &str) -> bool {
         let is_open = self.is_open(replica).await;
         if !is_open && self.keeps_damaged(replica.key) {
@@ -133,8 +134,9 @@ impl Node {
             == Some(true)
     }
 
-    /// Whether a damaged replica that cannot be compared with its leader must be kept for an operator. If so, reports
-    /// the replica. After an unclean election or a recovery, such a replica may be the best copy.
+    /// Whether a damaged replica that cannot be compared with its leader must be kept for an operator to inspect. After
+    /// an unclean election or a recovery, such a replica may be the best copy. A replica that must be kept is also
+    /// reported in the status.
     fn keeps_damaged(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let summary = self.replicas.get(key).and_then(|of| lock(&of.state).summary);
@@ -166,8 +168,8 @@ impl Node {
         }
     }
 
-    /// Sets aside the records that the leader lacks, if they may have been acknowledged. Returns whether the replica
-    /// may be deleted.
+    /// Returns whether the replica may be deleted. If the replica has possibly acknowledged records that the leader
+    /// lacks, first saves those records to a separate file.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let key = replica.key;
         let map = self.partitions.assignments();
@@ -193,8 +195,8 @@ impl Node {
         kept.await == Some(true)
     }
 
-    /// First offset of a replica that the log of `leader` lacks. Records that the leader's retention has removed do not
-    /// count.
+    /// Finds the first offset at which the replica has a record that the log of `leader` lacks. Records that the
+    /// leader's retention has removed do not count as lacking.
     async fn first_unshared(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -217,8 +219,8 @@ impl Node {
         }
     }
 
-    /// Sets aside the records that `piece` would replace, if they may have been acknowledged. Returns whether the piece
-    /// may be stored. Blocks.
+    /// Returns whether the leader's replication message `piece` may be stored. If the message would replace records
+    /// that may have been acknowledged, first saves those records to a separate file. Blocks.
     pub(super) fn make_way_for(&self, key: Key, storage: &Storage, piece: &Piece) -> bool {
         let Some(offsets) = storage.overruled_by(piece) else {
             return true;
@@ -229,8 +231,8 @@ impl Node {
             || self.set_aside(key, storage, offsets)
     }
 
-    /// Saves the records at `offsets`, which are the last of their replica, to a set-aside file. Returns whether they
-    /// may now be removed from the replica. Blocks.
+    /// Saves the records at `offsets` to a set-aside file. They must be the last records of the replica. Returns
+    /// whether the records may now be removed from the replica. Blocks.
     fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
         let map = self.partitions.assignments();
         let summary = storage.summary();
@@ -296,7 +298,8 @@ impl Node {
         drop(self.tasks.blocking(move || node.report_set_aside()).await);
     }
 
-    /// Updates the status from the set-aside files and the replicas of unknown partitions. Blocks.
+    /// Updates the status with the files of set-aside records, and with stored replicas of partitions that the cluster
+    /// does not have. Blocks.
     fn report_set_aside(&self) {
         let Some(Ok(all)) = self.replicas.store.dir().map(SetAside::list) else {
             return;
@@ -351,8 +354,8 @@ impl Node {
     }
 }
 
-/// Whether records that the leader of `epoch` lacks may have been acknowledged. A leader from an ordinary election has
-/// all acknowledged records.
+/// Whether the records at `offsets`, which the leader of `epoch` lacks, may have been acknowledged. A leader from an
+/// ordinary election has all acknowledged records.
 fn may_be_acknowledged(
     map: &PartitionMap,
     key: Key,
@@ -362,15 +365,16 @@ fn may_be_acknowledged(
     offsets.start < summary.watermark || is_unclean_between(map, key, summary.last.epoch, epoch)
 }
 
-/// Whether an unclean election, a recovery or a restore may lie between two epochs of a partition.
+/// Whether an unclean election, a recovery or a restore may have happened between the leader epochs `written` and
+/// `now`.
 pub(super) fn is_unclean_between(
     map: &PartitionMap,
     key: Key,
     written: LeaderEpoch,
     now: LeaderEpoch,
 ) -> bool {
-    // The partition epoch of an election is never below the leader epoch at that time. So this comparison misses no
-    // election after `written`.
+    // An election is recorded with its partition epoch, but `written` is a leader epoch. The partition epoch is never
+    // below the leader epoch, so this comparison misses no election after `written`.
     let mut elections = map.unclean_elections().iter();
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)

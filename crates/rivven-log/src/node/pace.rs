@@ -1,4 +1,4 @@
-//! [`Pace`]: admits large appends at the rate at which this node commits them.
+//! [`Pace`]: flow control for large appends. It admits them at the rate at which this node commits them.
 
 mod copies;
 
@@ -12,34 +12,36 @@ use tokio::time::Instant;
 
 pub(super) use self::copies::CopyThrottle;
 
-/// Share of the lag limit that appends may spend in queues.
+/// Appends may wait in queues for the followers' lag limit divided by this number.
 const QUEUE_SHARE: u32 = 8;
 
-/// Multiple of the lag limit that followers get while the links are full. Connections do not share a link equally, so a
-/// healthy follower may need that long for one large record.
+/// While the network links are saturated, the lag limit of followers is multiplied by this factor. Connections do not
+/// share a link equally, so even a healthy follower may need that long for one large record.
 const FULL_LINK_LIMITS: u32 = 3;
 
-/// Large appends in flight.
+/// Flow control for the large appends that are in flight.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Rate of the copies that run beside them.
+    /// Rate limit for the stored batches that are sent to lagging followers at the same time.
     pub(super) copies: CopyThrottle,
     flow: FlowControl,
     lag_limit: Duration,
-    /// Each admitted append holds a clone.
+    /// Latency statistics. Each admitted append holds a clone of the `Arc`, so the reference count shows whether an
+    /// append is the only one in flight.
     seen: Arc<Mutex<Seen>>,
 }
 
-/// Results of committed appends.
+/// Latency statistics of committed appends.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Time that one needs without a queue.
+    /// Latency of an append that does not wait in any queue.
     unqueued: Duration,
-    /// End of the last one that took longer than a queue may.
+    /// Time at which the last slow append ended. An append is slow if it takes longer than the lag limit divided by
+    /// `QUEUE_SHARE`.
     slow_at: Option<Instant>,
 }
 
-/// Admitted append.
+/// Permit of an append that flow control has admitted.
 pub(super) struct AppendPermit {
     flow: FlowPermit,
     began: Instant,
@@ -69,7 +71,10 @@ impl Pace {
         }
     }
 
-    /// Ends an append that was committed. If the path has become slower, fewer are admitted until one is alone.
+    /// Records that an append was committed, and updates the latency estimate.
+    ///
+    /// Only an append that was admitted with no other in flight can raise the estimate. So if the network path becomes
+    /// slower, fewer appends are admitted until one runs alone and measures the new latency.
     pub(super) fn complete(&self, permit: AppendPermit) {
         let took = permit.began.elapsed();
         let now = Instant::now();
@@ -87,7 +92,8 @@ impl Pace {
         permit.flow.complete();
     }
 
-    /// Time that a follower may need for a record at present.
+    /// Current lag limit: the time that a follower may take to store a record. The limit is higher for a while after a
+    /// slow append.
     pub(super) fn lag_limit(&self, now: Instant) -> Duration {
         let longest = self.lag_limit.saturating_mul(FULL_LINK_LIMITS);
         let is_full = self

@@ -1,4 +1,5 @@
-//! [`CopyThrottle`]: the rate at which stored batches go to followers that are behind.
+//! [`CopyThrottle`]: limits the rate at which stored batches are sent to lagging followers. The batches are sent in
+//! *pieces*, one per call.
 
 use std::time::Duration;
 
@@ -7,16 +8,18 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Longest time until a waiting piece notices another rate.
+/// A throttled transfer checks at least this often whether the rate limit has changed.
 const RATE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Lateness of the timer that the next pieces make up for.
+/// If the timer fires late by at most this much, the next transfer is sent earlier to make up for the delay.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// A piece has the bytes of this fraction of a second, so that appends wait little behind it.
+/// One call to a lagging follower carries the bytes per second of the rate limit divided by this number. Small calls
+/// keep new appends from waiting long behind them.
 const PIECES_PER_SECOND: u64 = 32;
 
-/// Smallest limit of a piece. Each costs a call and a sync.
+/// Lower bound of the size limit of one call to a lagging follower. Each call costs a round trip and a sync, so calls
+/// must not be too small.
 const MIN_PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,19 +28,21 @@ struct Sent {
     bytes: usize,
 }
 
-/// Last piece. Waiting pieces queue for the lock.
+/// Rate limiter for the batches that are sent to lagging followers. It holds the time and size of the last transfer.
+/// Waiting transfers queue for the lock.
 #[derive(Debug, Default)]
 pub(in crate::node) struct CopyThrottle(Mutex<Option<Sent>>);
 
 impl CopyThrottle {
-    /// Size of a piece at `rate` bytes per second.
+    /// Size limit of one call to a lagging follower, if the rate limit is `rate` bytes per second.
     pub(in crate::node) fn piece_bytes(rate: u64) -> usize {
         usize::try_from(rate / PIECES_PER_SECOND)
             .unwrap_or(usize::MAX)
             .max(MIN_PIECE_BYTES)
     }
 
-    /// Waits until the pieces before this one have had their time at the present `rate`. Cancel safe.
+    /// Waits until `bytes` may be sent, which is when the previous transfer has used up its time at the current `rate`.
+    /// Cancel safe.
     pub(in crate::node) async fn admit(&self, bytes: usize, rate: impl Fn() -> u64) {
         if bytes == 0 {
             return;
