@@ -11,10 +11,10 @@ use rivven_cluster::{TopicId, disk};
 
 use crate::{Batch, LogClient, LogStore as _, SegmentStore, protocol::Storage, segments, set_aside::Replay};
 
-/// Bytes that are read at a time.
+/// Number of bytes that are read at a time while a replica is checked.
 const READ_BYTES: usize = 1 << 20;
 
-/// State of one replica.
+/// Result of checking one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaCheck {
@@ -22,25 +22,25 @@ pub struct ReplicaCheck {
     pub topic_id: TopicId,
     /// Number of the partition.
     pub partition: u32,
-    /// Offsets of its records; empty if it cannot be opened.
+    /// Offsets of the replica's records. Empty if the replica cannot be opened.
     pub offsets: Range<u64>,
     /// Offsets that cannot be read. A running node fetches them from the other replicas.
     pub damaged: Vec<Range<u64>>,
-    /// Offsets whose loss was accepted.
+    /// Offsets of lost records whose loss an operator has accepted.
     pub lost: Vec<Range<u64>>,
     /// Reason why the replica cannot be opened. A running node copies such a replica from the partition's leader, if
     /// there is a leader.
     pub error: Option<String>,
-    /// Whether the replica's last records may be missing, as after damage of the journal. Not set once the replica is
-    /// salvaged.
+    /// Whether the replica's last records may be missing, for example after damage to the journal. Always `false` for a
+    /// replica that has been salvaged.
     pub may_lack_end: bool,
 }
 
-/// Reads every record of the store in `dir`. Like a start of the node, it completes interrupted writes, and changes
-/// nothing else.
+/// Reads every record of the store in `dir`, and reports the state of each replica. Completes interrupted writes, as a
+/// starting node would, and changes nothing else.
 ///
 /// # Errors
-/// There is no store, it is in use, or the disk fails for another reason than damage.
+/// There is no store, the store is in use, or there is an I/O error other than damaged data.
 pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
     let store = open(dir)?;
     let check = |replica: (TopicId, u32)| {
@@ -71,14 +71,14 @@ pub struct ReplicaTrim {
 /// `keep_bytes` returns the size limit of each topic, which acts like its `retention-size`. With [`u64::MAX`], a topic
 /// keeps all records.
 ///
-/// Keeps the records that a replica does not know to be committed. Skips replicas that cannot be opened.
+/// Never deletes a record unless its replica knows that the record is committed. Skips replicas that cannot be opened.
 ///
 /// # Errors
-/// As [`check`]. Earlier replicas have been trimmed.
+/// As [`check`]. Replicas that were trimmed before the error stay trimmed.
 pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<ReplicaTrim>> {
     let store = open(dir)?;
     let mut trims = Vec::new();
-    // The journal is flushed only to replicas that are open.
+    // Keep the replicas open until the end, because the journal flushes only the batches of open replicas.
     let mut storages = Vec::new();
     for (topic_id, partition) in store.list()? {
         let mut storage = match store.open((topic_id, partition)).and_then(Storage::open) {
@@ -105,15 +105,16 @@ pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<R
     Ok(trims)
 }
 
-/// Rebuilds a replica that cannot be opened from the intact batches in its files.
+/// Rebuilds a replica that cannot be opened. Uses the intact batches in the replica's files.
 ///
-/// Damaged batches stay damaged, so a running node fetches or reports them. Returns the state of the rebuilt replica,
-/// and the directory to which the former files were moved.
+/// Damaged batches stay damaged. A running node later fetches them from other replicas, or reports them. Returns the
+/// state of the rebuilt replica, and the directory to which the former files were moved.
 ///
 /// Needs disk space for a second copy, and memory for two segments.
 ///
-/// The rebuilt replica does not show whether records are missing at its end. So until it is refilled, only an operator
-/// can elect it, unless a clean stop has recorded its end.
+/// The rebuilt replica does not show whether records are missing at its end. So until it is refilled from another node,
+/// it becomes leader only if an operator elects it. This restriction does not apply if a clean stop has recorded the
+/// replica's end.
 ///
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
@@ -151,17 +152,20 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
     Ok((check_replica(&store, replica)?, former))
 }
 
-/// Appends the records in the directory of one replica, such as `records/7-3`, to the same partition number of `topic`.
-/// Returns the number of records.
+/// Reads the records in the directory of one replica, such as `records/7-3`, and appends them to the partition of
+/// `topic` that has the same number. Returns the number of records.
 ///
-/// Use it for a partition that a restored cluster lacks. The node may be running.
+/// Use this function to bring back a partition that is missing after the cluster was restored. The node may be running.
 ///
-/// Keeps the files, and needs memory for one segment. A repeated call appends only the missing records. The repeat may
-/// also use another node's copy, if that copy begins at the same offset.
+/// Keeps the files, and needs memory for one segment. A repeated call appends only the missing records. The repeated
+/// call may also read another node's copy of the replica, if that copy begins at the same offset.
 ///
 /// # Errors
-/// The directory is not that of a replica or cannot be read, it may lack records and the call does not skip these, or
-/// the cause is a [`LogError`](crate::LogError). Earlier records have been appended.
+/// - `replica_dir` is not the directory of a replica, or cannot be read.
+/// - The replica may lack records, and `skips_holes` is `false`.
+/// - A request fails with a [`LogError`](crate::LogError).
+///
+/// Records that were appended before the error stay appended.
 pub async fn replay(
     replica_dir: &Path,
     client: &LogClient,

@@ -1,20 +1,21 @@
-//! [`NewRecord`]: the content of a record, and its bytes in a batch.
+//! [`NewRecord`]: the content of a record, and its encoding in a batch.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
-/// Size of the length in front of each record.
+/// Size of the length prefix of each record.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// Bit of that length which says that attributes precede the value. Release 0.1.2 refuses such a record.
+/// Flag in a record's length prefix. If it is set, attributes such as the key and headers precede the value. Release
+/// 0.1.2 refuses such a record.
 const HAS_ATTRIBUTES: u32 = 1 << 31;
 
-/// Key, headers, time of the producer, and whether the record is a tombstone.
+/// Attributes of a record: its key, its headers, the producer's timestamp, and whether the record is a tombstone.
 type Attributes<Text, Data> = (Option<Data>, Vec<(Text, Data)>, Option<u64>, bool);
 type Borrowed<'a> = Attributes<&'a str, &'a [u8]>;
 
-/// Record to append. All that converts into [`Bytes`] converts into a record with only that value.
+/// Record to append. Any type that converts into [`Bytes`] also converts into a record that has only a value.
 ///
-/// The other fields need feature level 7, and count towards [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
+/// All fields other than `value` need feature level 7, and count towards [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
 ///
 /// ```
 /// use rivven_log::NewRecord;
@@ -31,10 +32,11 @@ pub struct NewRecord {
     pub key: Option<Bytes>,
     /// Names and values of the headers, in order. A name may repeat.
     pub headers: Vec<(String, Bytes)>,
-    /// Time of the event, in milliseconds since 1970. It is only passed on: retention and seeks use the time of the
-    /// append.
+    /// Time of the event, in milliseconds since 1970. The log only passes this time on to readers. Retention and seeks
+    /// by time use the time of the append.
     pub producer_time_ms: Option<u64>,
-    /// Whether the record tells its readers that its key has no value any more. The log deletes nothing because of it.
+    /// Whether the record is a tombstone, which tells readers that its key no longer has a value. The log itself
+    /// deletes nothing because of a tombstone.
     pub is_tombstone: bool,
 }
 
@@ -75,10 +77,10 @@ impl<T: Into<Bytes>> From<T> for NewRecord {
     }
 }
 
-/// Record whose size is known.
+/// Record whose attributes are already encoded, so that its size is known.
 #[derive(Debug)]
 pub(crate) struct Encoded {
-    /// Empty if it has only a value.
+    /// Encoded attributes. Empty if the record has only a value.
     attributes: Vec<u8>,
     value: Bytes,
 }
@@ -93,7 +95,7 @@ impl From<NewRecord> for Encoded {
         );
         let is_plain = attributes == Attributes::default();
         Self {
-            // Only sequences of unknown length fail to encode.
+            // Encoding cannot fail here: postcard fails only on sequences of unknown length.
             attributes: (!is_plain)
                 .then(|| postcard::to_allocvec(&attributes).ok())
                 .flatten()
@@ -104,12 +106,12 @@ impl From<NewRecord> for Encoded {
 }
 
 impl Encoded {
-    /// Size in a batch.
+    /// Number of bytes that the record takes in a batch.
     pub(crate) const fn size(&self) -> usize {
         LENGTH_BYTES + self.attributes.len() + self.value.len()
     }
 
-    /// Adds the record to the body of a batch, which has room for it.
+    /// Appends the record to the body of a batch. The caller ensures that the batch has room for the record.
     pub(crate) fn put(&self, body: &mut BytesMut) {
         let length = u32::try_from(self.size() - LENGTH_BYTES).unwrap_or(u32::MAX);
         body.put_u32_le(
@@ -125,7 +127,8 @@ impl Encoded {
     }
 }
 
-/// Removes the first record from `body`. Returns its attributes and its value, or `None` if it is malformed.
+/// Removes the first record from `body`. Returns the record's attributes and value, or `None` if the record is
+/// malformed.
 fn take<'a>(body: &mut &'a [u8]) -> Option<(Option<Borrowed<'a>>, &'a [u8])> {
     let length = body.try_get_u32_le().ok()?;
     let record = body.split_off(..(length & !HAS_ATTRIBUTES) as usize)?;
@@ -136,7 +139,7 @@ fn take<'a>(body: &mut &'a [u8]) -> Option<(Option<Borrowed<'a>>, &'a [u8])> {
     Some((Some(attributes), value))
 }
 
-/// Number of records in the body of a batch. `None` if it is malformed or has none.
+/// Counts the records in the body of a batch. Returns `None` if the body is malformed or empty.
 pub(crate) fn count_records(mut body: &[u8]) -> Option<u32> {
     let mut count = 0;
     while !body.is_empty() {
@@ -154,12 +157,12 @@ pub(crate) fn skip(mut body: &[u8], mut count: u64) -> &[u8] {
     body
 }
 
-/// Whether a record in the body of a batch has more than a value.
+/// Whether any record in the body of a batch has attributes, such as a key or headers.
 pub(crate) fn has_attributes(mut body: &[u8]) -> bool {
     std::iter::from_fn(|| take(&mut body)).any(|(attributes, _)| attributes.is_some())
 }
 
-/// Records in the body of a batch, which share its memory.
+/// Decodes the records in `body`, which is a slice of `batch`. The records share the memory of `batch`.
 pub(crate) fn decode<'a>(batch: &'a Bytes, mut body: &'a [u8]) -> impl Iterator<Item = NewRecord> {
     std::iter::from_fn(move || {
         let (attributes, value) = take(&mut body)?;

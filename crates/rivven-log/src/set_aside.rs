@@ -1,4 +1,5 @@
-//! [`SetAside`]: a file with records that a follower had and its leader lacked. `docs/formats/log.md` describes it.
+//! [`SetAside`]: a file that preserves records which a follower had and its leader lacked. `docs/formats/log.md`
+//! describes the format.
 
 mod replay;
 
@@ -17,22 +18,24 @@ use rivven_cluster::{
 pub(crate) use self::replay::Replay;
 use crate::{Batch, LogClient, LogError, PartitionLog};
 
-/// Name of the directory in the store.
+/// Name of the store's subdirectory for set-aside files.
 const DIR: &str = "set-aside";
 
-/// End of the names of the files.
+/// File name extension of set-aside files.
 const EXTENSION: &str = ".records";
 
-/// Beginning of the first line of a file.
+/// Text with which the first line of a set-aside file begins.
 const MAGIC: &str = "rivven-log set-aside 1";
 
-/// Maximum size of that line.
+/// Maximum size of the first line of a set-aside file.
 const MAX_LINE_BYTES: u64 = 1_024;
 
-/// Records that may have been acknowledged, and whose offsets an unclean election has given to others.
+/// File with records that an unclean election has displaced. The records may have been acknowledged, but other records
+/// now take their offsets.
 ///
-/// A follower moves them to a file in `set-aside/` of its store before it copies its leader or is closed. The node reports the
-/// problem `data-set-aside` until the file is removed.
+/// A follower moves such records to a file in the directory `set-aside/` of its store. It does so before it copies its
+/// leader's log, and before its replica is closed. The node reports the problem `data-set-aside` until the file is
+/// removed.
 #[derive(Clone, Debug)]
 pub struct SetAside {
     path: PathBuf,
@@ -41,7 +44,7 @@ pub struct SetAside {
     batches: Range<u64>,
 }
 
-/// Place of records before they were set aside.
+/// Where the records were stored before they were set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) topic: String,
@@ -50,12 +53,14 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// Leader epoch of the last record.
     pub(crate) epoch: LeaderEpoch,
-    /// First data directories of some nodes. Only their own cluster knows one of them, also after a restore.
+    /// Identifies the cluster of the records: the ids of the first data directories of some of its nodes. Only that
+    /// cluster knows any of these ids, and it still knows them after a restore.
     pub(crate) history: Vec<InstanceId>,
 }
 
 impl SetAside {
-    /// Lists the files of the store in `store_dir`, which may be in use. One with a damaged first line is left out.
+    /// Lists the set-aside files of the store in `store_dir`. The store may be in use. Skips files whose first line is
+    /// damaged.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -70,10 +75,10 @@ impl SetAside {
         Ok(names.iter().flat_map(|name| Self::open(dir.join(name))).collect())
     }
 
-    /// Reads the first line of a file.
+    /// Opens a set-aside file, and reads only its first line.
     ///
     /// # Errors
-    /// The file cannot be read, or holds something else.
+    /// The file cannot be read, or is not a set-aside file.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
@@ -113,15 +118,18 @@ impl SetAside {
         self.batches.end
     }
 
-    /// Appends the records to the end of their partition, in their order, and returns their number. Reads the file on
-    /// the calling thread, and keeps it.
+    /// Appends the records to the end of their original partition, in order. Returns the number of records. Reads the
+    /// file on the calling thread, and does not remove it.
     ///
-    /// A repeated call, also with the same file of another replica, appends only what is missing. If the
-    /// partition may have forgotten an earlier call, its records are searched for that call, which needs the permission
-    /// to read them. A record that its producer had sent again meanwhile appears twice.
+    /// A repeated call appends only the missing records, even if it uses another replica's copy of the file. If the
+    /// partition may have forgotten the producer of an earlier call, this call searches the partition for the records
+    /// of that call. The search needs permission to read the partition.
+    ///
+    /// If the original producer has meanwhile sent a record again, that record appears twice.
     ///
     /// # Errors
-    /// The file is of another cluster or damaged, or the cause is a [`LogError`]. Earlier records have been appended.
+    /// The file belongs to another cluster or is damaged, or a request fails with a [`LogError`]. Records that were
+    /// appended before the error stay appended.
     pub async fn replay(&self, client: &LogClient) -> io::Result<u64> {
         let Origin {
             topic,
@@ -148,10 +156,12 @@ impl SetAside {
         self.append_to(&log).await
     }
 
-    /// Appends the records like [`Self::replay`], but to the partition with their number of any `topic` in any cluster.
+    /// Appends the records like [`Self::replay`], but to `topic`, which may be any topic in any cluster. The partition
+    /// number stays the same.
     ///
     /// # Errors
-    /// The file is damaged, or the cause is a [`LogError`]. Earlier records have been appended.
+    /// The file is damaged, or a request fails with a [`LogError`]. Records that were appended before the error stay
+    /// appended.
     pub async fn replay_to(&self, client: &LogClient, topic: &str) -> io::Result<u64> {
         let log = client.partition(topic, self.origin.partition).await;
         self.append_to(&log.map_err(io::Error::other)?).await
@@ -170,8 +180,8 @@ impl SetAside {
         Ok(replay.records)
     }
 
-    /// Durably writes the records of `origin`, which `read` returns from an offset on. All files together stay within
-    /// `limit` bytes.
+    /// Durably writes the records that `origin` describes to a set-aside file. `read` returns the batches from a given
+    /// offset on. Fails if all set-aside files together would exceed `limit` bytes.
     pub(crate) fn write(
         store_dir: &Path,
         origin: &Origin,
@@ -227,7 +237,7 @@ impl SetAside {
     }
 }
 
-/// Offsets, topic and partition that the records had.
+/// Shows the offsets, topic and partition that the records had before they were set aside.
 impl fmt::Display for SetAside {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Origin {

@@ -22,7 +22,8 @@ pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
     forecast: Forecast,
-    /// Replicas that were in sync at the last report. `unsynced_bytes` is the size of all other replicas.
+    /// Replicas that were in sync at the last report. The field `unsynced_bytes` is the size that all other replicas
+    /// had then.
     synced: BTreeSet<Key>,
     unsynced_bytes: u64,
 }
@@ -60,8 +61,8 @@ impl Report {
         self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
-            // A store can refuse a write without ever being measured as full. So the end of the warning also ends the
-            // reports of refusals.
+            // A store can refuse a write without ever being measured as full. So when the "nearly full" warning ends,
+            // also stop reporting the refused writes.
             if faults.warning.is_some() && warning.is_none() {
                 faults.end_refusals();
             }
@@ -80,8 +81,8 @@ impl Report {
         service.set_rows(store, topics.into_values().collect());
     }
 
-    /// Excludes copied bytes from the forecast: the growth of the replicas that were missing or out of sync at the last
-    /// report.
+    /// Keeps copy traffic out of the forecast of when the store will be full. Copy traffic is the growth of the
+    /// replicas that were missing or out of sync at the last report.
     fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
         let replicas = node.replicas.assigned();
         let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {
@@ -98,14 +99,14 @@ impl Report {
 }
 
 impl Node {
-    /// Rate at which this node sends stored batches to followers that are behind.
+    /// Rate limit for the stored batches that this node sends to lagging followers.
     pub(super) fn copy_bytes_per_second(&self) -> u64 {
         let set = self.partitions.assignments().effective().copy_bytes_per_second();
         set.unwrap_or(self.options.catch_up_bytes_per_second)
     }
 }
 
-/// In-sync replicas of this node. They grow only by appends, never by refills.
+/// In-sync replicas of this node. These replicas grow only by appends, never by copying old records from another node.
 fn in_sync(node: &Node) -> Vec<Stored> {
     let map = node.partitions.assignments();
     let me = node.cluster.me().node;
@@ -124,7 +125,7 @@ fn in_sync(node: &Node) -> Vec<Stored> {
     stored.collect()
 }
 
-/// Figures of the replicas, by topic.
+/// Sizes, record counts and lag of this node's replicas, summed by topic.
 struct Sums {
     topics: BTreeMap<String, TopicStatus>,
     sizes: Vec<TopicSize>,
@@ -156,7 +157,8 @@ impl Sums {
                 if let Some(leading) = &state.leading {
                     sum.records += leading.core.watermark().offset.saturating_sub(state.start());
                     sum.lag += leading.core.lag();
-                    // A new leader does not know yet how much its predecessor has committed.
+                    // Count the partition only if its watermark is current. A new leader does not know yet how many
+                    // records the previous leader has committed.
                     led += u32::from(leading.core.watermark().is_current);
                 }
             }

@@ -1,25 +1,25 @@
-//! [`Limits`]: the retention that the settings of a topic and of the cluster ask for.
+//! [`Limits`]: the retention limits that result from the settings of a topic and of the cluster.
 
 use rivven_cluster::partition::Settings;
 
-/// Names of a retention setting: the validated setting, and the unvalidated setting of release 0.1.2. The old setting
-/// is a whole number of milliseconds or bytes.
+/// The two names of a retention setting. The first is the current setting, whose value is validated. The second is the
+/// old setting of release 0.1.2, which is not validated and takes a whole number of milliseconds or bytes.
 const TIME: (&str, &str) = ("retention-time", "x-retention-ms");
 const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
 
-/// Limits of each partition of a topic; `None` keeps everything.
+/// Retention limits for each partition of a topic. `None` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) bytes: Option<u64>,
     pub(super) ms: Option<u64>,
-    /// Name of an old setting with an invalid value, and of the setting that replaces it. An invalid value keeps all
-    /// records, as in earlier releases.
+    /// Set if a retention setting of release 0.1.2 has an invalid value. Holds the name of that old setting, and the
+    /// name of the setting that replaces it. An invalid value keeps all records, as in earlier releases.
     pub(super) ignored: Option<(&'static str, &'static str)>,
 }
 
 impl Limits {
-    /// Reads the limits. Topic settings take precedence over cluster settings. At each level, the validated setting
-    /// takes precedence over the old setting.
+    /// Reads the retention limits from the settings. Topic settings take precedence over cluster settings. Within each
+    /// of the two, the current setting takes precedence over the old setting of release 0.1.2.
     pub(super) fn of(topic: &Settings, cluster: &Settings) -> Self {
         let mut ignored = None;
         let [ms, bytes] = [TIME, SIZE].map(|(checked, unchecked)| {

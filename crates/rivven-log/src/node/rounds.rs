@@ -1,7 +1,9 @@
-//! Rounds of writes. A round takes all appends and pieces that wait at some replicas, stores them, and then syncs.
+//! Group commit of writes, in *rounds*. A round takes the writes that are queued at some replicas, stores them, and
+//! then syncs. The writes are appends from clients, and *pieces*, which are replication messages from leaders.
 //!
-//! If the store [shares syncs](crate::LogStore::shares_syncs), one round takes all replicas with small writes. Any other
-//! replica has rounds of its own. Writes that arrive during a round of their replica share the next.
+//! If the store [shares syncs](crate::LogStore::shares_syncs), one shared round serves all replicas with small writes.
+//! Every other replica has rounds of its own. Writes that arrive during a round of their replica wait for the next
+//! round.
 
 use std::{
     io,
@@ -25,22 +27,23 @@ use super::{
 };
 use crate::protocol::{Answer, Storage};
 
-/// Size from which the writes of a replica are worth a sync of their own, and are then written only once.
+/// If a replica has at least this many bytes of queued writes, it gets a write round and a sync of its own. Its records
+/// then bypass the journal, and are written only once.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// Most replicas in a round.
+/// Maximum number of replicas in one shared write round.
 const MAX_REPLICAS: usize = 1_024;
 
-/// Share of the lag limit after which the next round begins beside one that has not ended.
+/// If a shared write round takes longer than the lag limit divided by this number, the next round starts concurrently.
 const OVERLAP_AFTER_SHARE: u32 = 4;
 
-/// Bytes of shared rounds after which the store is flushed.
+/// A flush of the store is triggered when shared write rounds have written this many bytes since the last flush.
 const FLUSH_BYTES: usize = 4 << 20;
 
-/// Number of threads that flush, so that their syncs overlap.
+/// Maximum number of threads that flush the store concurrently, so that their syncs overlap.
 const FLUSH_THREADS: usize = 4;
 
-/// Lets a round take the waiting writes of `replica`. May be called while its state is locked.
+/// Schedules a write round for the queued writes of `replica`. May be called while the replica's state is locked.
 pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
     if replica.is_scheduled.swap(true, Ordering::AcqRel) {
         return;
@@ -58,7 +61,7 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
     }
 }
 
-/// Runs shared rounds until no replica waits.
+/// Runs shared write rounds until no replica has queued writes.
 async fn run(node: Arc<Node>) {
     loop {
         let replicas: Vec<_> = {
@@ -100,7 +103,8 @@ async fn shared(node: Arc<Node>, mut replicas: Vec<Arc<Replica>>) {
             locked.push((slot, RoundPlace::of(&node, replica)));
             true
         }
-        // A read or the upkeep must not hold up the others.
+        // A read or the periodic upkeep holds the lock of this replica. Give the replica a round of its own, so that it
+        // does not delay the other replicas.
         Err(_) => {
             node.tasks
                 .spawn(alone(Arc::clone(&node), Arc::clone(replica), is_shared));
@@ -132,7 +136,8 @@ async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
     node.exclusively(&replica, work).await;
 }
 
-/// Followers need no time, and so never wait for the clocks of other nodes.
+/// Returns the timestamp for new records, but only if there are appends. Followers need no timestamp, so they never
+/// wait while the node reads the clocks of other nodes.
 async fn time_if(node: &Node, has_appends: bool) -> Option<u64> {
     match has_appends {
         true => Some(node.time_ms().await),
@@ -140,7 +145,7 @@ async fn time_if(node: &Node, has_appends: bool) -> Option<u64> {
     }
 }
 
-/// Writes that wait at a replica.
+/// Summary of the writes that are queued at a replica.
 struct Waiting {
     bytes: usize,
     has_appends: bool,
@@ -161,7 +166,8 @@ impl Waiting {
     }
 }
 
-/// Place of a replica in a round. However that ends, writes that have arrived meanwhile get another.
+/// Guard that a replica holds while it takes part in a write round. Dropping the guard schedules another round if more
+/// writes have arrived, no matter how this round has ended.
 struct RoundPlace {
     node: Arc<Node>,
     replica: Arc<Replica>,
@@ -185,7 +191,7 @@ impl Drop for RoundPlace {
     }
 }
 
-/// Runs one round. Blocks.
+/// Runs one write round: stores the queued writes of the locked replicas, and then syncs them. Blocks.
 fn write(
     node: &Arc<Node>,
     locked: Vec<(Slot, RoundPlace)>,
@@ -211,9 +217,9 @@ fn write(
     }
 }
 
-/// Writes of one replica that are not synced yet. Reads go on meanwhile.
+/// Writes of one replica that are stored but not synced yet. The replica can be read during the sync.
 struct Stored {
-    // Unlocked before the next round is scheduled.
+    // Declared before `place`, so that the lock is released before the next round is scheduled.
     slot: OwnedRwLockReadGuard<Option<Storage>>,
     place: RoundPlace,
     has_changed: bool,
@@ -230,7 +236,8 @@ struct Appended {
 }
 
 impl Stored {
-    /// `None` if the replica is closed or has failed, which refuses all that waits.
+    /// Stores the queued writes of one replica, without a sync. If the replica is closed or has failed, refuses all
+    /// queued writes and returns `None`.
     fn write(mut slot: Slot, place: RoundPlace, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
         let node = &place.node;
         let replica = &place.replica;
@@ -293,7 +300,8 @@ impl Stored {
     }
 }
 
-/// Stores the pieces of a leader in their order. Those that wait for an earlier one go back to the replica.
+/// Stores the replication messages (pieces) from a leader, in the order in which the leader sent them. A piece that has
+/// overtaken an earlier piece goes back into the replica's queue.
 fn copy(
     node: &Node,
     replica: &Replica,
@@ -316,7 +324,7 @@ fn copy(
     Ok(answers)
 }
 
-/// Appends the queue of a leader, and hands the batches to its followers.
+/// On a leader, writes the queued appends to the log, and makes the new batches available for replication.
 fn accept(
     node: &Arc<Node>,
     replica: &Arc<Replica>,
@@ -358,7 +366,7 @@ fn accept(
     Ok(appended)
 }
 
-/// Flushes the store whenever that is asked for, until the node stops.
+/// Flushes the store each time `node.flush` is notified. Runs until the node stops.
 pub(super) async fn flush(node: Arc<Node>) {
     let mut threads = FuturesUnordered::new();
     loop {
@@ -372,7 +380,7 @@ pub(super) async fn flush(node: Arc<Node>) {
     }
 }
 
-/// Returns whether there is more to flush.
+/// Runs one step of flushing the store. Returns whether there is more to flush.
 async fn flush_once(node: &Node) -> bool {
     node.unflushed.store(0, Ordering::Relaxed);
     let replicas = Arc::clone(&node.replicas);

@@ -1,7 +1,7 @@
-//! [`Records`]: the records of this node as a service of the cluster.
+//! [`Records`]: presents this node's record store to the cluster as a service.
 //!
-//! It has rows and findings. Leaders are handed over, and files are closed, through the data plane. Records are too
-//! large for a part of the cluster's backup, so `rivven-backup` saves them.
+//! The service only reports rows and findings for the status. Handing over leaderships and closing files are tasks of
+//! the data plane. Records are too large to be part of the cluster's backup, so `rivven-backup` saves them separately.
 
 pub(super) mod traffic;
 
@@ -23,7 +23,7 @@ use self::traffic::{Stored, Traffic};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Advice {
     pub(super) message: String,
-    /// Command that the status puts first. `None` for that of the catalogue.
+    /// Command that the status suggests first. With `None`, the status uses the command from the catalogue of problems.
     pub(super) command: Option<String>,
     pub(super) actions: Vec<Action>,
 }
@@ -37,7 +37,7 @@ impl Advice {
         }
     }
 
-    /// Advice about several problems. `None` if there is none.
+    /// Combines the advice about several problems into one. Returns `None` if `parts` is empty.
     pub(super) fn joined(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
         parts.into_iter().reduce(|mut all, part| {
             all.message = format!("{}; {}", all.message, part.message);
@@ -53,14 +53,14 @@ struct Reported {
     rows: BuiltInRows,
     traffic: Traffic,
     capacity_bytes: Option<u64>,
-    /// Time of the last backup, by the name of the topic.
+    /// Time of the last backup of each topic, by topic name.
     backups_s: BTreeMap<String, u64>,
     unfinished_restore: Option<ServiceFinding>,
-    /// By code.
+    /// Current problems, by problem code.
     findings: BTreeMap<&'static str, ServiceFinding>,
 }
 
-/// Last figures and problems that the upkeep has found.
+/// Latest figures and problems of the record store, as found by the periodic upkeep.
 #[derive(Default)]
 pub(super) struct Records(Mutex<Reported>);
 
@@ -84,7 +84,7 @@ impl Records {
         });
     }
 
-    /// Sets the figures by which the cluster places replicas.
+    /// Updates the capacity and traffic figures that the cluster uses to place replicas.
     pub(super) fn set_usage(&self, capacity_bytes: Option<u64>, in_sync: Vec<Stored>) {
         self.with(|reported| {
             reported.capacity_bytes = capacity_bytes;
@@ -100,7 +100,7 @@ impl Records {
         self.with(|reported| reported.traffic.bytes_per_second(replica))
     }
 
-    /// Reports the problem `kind`, or ends it.
+    /// Reports the problem `kind`. If `advice` is `None`, clears that problem.
     pub(super) fn note(&self, kind: ProblemKind, advice: Option<Advice>) {
         let finding = advice.map(|advice| {
             let mut finding = ServiceFinding::of(kind, advice.message);

@@ -1,7 +1,7 @@
-//! Limit of the reads of one caller that wait at this node.
+//! Limits how many reads of one caller may wait for new records at this node.
 //!
-//! Callers keep to a lower limit by themselves, except those of earlier releases. Their reads would take all their slots
-//! for calls to this node, which their replication and their writes need too.
+//! Current callers keep to a lower limit by themselves, but callers of earlier releases do not. The waiting reads of
+//! such a caller would occupy all of its call slots to this node. Its replication and its writes need those slots too.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -13,21 +13,23 @@ use rivven_types::InstanceId;
 
 use super::state::lock;
 
-/// Maximum number of reads of one caller that wait as long as they ask for.
+/// Maximum number of reads per caller that may wait for as long as they request. Further reads wait only briefly.
 const MAX_LONG_WAITS: usize = 160;
 
-/// Longest wait of further reads. It is not zero, because those callers repeat a read at once.
+/// Maximum wait of a read whose caller already has `MAX_LONG_WAITS` reads waiting. The wait is not zero, because such
+/// callers repeat an empty read immediately.
 const SHORT_WAIT_MS: u32 = 100;
 
-/// Number of long waits by caller.
+/// Number of long-waiting reads of each caller.
 #[derive(Default)]
 pub(super) struct WaitingReads(Mutex<BTreeMap<(NodeId, InstanceId), usize>>);
 
-/// Counts a long wait until it is dropped.
+/// Guard that counts one long-waiting read against its caller's limit, until the guard is dropped.
 pub(super) struct LongWait(Arc<WaitingReads>, (NodeId, InstanceId));
 
 impl WaitingReads {
-    /// Counts a long wait of `caller`, or shortens it.
+    /// Counts a read that wants to wait long against the limit of `caller`. If the caller has reached its limit,
+    /// shortens `wait_ms` instead.
     pub(super) fn admit(self: &Arc<Self>, caller: &PeerIdentity, wait_ms: &mut u32) -> Option<LongWait> {
         if *wait_ms <= SHORT_WAIT_MS {
             return None;

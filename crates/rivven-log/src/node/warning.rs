@@ -1,4 +1,4 @@
-//! [`Forecast`]: the rule and the message of `store-nearly-full`. No I/O happens here.
+//! [`Forecast`]: decides when to report the problem `store-nearly-full`, and writes its message. No I/O happens here.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,18 +10,18 @@ use super::{capacity::Capacity, service::Advice};
 /// The forecast warns if the store will be full within this time.
 const HORIZON: Duration = Duration::from_secs(3_600);
 
-/// Most upkeeps over which growth is measured.
+/// Maximum number of samples over which the store's growth is measured. Each periodic upkeep adds one sample.
 const MAX_SAMPLES: usize = 60;
-/// Fewest upkeeps from which a growth rate is computed.
+/// Minimum number of samples that are needed to compute a growth rate.
 const MIN_SAMPLES: usize = 4;
 
-/// Number of topics that a message names.
+/// Number of largest topics that the warning names.
 const NAMED_TOPICS: usize = 3;
 
-/// Smallest `retention-size` that a message advises.
+/// Smallest `retention-size` that the warning advises.
 const MIN_ADVISED_BYTES: u64 = 64 << 10;
 
-/// Replicas of one topic on this node.
+/// Size and number of this node's replicas of one topic.
 #[derive(Clone, Debug)]
 pub(super) struct TopicSize {
     pub(super) name: String,
@@ -31,7 +31,7 @@ pub(super) struct TopicSize {
     pub(super) limit: Option<u64>,
 }
 
-/// Free capacity of a store at its last upkeeps, oldest first.
+/// Samples of a store's free capacity, one from each recent upkeep, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Forecast(VecDeque<Sample>);
 
@@ -42,15 +42,15 @@ struct Sample {
 }
 
 impl Forecast {
-    /// Excludes `bytes` from the measured growth. Moves and refills have copied these bytes since the last upkeep, and
-    /// such growth does not continue.
+    /// Excludes `bytes` from the measured growth. Pass the bytes that were copied from other nodes since the last
+    /// upkeep, to move or refill replicas. Such growth is temporary, so it must not be extrapolated.
     pub(super) fn discount_copies(&mut self, bytes: u64) {
         for sample in &mut self.0 {
             sample.room = sample.room.saturating_sub(bytes);
         }
     }
 
-    /// Records the figures of an upkeep. Returns advice if the store is nearly full, or will be full soon.
+    /// Adds a sample of the free capacity. Returns advice if the store is nearly full, or will be full soon.
     ///
     /// Growth is ignored while the store uses less than a quarter of its capacity, because every new store grows fast.
     /// Growth is also ignored if the largest topic already has the limit that the message would advise.
@@ -85,8 +85,8 @@ impl Forecast {
         Some(advice)
     }
 
-    /// Time until the store is full. Uses the slower of two growth rates: over all samples, and over the most recent
-    /// samples.
+    /// Estimated time until the store is full. Computes one growth rate over all samples and another over the most
+    /// recent samples, and uses the slower rate.
     fn time_left(&self) -> Option<Duration> {
         let last = self.0.back()?;
         let recent = self.0.get(self.0.len().checked_sub(MIN_SAMPLES)? + 1)?;
@@ -99,11 +99,11 @@ impl Forecast {
     }
 }
 
-/// `retention-size` for the largest topic that would shrink the store to two thirds of its capacity. A replica may
-/// exceed its limit by a quarter, and even then the store is not nearly full.
+/// Computes the `retention-size` for the largest topic that would shrink the store to two thirds of its capacity. Two
+/// thirds leave a margin: even if each replica exceeds its limit by a quarter, as it may, the store is not nearly full.
 ///
-/// If the other topics alone exceed the two thirds, the limit halves the largest topic. Returns `None` if other files
-/// on the volume leave no capacity.
+/// If the other topics alone take more than two thirds, returns a limit that halves the largest topic. Returns `None`
+/// if other files on the volume leave the store no capacity.
 fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
     let target = capacity.comfortable_bytes() / 3 * 2;
     let others = capacity.used.saturating_sub(largest.bytes);

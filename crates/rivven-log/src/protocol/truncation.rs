@@ -11,8 +11,10 @@ use super::is_planted;
 /// Position at which `reader` has to continue, or `None` if the log still has the reader's last record.
 ///
 /// `offsets` are the offsets of the log below the reader's position. `epoch_at` returns the epoch of a record, or
-/// `None` if the record cannot be read. An unreadable record is no proof of a truncation, and never moves the result
-/// forward.
+/// `None` if the record cannot be read.
+///
+/// An unreadable record does not count as proof of a truncation. It also never makes the result later, so the reader
+/// may repeat records but skips none.
 pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
     reader: Position,
     offsets: Range<u64>,
@@ -27,7 +29,8 @@ pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
             return Ok(None);
         }
     }
-    // Epochs rise with the offsets, so this bisects for the first record of a later leader.
+    // Epochs never decrease along the log. So use a binary search for the first record whose epoch is later than the
+    // reader's.
     let mut shared = Position::new(Position::EMPTY.epoch, offsets.start);
     let mut end = offsets.end;
     while shared.offset < end {

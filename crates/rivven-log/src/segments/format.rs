@@ -14,7 +14,7 @@ use super::{
     state::check_version,
 };
 
-/// Content of the file `format`, before the version.
+/// Text that precedes the version number in the file `format`.
 const NAME: &str = "rivven-log ";
 
 /// Format version that allows a journal and record attributes. A store stays at version 1 until it first uses one of
@@ -29,7 +29,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    /// Checks the version of a store, or writes it if there is none.
+    /// Reads and checks the format version of a store. If the file `format` is missing or unreadable, writes version 1.
     pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
         let path = root.path().join("format");
         let version = match disk::read(&path, 64) {

@@ -1,7 +1,7 @@
-//! [`Journal`]: the write-ahead log of a store, with which all replicas share a sync.
+//! [`Journal`]: the write-ahead log of a store. It lets all replicas share one sync.
 //!
-//! A batch in the journal is durable, and stays in memory until it is *flushed* to the segments of its replica. A file
-//! is removed once all its batches are flushed.
+//! A batch in the journal is durable. The batch also stays in memory until it is *flushed*, which means copied to the
+//! segments of its replica. A journal file is removed once all its batches are flushed.
 
 mod file;
 mod list;
@@ -33,31 +33,32 @@ use super::{
 };
 use crate::{Batch, Retention, StoredLog as _};
 
-/// Size from which a file takes no further commit.
+/// When a journal file reaches this size, the next commit goes to a new file.
 pub(super) const FILE_BYTES: u64 = 32 << 20;
 
-/// Number of files beyond which the batches of the oldest are flushed.
+/// If the journal has more files than this, the batches of the oldest file are flushed, so that the file can be
+/// removed.
 const MAX_FILES: usize = 4;
 
 /// Default and highest value of [`Journal::max_bytes`].
 pub(super) const MAX_BYTES: usize = 192 << 20;
 
-/// Segments of an open replica; `None` once it is closed.
+/// Segments of an open replica. `None` once the replica is closed.
 pub(super) type Files = RwLock<Option<Log>>;
 
-/// Locks are taken in the order `flushing`, [`Files`], `writer`, `tails`.
+/// Write-ahead log that the replicas of a store share. Lock order: `flushing`, [`Files`], `writer`, `tails`.
 #[derive(Debug)]
 pub(super) struct Journal {
     root: Arc<Root>,
     pub(super) format: Format,
     flushing: Mutex<Flushing>,
-    /// Held during a commit. Those that wait share the next.
+    /// Locked during a commit. All callers that wait for the lock meanwhile share the next commit.
     writer: Mutex<Writer>,
     tails: Mutex<Tails>,
     open: Mutex<BTreeMap<Key, Weak<Files>>>,
-    /// Whether the disk has room for a second copy of all batches, above its reserve.
+    /// Whether the disk has room for a second copy of all unflushed batches, in addition to its reserved space.
     has_room: AtomicBool,
-    /// Memory of the batches from which appends go straight to their segments.
+    /// Memory limit for unflushed batches. At the limit, appends bypass the journal and go straight to their segments.
     pub(super) max_bytes: AtomicUsize,
     pub(super) file_bytes: u64,
 }
@@ -68,15 +69,16 @@ struct Flushing {
     due: Vec<Key>,
     /// Number of replicas that are being flushed.
     running: usize,
-    /// File for whose removal that is done.
+    /// Number of the journal file to remove once the due replicas are flushed.
     removes: Option<u64>,
-    /// Files below this number are emptied without delay: they are from an earlier start, are lost, or have
-    /// batches that were removed.
+    /// Journal files with a number below this are flushed and removed without delay. Such files date from before the
+    /// last restart, were lost from the disk, or contain batches that were removed from their replica.
     urgent_below: u64,
 }
 
 impl Journal {
-    /// Replays the journal of a store. Marks the replicas that may have lost their end in it.
+    /// Opens and replays the journal of a store. If damage to the journal may have cost a replica its last records,
+    /// marks that replica as incomplete.
     pub(super) fn open(root: Arc<Root>, salt: u64) -> io::Result<Self> {
         let format = Format::open(Arc::clone(&root))?;
         let Replayed {
@@ -124,12 +126,13 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Replicas with batches here.
+    /// Replicas that have unflushed batches in the journal.
     pub(super) fn replicas(&self) -> Vec<Key> {
         lock(&self.tails).needing(u64::MAX)
     }
 
-    /// Joins the segments of a replica with its batches here, which are durable then. Returns both.
+    /// Registers the segments of a replica that is being opened, and makes the replica's batches in the journal
+    /// durable. Returns the shared segments and those batches.
     pub(super) fn attach(&self, key: Key, log: Log) -> io::Result<(Arc<Files>, Vec<Batch>)> {
         let end = log.offsets().end;
         lock(&self.tails).remove_below(key, end, 0);
@@ -143,7 +146,8 @@ impl Journal {
                 );
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
-            // The directory was removed, so the replica begins again.
+            // The replica's directory was removed, together with the records before its batches in the journal. Discard
+            // those batches, so that the replica starts empty.
             self.root.prepare()?;
             dir::set_incomplete(self.root.path(), key, true)?;
             let mut writer = lock(&self.writer);
@@ -164,9 +168,10 @@ impl Journal {
         files.write().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Whether a replica has lost its segments or its state. Waits for its flush, which creates and removes files.
+    /// Whether the segments or the state file of a replica are lost. Waits for a running flush of the replica, because
+    /// a flush creates and removes files.
     ///
-    /// Lost files of the journal cost nothing: a flush writes their batches again from memory.
+    /// Lost journal files do not count, because a flush writes their batches again from memory.
     pub(super) fn has_lost_files(&self, key: Key) -> bool {
         let files = self.files(key);
         let log = (files.as_ref()).map(|files| files.read().unwrap_or_else(PoisonError::into_inner));
@@ -176,7 +181,8 @@ impl Journal {
         }
     }
 
-    /// Adds batches to the next commit. Returns `false`, and adds none, if memory or disk have no room.
+    /// Adds batches to the next commit. If the memory limit is reached or the disk is nearly full, adds nothing and
+    /// returns `false`.
     pub(super) fn append(&self, key: Key, batches: &[Batch]) -> io::Result<bool> {
         if !self.has_room.load(Relaxed) {
             return Ok(false);
@@ -192,7 +198,8 @@ impl Journal {
         Ok(fits)
     }
 
-    /// Durably makes the entries of a replica void, before its offsets get other batches.
+    /// Durably invalidates all journal entries of a replica. Call it before other batches are written at the same
+    /// offsets.
     pub(super) fn reset(&self, key: Key) -> io::Result<()> {
         let mut tails = lock(&self.tails);
         if tails.has_entries(key) {
@@ -202,7 +209,7 @@ impl Journal {
         self.sync(Some(key))
     }
 
-    /// Makes the entries of a replica durable, or those of all for `None`.
+    /// Makes the journal entries of the replica `key` durable. With `None`, makes the entries of all replicas durable.
     pub(super) fn sync(&self, key: Option<Key>) -> io::Result<()> {
         if lock(&self.tails).is_durable(key) {
             return Ok(());
@@ -237,18 +244,18 @@ impl Journal {
         lock(&self.tails).batches(key)
     }
 
-    /// Reads from `offset` on, unless that is in the segments.
+    /// Reads a replica's unflushed batches from `offset` on. Returns `None` if no unflushed batch contains `offset`.
     pub(super) fn read(&self, key: Key, offset: u64, max_bytes: usize) -> Option<Vec<Batch>> {
         lock(&self.tails).read(key, offset, max_bytes)
     }
 
-    /// Durably moves the batches of a replica to its segments.
+    /// Durably moves the batches of a replica from the journal to the replica's segments.
     pub(super) fn flush(&self, key: Key, log: &mut Log) -> io::Result<()> {
         let tails = lock(&self.tails);
         let batches = tails.batches(key);
         let file = tails.file;
         drop(tails);
-        // A failed flush has left the log unusable.
+        // If the batches do not continue the segments, an earlier flush has failed and left the log unusable.
         if let Some(end) = end_after(log.offsets().end, &batches).filter(|_| !batches.is_empty()) {
             log.add(&batches, true)?;
             log.sync()?;
@@ -261,8 +268,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Removes the first batches of a replica whose segments are empty, as far as `retention` allows. They are not
-    /// flushed, so this needs no room for them.
+    /// Applies `retention` to the journal batches of a replica whose segments are empty. Removed batches are dropped
+    /// without a flush, so they need no disk space.
     pub(super) fn trim(&self, key: Key, log: &mut Log, retention: Retention) -> io::Result<()> {
         let batches = self.batches(key);
         let mut left = Prefix::size_of(&batches);
@@ -274,7 +281,8 @@ impl Journal {
         let Some(end) = removed.last().map(Batch::end) else {
             return Ok(());
         };
-        // The other batches must reach their segments before a file can go.
+        // Make room for the remaining batches. They must be flushed to their segments before a journal file can be
+        // removed.
         self.root.release_ballast();
         if log.skip_to(end)? {
             lock(&self.tails).remove_below(key, end, 0);
@@ -282,12 +290,14 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes that a replica has no batch below `offset` any more, so that files with such batches go without delay.
+    /// Records that a replica has removed its batches below `offset`. Journal files that still contain such batches are
+    /// then removed without delay.
     pub(super) fn note_removed(&self, key: Key, offset: u64) {
         lock(&self.tails).note_removed(key, offset);
     }
 
-    /// Flushes one replica, or removes one file. Returns whether there is more to do for this thread.
+    /// Runs one step of cleanup: flushes one replica, or removes one journal file. Returns whether the calling thread
+    /// should call again.
     pub(super) fn tidy(&self) -> io::Result<bool> {
         let mut flushing = lock(&self.flushing);
         if let Some(key) = flushing.due.pop() {
@@ -339,21 +349,25 @@ impl Journal {
         true
     }
 
-    /// Removes the oldest file. The batches of replicas that are closed, or cannot be written, move to the newest.
+    /// Removes the oldest journal file. If a replica could not be flushed, because it is closed or cannot be written,
+    /// its batches are first copied to the newest journal file.
     fn remove(&self, file: u64) -> io::Result<bool> {
         self.root.check_place()?;
         let free = self.root.space().map_or(u64::MAX, |space| space.free);
         let mut tails = lock(&self.tails);
         let stuck = tails.needing(file);
-        // A commit that does not fit would block every later one, also the reset of a deletion.
+        // Give up if the disk has no room to copy the batches. A commit that does not fit would block all later
+        // commits, including the reset entry that a deletion needs.
         if !stuck.is_empty() && free < tails.bytes_of(&stuck) + Batch::MAX_BYTES as u64 {
             return Ok(false);
         }
         stuck.iter().for_each(|key| tails.carry_over(*key));
         drop(tails);
-        // Also covers what an earlier attempt has carried over.
+        // This also syncs the batches that an earlier, failed attempt has carried over.
         self.sync(None)?;
-        // Commits go on meanwhile, because freeing the blocks is slow. Files go in order, so no entry outlives its reset.
+        // Remove the file without holding the writer lock, because freeing its blocks is slow and commits must
+        // continue. Files are removed oldest first, so an invalidated entry never outlives the reset entry that
+        // invalidates it.
         let oldest = lock(&self.writer).release_oldest()?;
         oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
         lock(&self.writer).ends.pop_first();
@@ -384,7 +398,7 @@ impl Journal {
 }
 
 impl Drop for Journal {
-    /// Writes the batches again if another program has removed their files.
+    /// If another program has removed journal files, writes the unflushed batches to a new journal file.
     fn drop(&mut self) {
         let mut writer = lock(&self.writer);
         if !writer.has_lost_files() {

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{Batch, Retention, StoredLog};
 
-/// Size from which an append bypasses the journal. Such an append is worth the extra sync that flushes the replica's
-/// earlier batches from the journal.
+/// An append of at least this size bypasses the journal. The replica's earlier batches must then be flushed from the
+/// journal first, but a large append is worth that extra sync.
 const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
@@ -25,8 +25,8 @@ pub(super) struct Replica {
     key: Key,
     journal: Arc<Journal>,
     files: Arc<Files>,
-    /// Cached offsets of the segments and the journal together. With this copy and `size`, an append to the journal
-    /// never waits for a flush.
+    /// Range of offsets in the segments and the journal together. This range and `size` are cached here, so that an
+    /// append to the journal never waits for a flush to release the segments.
     offsets: Range<u64>,
     size: u64,
     /// Whether the segments have batches that are not synced.
@@ -53,7 +53,7 @@ impl Replica {
         work(log.as_ref().ok_or(ErrorKind::NotConnected)?)
     }
 
-    /// Changes the segments.
+    /// Runs `work` with exclusive access to the segments, and then updates the cached `offsets` and `size`.
     fn change(&mut self, work: impl FnOnce(&mut Log, &Journal, Key) -> io::Result<()>) -> io::Result<()> {
         let mut log = self.files.write().unwrap_or_else(PoisonError::into_inner);
         let log = log.as_mut().ok_or(ErrorKind::NotConnected)?;
@@ -100,8 +100,8 @@ impl StoredLog for Replica {
         self.size
     }
 
-    /// Appends directly to the segments, so that the records are written only once. A small append goes to the journal
-    /// if the journal already has batches of this replica.
+    /// Appends directly to the segments, so that the records are written only once. As an exception, a small append
+    /// goes to the journal if the journal already has batches of this replica.
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
         match self.journal.has_batches(self.key) && Prefix::size_of(batches) < LARGE_APPEND_BYTES {
             true => self.append_shared(batches),
@@ -111,7 +111,8 @@ impl StoredLog for Replica {
 
     fn append_shared(&mut self, batches: &[Batch]) -> io::Result<()> {
         let end = end_after(self.offsets.end, batches).ok_or_else(not_continued)?;
-        // A power cut must not leave a gap between the segments and the journal.
+        // Sync the segments first. Otherwise a power cut could leave a gap between the segments and the batches in the
+        // journal.
         self.sync_segments()?;
         if !self.journal.append(self.key, batches)? {
             return self.append_to_segments(batches);
@@ -177,7 +178,8 @@ impl StoredLog for Replica {
         self.inspect(Log::checkpoint)
     }
 
-    /// Also flushes the replica's batches from the journal, so that the journal of an idle store becomes empty.
+    /// Saves a checkpoint. Also flushes the replica's batches from the journal, so that the journal of an idle store
+    /// becomes empty.
     fn save_checkpoint(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.change(|log, journal, key| match journal.flush(key, log) {
             Err(error) if error.kind() != ErrorKind::StorageFull => Err(error),

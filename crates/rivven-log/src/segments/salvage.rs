@@ -1,4 +1,4 @@
-//! Salvage: copies the intact batches of a replica that cannot be opened into a new replica, at the same positions.
+//! Salvages a replica that cannot be opened: copies its intact batches into a new replica, at the same byte positions.
 //!
 //! Each damaged batch leaves a hole of the same size, so a running node can still fetch the batch from another replica.
 
@@ -17,8 +17,8 @@ use super::{
 use crate::{Batch, LogStore as _};
 
 impl SegmentStore {
-    /// Replaces `replica` in this store by the intact batches that the store `of` has for it. Returns the replica's
-    /// checkpoint in `of`, or no bytes if that checkpoint is damaged.
+    /// Rebuilds `replica` in this store from the replica's intact batches in the source store `of`. Returns the
+    /// replica's checkpoint in the source store, or no bytes if that checkpoint is damaged.
     pub(crate) fn salvage(&self, replica: (TopicId, u32), of: &Self) -> io::Result<Vec<u8>> {
         let from = &of.root.path_of(replica);
         self.delete(replica)?;
@@ -56,7 +56,7 @@ impl SegmentStore {
                 (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
             }
         }
-        // The state stays marked as unfinished, so opening the replica removes the segments after the last batch.
+        // Leave the state marked as unfinished. Opening the replica then removes any segments after the last batch.
         state.commit(&dir)?;
         let checkpoint = disk::read(
             &from.join(Name::Checkpoint.to_string()),
@@ -70,7 +70,8 @@ impl SegmentStore {
 /// Takes the first run of consecutive batches at or after `end` out of `batches`. Returns the run as the start and the
 /// frames of a segment.
 ///
-/// If a hole precedes the run, the hole's size in bytes is unknown, so no other replica can fill it exactly.
+/// If records are missing between `end` and the run, the size of that hole in bytes is unknown. So the batches of
+/// another replica cannot fill the hole exactly.
 fn next_run(
     batches: &mut Vec<Batch>,
     end: Point,
@@ -104,8 +105,8 @@ struct Salvaged {
 }
 
 impl Salvaged {
-    /// Encodes the `frames` that are in order, and fills the gaps between them with zeroes. `epoch` tracks the epoch of
-    /// the last encoded batch.
+    /// Encodes `frames` as a segment. Skips frames that are out of order, and fills the gaps with zeroes. `epoch`
+    /// tracks the epoch of the last encoded batch.
     fn of(frames: Vec<(Point, Batch)>, start: Point, salt: u64, epoch: &mut LeaderEpoch) -> Self {
         let mut bytes = Vec::new();
         let mut end = start;

@@ -1,4 +1,4 @@
-//! [`scan`]: finds batches in the segments of a replica without its state.
+//! [`scan`]: finds the batches in the segment files of a replica, without using the replica's `state` file.
 
 use std::{io, path::Path};
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::Batch;
 
-/// Intact batches of each segment below `dir`, in their order.
+/// Iterates over the segments in `dir` in order, and yields the intact batches of each segment.
 pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec<Batch>>>> {
     let batches = move |start| Ok(frames(dir, start)?.into_iter().map(|(_, batch)| batch).collect());
     Ok(starts(dir)?.into_iter().map(batches))
@@ -43,8 +43,8 @@ pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
 
 /// Intact batches of one segment, each with the start of its frame.
 ///
-/// The salt of the frames is unknown, so only the checksums of the batches are verified. A batch is accepted only if
-/// its offset is possible at its position in the segment.
+/// The checksums of the frames cannot be verified, because their salt is unknown. So only the checksums of the batches
+/// are verified. A batch is accepted only if its offset is plausible for its position in the segment.
 pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>> {
     let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
     let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];

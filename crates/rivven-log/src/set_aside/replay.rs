@@ -1,4 +1,5 @@
-//! [`Replay`]: appends stored batches again, each only once however often that is repeated.
+//! [`Replay`]: appends stored batches to a partition again. Each batch is appended only once, even if the replay is
+//! repeated.
 
 use std::io;
 
@@ -7,37 +8,39 @@ use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::MAX_READ_BYTES};
 
-/// Time by which the clocks of the target may be behind those that have dated the stored batches. It covers a
-/// clock that was set in the wrong time zone.
+/// A replay assumes that the clocks of the target cluster are at most this far behind the clocks that timestamped the
+/// stored batches. The margin covers a clock that was set in the wrong time zone.
 const CLOCK_MARGIN_MS: u64 = 24 * 3_600_000;
 
-/// Appends batches in *runs* of consecutive offsets. Each run has a producer of its own, whose numbers therefore mean
-/// the same records in every copy, whatever holes that has.
+/// Appends stored batches idempotently, in *runs* of consecutive offsets. Each run uses a producer id of its own. So a
+/// producer id and a sequence number identify the same records in every copy of the source, whatever holes the copy
+/// has.
 ///
-/// A partition recognises a repeated run by its producer. If it may have forgotten that producer, the replay searches
-/// the partition's batches for it. It skips the records that it finds, and begins a new run behind them, because the
-/// partition would refuse further numbers of a forgotten producer.
+/// The partition recognises a repeated run by its producer id. If the partition may have forgotten that producer, the
+/// replay searches the partition for the producer's batches, and skips the records that it finds. The replay then
+/// begins a new run, because the partition would refuse further sequence numbers of a forgotten producer.
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
     origin: u64,
     run: Option<Run>,
-    /// Number of the records so far.
+    /// Number of records replayed so far.
     pub(crate) records: u64,
 }
 
 struct Run {
     producer: u64,
-    /// Former offset of the first record.
+    /// Offset that the run's first record had in the source.
     start: u64,
-    /// Former offset after the last record so far.
+    /// Offset in the source after the last record that the run has handled so far.
     end: u64,
-    /// Number of the records that an earlier replay is known to have appended.
+    /// Number of the run's records that an earlier replay is known to have appended.
     stored: u64,
     is_forgotten: bool,
 }
 
 impl<'a> Replay<'a> {
-    /// Copies with equal `origin` that begin with the same batch must have the same records.
+    /// Creates a replay into `log`. `origin` identifies the source of the batches. Two sources that have the same
+    /// `origin` and begin with the same batch must contain the same records.
     pub(crate) fn new(log: &'a PartitionLog, origin: &[u64]) -> Self {
         Self {
             log,
@@ -59,11 +62,13 @@ impl<'a> Replay<'a> {
 
 impl Run {
     fn new(origin: u64, first: &Batch) -> Self {
-        // The first batch tells the records of two clusters apart, whose ids and offsets may be equal.
+        // Two clusters may have equal topic ids and offsets. Mix the first batch into the producer id, so that their
+        // records get different producer ids.
         let writer = first.header().sequence.map_or(0, |of| of.producer);
         let traits = [first.offset(), first.time_ms(), writer];
         let mut producer = traits.into_iter().fold(origin, mix) | 1;
-        // The partition must remember the run for as long as it has its records.
+        // Avoid the range of ids that client handles use, because the partition must remember this producer for as long
+        // as it has the run's records.
         if is_handle_id(producer) {
             producer >>= 1;
         }
@@ -107,7 +112,7 @@ impl Run {
     }
 }
 
-/// Earliest time that a replay of `batch` can have in the target.
+/// Earliest timestamp that a replayed copy of `batch` can have in the target partition.
 fn earliest_replay_ms(batch: &Batch) -> u64 {
     // A date in the future comes from a wrong clock, and says nothing about the age of the batch.
     if batch.time_ms() > unix_ms() {
@@ -116,7 +121,7 @@ fn earliest_replay_ms(batch: &Batch) -> u64 {
     batch.time_ms().saturating_sub(CLOCK_MARGIN_MS)
 }
 
-/// Number of the records that `producer` has appended, according to the batches since `since_ms`.
+/// Counts the records that `producer` has appended to `log`, by reading all batches since the time `since_ms`.
 async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Result<u64, LogError> {
     let offsets = log.offsets().await?;
     let mut offset = log.offset_at_time_within(offsets.clone(), since_ms).await?;
@@ -124,7 +129,7 @@ async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Resul
     while offset < offsets.end {
         let batches = match log.read_batches(offset, MAX_READ_BYTES).await {
             Ok(batches) => batches,
-            // Retention has overtaken the search.
+            // Retention has removed the records at `offset` during the search. Continue at the new start of the log.
             Err(LogError::OffsetOutOfRange { available, .. }) if available.start > offset => {
                 offset = available.start;
                 continue;
@@ -136,7 +141,7 @@ async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Resul
                 stored = stored.max(sequence.number + u64::from(header.count));
             }
         }
-        // A read is empty only at a new leader that does not know the end yet.
+        // A read below the end returns nothing only from a new leader that does not know the end of the log yet.
         let Some(last) = batches.last() else {
             let cause =
                 "the leader changed during the search for an earlier replay; repeat the command".to_owned();

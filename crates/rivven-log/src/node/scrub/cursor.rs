@@ -1,6 +1,6 @@
-//! [`CursorFile`]: the place that an unfinished scrub has reached.
+//! [`CursorFile`]: saves how far an unfinished scrub has read, so that the scrub can resume there.
 //!
-//! The file decides only the order of the next pass, so a wrong, missing or unwritable file does no harm.
+//! The file affects only the order in which the next pass reads. So a wrong, missing or unwritable file does no harm.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -12,10 +12,10 @@ use crate::node::state::{Key, Node};
 /// Name of the file in the directory of the store.
 const NAME: &str = "scrub";
 
-/// Size of the longest valid file.
+/// Maximum size of a valid cursor file.
 const MAX_BYTES: u64 = 64;
 
-/// Next record to read.
+/// Next record that the scrub will read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor {
     pub(super) key: Key,
@@ -35,7 +35,8 @@ impl Cursor {
 
 pub(super) struct CursorFile {
     may_exist: bool,
-    /// Time of the last write, or the beginning of the pass. A short pass writes nothing.
+    /// Time at which the cursor was last saved, or at which the scrub pass began. So a pass that is shorter than the
+    /// upkeep interval never writes the file.
     written: Instant,
 }
 
@@ -53,14 +54,15 @@ impl CursorFile {
         self.written = Instant::now();
     }
 
-    /// Stores the cursor, once in each upkeep interval.
+    /// Saves the cursor, at most once per upkeep interval.
     pub(super) async fn note(&mut self, node: &Node, Cursor { key, offset }: Cursor) {
         if self.written.elapsed() < node.options.upkeep_interval {
             return;
         }
         let (TopicId(topic), partition) = key;
         let replicas = Arc::clone(&node.replicas);
-        // Do not write if the files are lost, because another store may have replaced this store's directory.
+        // Do not write if the replica's files are lost, because the path may now lead to the directory of another
+        // store.
         let write = move |path: &Path| match replicas.store.has_lost_files(key) {
             true => Ok(()),
             false => disk::replace(path, format!("{topic}-{partition} {offset}\n").as_bytes(), 0o600),
@@ -78,7 +80,8 @@ impl CursorFile {
     }
 }
 
-/// Uses the file on a thread that may block. `None` after an error, or if the store has no directory.
+/// Runs `work` with the path of the cursor file, on a blocking thread. Returns `None` after an error, or if the store
+/// has no directory.
 async fn with_path<T: Send + 'static>(
     node: &Node,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,

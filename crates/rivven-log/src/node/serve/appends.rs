@@ -1,4 +1,4 @@
-//! Appends of clients, at the leader.
+//! Handles appends from clients on the leader of a partition.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,25 +26,30 @@ use crate::{
     wire::{AppendRequest, Gathered, MAX_PIECES, SingleAppend},
 };
 
-/// Time in which a replica resigns only once because of a full disk. If all disks are full, they would take turns.
+/// A replica resigns as leader because of a full disk at most once in this interval. Without the limit, the leadership
+/// would rotate endlessly when all disks are full.
 const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time for which appends are sent on to the next leader after a resignation has begun. It needs a quorum.
+/// After a leader with a full disk has begun to resign, it tells clients for this long to retry at the next leader.
+/// After that it reports the full disk, because a resignation needs a quorum and may not complete.
 const RESIGNATION_TIME: Duration = Duration::from_secs(5);
 
-/// Bytes that an append counts besides its records, so that the number of small ones is bounded too.
+/// Fixed cost that each append counts against the limits on uncommitted bytes, in addition to its records. This also
+/// bounds the number of small appends.
 const APPEND_OVERHEAD: usize = 512;
 
-/// Size from which an append waits while the followers are busy with earlier ones.
+/// Appends of at least this size are throttled: they wait while the followers are still busy with earlier appends.
 pub(super) const LARGE_APPEND_BYTES: usize = 4 << 10;
 
-/// Time for which a batch waits for the earlier ones of its producer to arrive.
+/// A batch that arrives out of order waits at most this long for the earlier batches of its producer.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Shortest time for which the first result of a call with many appends waits for the others.
+/// In a call with many appends, once the first append has finished, the other appends get at least this long to finish
+/// before the call is answered.
 const MIN_GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Appends side by side. A partition that is much slower than the others does not delay their results.
+/// Runs many appends concurrently. If one partition is much slower than the others, its result is reported as unknown,
+/// so that it does not delay the other results.
 pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) -> Vec<Gathered> {
     let began = Instant::now();
     let mut results = vec![Gathered::Unknown; requests.len().min(MAX_PIECES)];
@@ -86,23 +91,26 @@ enum Call {
     Single {
         repeat_age_ms: Option<u64>,
     },
-    /// The batch of an unknown producer does not wait here for earlier ones, and is repeated alone. The call would end
-    /// first, so a handle that was merely idle would get an unknown outcome.
+    /// Call that carries many appends.
+    ///
+    /// If the leader does not know a batch's producer, the batch does not wait for that producer's earlier batches. The
+    /// client retries it in a call of its own. If the batch waited, the shared call would be answered before the wait
+    /// ends. A client handle that was merely idle would then get an unknown outcome.
     Shared,
 }
 
-/// Result of offering a batch to its partition once.
+/// Result of one attempt to append a batch to its partition.
 enum Attempt {
     Committed(u64),
-    /// Nothing was written.
+    /// The batch does not have the next sequence number of its producer. Nothing was written.
     OutOfSequence {
         expected: u64,
-        /// Changes with each later write to the partition.
+        /// Notified at each later write to the partition.
         written: watch::Receiver<()>,
     },
 }
 
-/// Appends a batch after the earlier ones of its producer, and at the pace of the followers.
+/// Appends a batch after the earlier batches of its producer. Throttles a large batch to the speed of the followers.
 async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> Result<u64, Stop> {
     let AppendRequest {
         target,
@@ -114,7 +122,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     let count = count_records(&body)
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
-    // Release 0.1.2 answers the same, and the client knows why.
+    // Record attributes need a finalised feature level. Release 0.1.2 refuses them with the same error, so the client
+    // knows what the error means.
     if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
@@ -148,7 +157,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
             Attempt::OutOfSequence { expected: 0, .. } if call == Call::Shared => {
                 return Err(Refusal::OutOfSequence { expected: 0 }.into());
             }
-            // The batch has overtaken another. It waits without a permit, because the other one needs that.
+            // The batch has overtaken an earlier batch of its producer. It waits without holding a permit, because the
+            // earlier batch needs the permit.
             Attempt::OutOfSequence { mut written, .. } => {
                 arrival = node.arrivals.add(led.replica.key, sequence);
                 let _ = timeout_at(waits_until, written.changed()).await;
@@ -157,8 +167,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     }
 }
 
-/// Slows large appends to the pace at which the node commits them, so that none needs so long that a healthy follower
-/// leaves the in-sync set.
+/// Throttles large appends to the rate at which the node commits them. Otherwise an append could take so long to
+/// replicate that a healthy follower drops out of the in-sync set.
 pub(super) async fn paced<T>(
     node: &Node,
     bytes: usize,
@@ -169,7 +179,8 @@ pub(super) async fn paced<T>(
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
     let permit = tokio::select! {
         biased;
-        // Followers that are stuck are found only by appends that wait for them, so all partitions go on at once.
+        // A leader detects a stuck follower only when an append waits for that follower. So after any append has waited
+        // for the lag limit, skip the throttle, and let all partitions detect their stuck followers at the same time.
         _ = stuck.wait_for(is_recent) => None,
         permit = node.pace.admit(bytes) => Some(permit),
     };
@@ -187,7 +198,8 @@ pub(super) async fn paced<T>(
     result
 }
 
-/// Queues a proposal, lets the next batch of its producer follow, and waits for the commit.
+/// Queues a proposal, and waits until it is committed. The next batch of the same producer may proceed as soon as this
+/// proposal is queued.
 async fn attempt(
     node: &Arc<Node>,
     led: &mut Led,
@@ -197,7 +209,7 @@ async fn attempt(
     let count = proposal.count;
     let (accepted, written) = queue(node, led, proposal).await?;
     drop(arrival);
-    // From here on the records may be in the log.
+    // From here on the records may be in the log, so a failure has an unknown outcome.
     let offset = match accepted.await.map_err(|_| unknown(Lapsed::Superseded))? {
         Accepted::At(offset) => offset,
         Accepted::Forgotten => return Err(Refusal::ProducerForgotten.into()),
@@ -215,7 +227,8 @@ pub(super) fn unknown(lapsed: Lapsed) -> Stop {
     Stop::Rejected(Rejection::maybe_executed(lapsed))
 }
 
-/// Adds a proposal to the next round. Returns the receivers of its result, and of all writes from now on.
+/// Queues a proposal for the next write round. Returns two receivers: the first gets the proposal's result, and the
+/// second is notified at each later write to the partition.
 async fn queue(
     node: &Arc<Node>,
     led: &Led,
@@ -237,7 +250,8 @@ async fn queue(
     Ok((accepted, written))
 }
 
-/// Waits for room for a write of `bytes`, and checks that this node still leads and would keep it.
+/// Waits until the limits on uncommitted bytes allow a write of `bytes`. Then checks that this node still leads the
+/// partition, and that the write would not exist only in deleted files.
 pub(super) async fn admit(node: &Node, led: &Led, bytes: usize) -> Result<Permits, Stop> {
     let permits = permits(node, &led.replica, bytes).await.ok_or(Lapsed::Stopped)?;
     led.confirm().await?;
@@ -247,7 +261,7 @@ pub(super) async fn admit(node: &Node, led: &Led, bytes: usize) -> Result<Permit
     Ok(permits)
 }
 
-/// Checks that enough followers are in sync for a write, and that none is about to lead.
+/// Checks that enough followers are in sync for a write, and that this node is not handing over its leadership.
 pub(super) fn check_followers(
     node: &Arc<Node>,
     replica: &Arc<Replica>,
@@ -265,7 +279,8 @@ pub(super) fn check_followers(
     Err(Refusal::DiskFull { node: full }.into())
 }
 
-/// Handles a full disk: resigns if the other replicas can continue without this one, and refuses the append otherwise.
+/// Handles an append that has met a full disk on the leader. If enough other replicas are in sync to continue without
+/// the leader, the leader resigns. Otherwise the append is refused.
 pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     node.begin_upkeep_early();
     let map = node.partitions.assignments();
@@ -289,7 +304,7 @@ pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     Lapsed::Released.into()
 }
 
-/// Waits until the partition and the node have room for an append of `bytes`.
+/// Waits until `bytes` more fit within the limits on uncommitted bytes, both of the partition and of the node.
 async fn permits(node: &Node, replica: &Replica, bytes: usize) -> Option<Permits> {
     let bytes = u32::try_from(bytes + APPEND_OVERHEAD).ok()?;
     let of_partition = Arc::clone(&replica.uncommitted)

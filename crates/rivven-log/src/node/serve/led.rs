@@ -1,4 +1,5 @@
-//! [`Led`]: the partition that a client calls, and the ways in which a call ends without its result.
+//! [`Led`]: a partition that this node leads, as the target of a client's call. Also defines the ways in which such a
+//! call can fail.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,14 +16,15 @@ use crate::{
     wire::{NOT_RESTORING, RESTORING, Target},
 };
 
-/// Time for which a call waits until a new leader is confirmed. The client then calls again, perhaps another node.
+/// A call waits at most this long for this node to be confirmed as the new leader. After the timeout the client
+/// retries, possibly at another node.
 pub(super) const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// End of a call without its result.
+/// Reason why a client's call has failed.
 pub(super) enum Stop {
-    /// The client does not try again.
+    /// Final error. The client does not retry.
     Refused(Refusal),
-    /// The client tries again, at whichever node leads then.
+    /// Temporary error. The client retries at whichever node leads the partition then.
     Rejected(Rejection),
 }
 
@@ -54,7 +56,8 @@ pub(super) struct Led {
 }
 
 impl Led {
-    /// Finds the partition of a call. No client sees a part of a restored topic, or appends in between.
+    /// Finds the partition that a call addresses. Rejects the call while the topic is being restored, so that no client
+    /// reads a partly restored topic or appends to it.
     pub(super) fn find(node: &Node, target: &Target) -> Result<Self, Stop> {
         let led = Self::find_any(node, target)?;
         if node.is_restoring(target.topic_id) {
@@ -64,7 +67,7 @@ impl Led {
         Ok(led)
     }
 
-    /// Finds a partition that is being restored.
+    /// Finds the partition that a restore call addresses. Rejects the call unless the topic is being restored.
     pub(super) fn find_restoring(node: &Node, target: &Target) -> Result<Self, Stop> {
         let led = Self::find_any(node, target)?;
         if !node.is_restoring(target.topic_id) {
@@ -95,7 +98,7 @@ impl Led {
                 })
             });
         match led {
-            // The permission was checked for the name, so the id must belong to it.
+            // The caller's permission was checked for the topic name, so the topic id must belong to that name.
             Some(led) if led.lead.replica().topic.as_str() == target.topic => return Ok(led),
             Some(_) => return Err(Refusal::TopicDeleted { topic: topic() }.into()),
             None => {}
@@ -106,7 +109,8 @@ impl Led {
         }
     }
 
-    /// Checks the leadership, and gives a new one some time.
+    /// Checks that this node leads the partition. If the leadership is new and not ready yet, waits up to
+    /// `NEW_LEADER_TIMEOUT` for it.
     pub(super) async fn confirm(&self) -> Result<(), Lapsed> {
         match self.lead.check() {
             Err(Lapsed::NotOpen | Lapsed::Unconfirmed) => {
@@ -117,7 +121,8 @@ impl Led {
         }
     }
 
-    /// Waits until the status satisfies `is_reached`, or too few replicas are in sync for that.
+    /// Waits until the watermark satisfies `is_reached`. Fails if the leadership ends first, or if too few replicas are
+    /// in sync.
     pub(super) async fn until(
         &mut self,
         is_reached: impl Fn(Watermark) -> bool,

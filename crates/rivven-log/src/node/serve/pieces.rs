@@ -1,4 +1,4 @@
-//! Pieces of leaders, at a follower.
+//! Handles *pieces* on a follower. A piece is the message in which a leader replicates a part of its log.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -17,10 +17,12 @@ use crate::{
     wire::{Addressed, MAX_PIECES},
 };
 
-/// Most pieces that wait at one replica. A leader sends fewer, but repeats those that are late.
+/// Maximum number of replication messages (pieces) that are queued at one replica. A leader has fewer pieces in flight,
+/// but it resends those that time out.
 const MAX_WAITING: usize = 8;
 
-/// Stores the pieces of a call side by side. A slow one counts as refused, so that it does not delay the other answers.
+/// Stores the replication messages (pieces) of one call concurrently. A slow piece is answered as refused, so that it
+/// does not delay the answers to the other pieces.
 pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<Answer> {
     let deadline = Instant::now() + node.options.lag_limit / 2;
     let map = node.partitions.assignments();
@@ -40,7 +42,8 @@ pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<A
 
 pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
     let copy = copy(node, &node.partitions.assignments(), piece);
-    // The piece may wait for an earlier one that never comes. A disk that is this slow has failed the replica.
+    // The wait needs a timeout, because the piece may wait for an earlier piece that never arrives. A slow disk needs
+    // no longer timeout: by then, the stall limit has already failed the replica.
     let deadline = Instant::now() + 2 * node.options.stall_limit;
     timeout_at(deadline, copy)
         .await
@@ -49,7 +52,8 @@ pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
         .unwrap_or(Answer::Refused)
 }
 
-/// Begins to store a piece, unless its replica is unknown or busy.
+/// Begins to store a replication message (piece). If its replica is unknown or busy, the returned channel closes
+/// without an answer.
 fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::Receiver<Answer> {
     let Addressed {
         replica: key,
@@ -84,7 +88,8 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
     answered
 }
 
-/// Queues a piece once the records that it may replace are offered to the leader, and those before them are readable.
+/// Queues a replication message (piece) that may truncate this replica. Before that, offers the leader the records that
+/// the piece may replace, and repairs the last batch that would remain.
 async fn prepare(node: Arc<Node>, replica: Arc<Replica>, arrived: Arrived) {
     let is_prepared = node.offer_surplus(&replica, &arrived.piece).await.is_some()
         && node

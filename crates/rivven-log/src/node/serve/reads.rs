@@ -1,4 +1,4 @@
-//! Reads of clients, at the leader.
+//! Handles reads from clients on the leader of a partition.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -21,16 +21,19 @@ use crate::{
     },
 };
 
-/// Smallest share of a partition in the answer to such a call.
+/// `read_many` divides its byte limit among the partitions, but allows each partition at least this many bytes.
 const MIN_SHARE_BYTES: usize = 32 << 10;
 
-/// Time after which such a call leaves a partition to a call of its own.
+/// Timeout for reading one partition in `read_many`. After a timeout, the client reads that partition in a separate
+/// call.
 const SHARED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits until any of the partitions has news, and reads those that have.
+/// Reads many partitions in one call. Waits until any of them has new records or another change to report, and answers
+/// only for those partitions.
 pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
     let parts = request.parts.into_iter().take(MAX_PIECES);
-    // A partition that the caller may not read is left to a call of its own, which names the refusal.
+    // If the caller may not read a partition, answer without a response for it. The client then reads that partition in
+    // a separate call, which returns the reason for the refusal.
     let find = |target: &Target| {
         target.check_grant(false).ok()?;
         Led::find(node, target).ok()
@@ -110,7 +113,8 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     let mut led = Led::find(node, &request.target)?;
     let offset = request.offset.unwrap_or(u64::MAX);
     let mut watermark = led.status.borrow().watermark;
-    // Committed records never change, so only an answer about the end needs a confirmed leader.
+    // Committed records never change, so even a deposed leader may serve them. Only a read at or beyond the end of the
+    // log needs a confirmed leadership.
     if offset >= watermark.offset {
         led.confirm().await?;
         let current = timeout(
@@ -162,7 +166,7 @@ pub(super) async fn read(node: &Arc<Node>, request: ReadRequest) -> Result<ReadR
     })
 }
 
-/// Start of the log, and batches from `offset` on.
+/// Reads stored batches from `offset` on. Returns the start offset of the log, and the batches.
 async fn stored(
     node: &Arc<Node>,
     led: &Led,

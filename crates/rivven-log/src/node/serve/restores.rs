@@ -1,4 +1,5 @@
-//! Batches of a backup, at the leader. They pass the guards of appends, and reach the followers like them.
+//! Restores the batches of a backup on the leader of a partition. Restored batches pass the same checks as appends, and
+//! are replicated in the same way.
 
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use crate::{
     wire::{RESTORE_LEVEL, Target},
 };
 
-/// Returns the end of the log, once all of it is committed.
+/// Stores the saved batches, and waits until the whole log is committed. Returns the end offset of the log.
 pub(super) async fn restore(node: &Arc<Node>, target: &Target, saved: SavedBatches) -> Result<u64, Stop> {
     let mut led = Led::find_restoring(node, target)?;
-    // A leader of an earlier release would serve the unfinished topic.
+    // Require the feature level, because a leader of an earlier release would let clients use a partly restored topic.
     if !node
         .cluster
         .upgrade()

@@ -1,17 +1,20 @@
-//! [`Traffic`]: the rate of appends to each replica, from its growth between upkeeps. No I/O happens here.
+//! [`Traffic`]: estimates the append rate of each replica from how much the replica grows between two periodic upkeeps.
+//! No I/O happens here.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use rivven_cluster::TopicId;
 use tokio::time::Instant;
 
-/// Time over which the rate is a mean. A short burst should move no partition.
+/// Time window of the moving average of the append rate. It is long, so that a short burst does not cause a partition
+/// to be moved.
 const MEMORY: Duration = Duration::from_secs(600);
 
-/// Shortest time of a mean, for a replica that has just arrived.
+/// The append rate is averaged over at least this time, even if the replica has only just arrived on this node.
 const MIN_TIME_MS: u64 = 30_000;
 
-/// Time without an append after which a replica has no traffic. An import that has ended should move nothing.
+/// If a replica gets no append for this long, its rate counts as zero. So an import that has ended does not cause a
+/// partition to be moved.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// Stored records of a replica that is in sync.
@@ -24,9 +27,10 @@ pub(in crate::node) struct Stored {
 #[derive(Clone, Copy, Default)]
 struct Flow {
     end: u64,
-    /// Appended bytes, of which the older ones have faded.
+    /// Exponentially decaying sum of the appended bytes.
     recent_bytes: u64,
-    /// Time in which they were appended, faded likewise. So a replica has its rate soon after a move.
+    /// Sum of the observed time, which decays like `recent_bytes`. Dividing by this time, and not by the whole window,
+    /// gives the right rate soon after a replica has moved to this node.
     recent_ms: u64,
     idle: Duration,
 }
@@ -38,8 +42,10 @@ pub(in crate::node) struct Traffic {
 }
 
 impl Traffic {
-    /// Takes the figures of an upkeep, and forgets all other replicas. Sizes shrink by retention, so the appended bytes
-    /// are the new records times the mean size of the stored ones.
+    /// Updates the append rates of `replicas`, and forgets all other replicas.
+    ///
+    /// The size of a replica does not show how much was appended, because retention shrinks it. So the appended bytes
+    /// are estimated as the number of new records times the mean size of the stored records.
     pub(in crate::node) fn record(&mut self, now: Instant, replicas: Vec<Stored>) {
         let elapsed = self.at.replace(now).map_or(Duration::ZERO, |at| now - at);
         let fade = |sum: u128| {

@@ -12,7 +12,7 @@ use self::partition::{Action, Fault, Partition, Rule};
 use super::PLANTED;
 use crate::Sequence;
 
-/// First batches of two producers, which each leader may store in either order.
+/// The first batch of each of two producers. Each leader may store the two batches in either order.
 const RIVALS: &[Sequence] = &[batch(1, 0), batch(2, 0)];
 
 /// Two batches of one producer.
@@ -26,12 +26,12 @@ const fn batch(producer: u64, number: u64) -> Sequence {
 
 /// Bounds of one search.
 struct Search {
-    /// Batches of one record, which clients send and repeat at any time.
+    /// Batches that clients may send and retry at any time. Each batch has one record.
     batches: &'static [Sequence],
-    /// Faults in their order. Each may happen anywhere and at any time.
+    /// Faults to inject, in this order. Each fault may hit any replica or message, at any time.
     faults: Vec<Fault>,
     planted: &'static str,
-    /// Time stands still. Timeouts are faults.
+    /// Constant time of the search. The clock never advances, so timeouts are injected as faults.
     now: Instant,
 }
 
@@ -54,7 +54,7 @@ impl Model for Search {
     }
 
     fn next_state(&self, partition: &Partition, action: Action) -> Option<Partition> {
-        // The checker has a thread of its own.
+        // `PLANTED` is thread-local, and the checker runs on a thread of its own, so set it here.
         PLANTED.set(self.planted);
         partition.after(action)
     }
@@ -72,7 +72,8 @@ impl Model for Search {
 const SAFE: &str = "no rule is broken";
 const COMPLETES: &str = "all batches reach all replicas despite the faults";
 
-/// Explores all states, and returns the first broken rule. Prints the shortest way to it.
+/// Explores all states, and returns the first rule that is broken. Prints the shortest sequence of actions that breaks
+/// the rule.
 fn search(batches: &'static [Sequence], faults: &[Fault], planted: &'static str) -> Option<Rule> {
     let now = Instant::now();
     let search = Search {
@@ -101,7 +102,8 @@ fn search(batches: &'static [Sequence], faults: &[Fault], planted: &'static str)
     broken
 }
 
-/// Planted defect, the smallest search that finds it, and the rule that it breaks.
+/// Test case: the name of a deliberately planted defect, the batches and faults of the smallest search that finds the
+/// defect, and the rule that the defect breaks.
 type Case = (&'static str, &'static [Sequence], &'static [Fault], Rule);
 
 #[rustfmt::skip]
@@ -132,7 +134,7 @@ fn one_batch_survives_any_fault() {
 #[test]
 #[ignore = "takes minutes"]
 fn one_batch_survives_two_faults() {
-    // Two of these make millions of states.
+    // A search that combines two of these faults has millions of states.
     let is_large = |fault: &Fault| matches!(fault, Fault::PowerCut | Fault::UncleanElection);
     for first in Fault::ALL {
         for second in Fault::ALL

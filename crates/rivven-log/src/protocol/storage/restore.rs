@@ -1,7 +1,8 @@
 //! Rules by which a leader stores the batches of a backup.
 //!
-//! A saved batch carries its own offset, so repeats are recognised without a producer id. Either the log ends at that
-//! offset, or it already has the batch. A restore never removes or replaces a record.
+//! A saved batch carries its own offset, so the leader recognises a retry without a producer id. A batch is new if the
+//! log ends at the batch's offset, and a retry if the log already has the batch. A restore never removes or replaces a
+//! record.
 
 use std::io;
 
@@ -19,7 +20,8 @@ use crate::{
 pub(crate) struct SavedBatches {
     /// First offset of the saved partition. An empty log moves its start to this offset.
     pub(crate) start: u64,
-    /// Whether the batches keep their saved epochs, which must then be below the leader's epoch.
+    /// Whether the batches keep their saved leader epochs. If so, those epochs must be below the epoch of the current
+    /// leader.
     pub(crate) keeps_epochs: bool,
     pub(crate) batches: Vec<Batch>,
 }
@@ -41,8 +43,8 @@ impl Storage {
             if self.index.epochs.start() < self.last().offset {
                 return Ok(Restored::Conflict);
             }
-            // Followers then share no position with this log. They restart at its new start, as they do after
-            // retention.
+            // Move the start of the empty log. The followers then have no position in common with this log, so they
+            // reset their logs to the new start, as they do after retention.
             match self.restart(Index::empty_at(saved.start))? {
                 Answer::Matched(_) => {}
                 Answer::Full => return Ok(Restored::DiskFull),
@@ -59,7 +61,7 @@ impl Storage {
         }
         let own_epoch = self.fence.0;
         let stamp = |batch: &Batch| match saved.keeps_epochs {
-            // Only one leader may write in an epoch, so a batch can keep only an epoch that has ended.
+            // Only one leader may write in an epoch. So a batch may keep its saved epoch only if that epoch has ended.
             true => (LeaderEpoch::FIRST..own_epoch)
                 .contains(&batch.epoch())
                 .then(|| batch.clone()),
@@ -79,7 +81,8 @@ impl Storage {
         Ok(Restored::Stored(new))
     }
 
-    /// Whether the log has other records at the offsets of `saved`. Expired or lost records cannot be compared.
+    /// Whether the log has different records at the offsets of `saved`. Returns `false` for expired or lost records,
+    /// which cannot be compared.
     fn has_other_than(&self, saved: &Batch) -> io::Result<bool> {
         if saved.offset() < self.index.epochs.start() || saved.is_placeholder() {
             return Ok(false);

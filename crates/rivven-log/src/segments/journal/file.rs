@@ -1,4 +1,4 @@
-//! One file of the journal: its name, its entries, and which of them count after a crash.
+//! One file of the journal: its name, the encoding of its entries, and which entries are valid after a crash.
 
 use std::{
     fmt, io,
@@ -18,18 +18,20 @@ use crate::{
 
 pub(crate) type Key = (TopicId, u32);
 
-/// Batch of a replica. Without one it is a *reset*, which makes all earlier entries of the replica void.
+/// Journal entry: a replica and one of its batches. An entry without a batch is a *reset*, which invalidates all
+/// earlier entries of the replica.
 pub(super) type Entry = (Key, Option<Batch>);
 
 /// Size of an entry without its batch.
 pub(super) const PREFIX_BYTES: usize = 36;
 
-/// Directory of the journal in that of a store.
+/// Path of the journal's directory within the directory `store`.
 pub(super) fn dir_in(store: &Path) -> PathBuf {
     store.join("journal")
 }
 
-/// Name of a file. The checksums include its secret salt, so bytes in a record cannot pass for an entry.
+/// Name of a journal file. The checksums of the entries include the secret salt in the name, so the bytes of a user's
+/// record cannot be mistaken for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) number: u64,
@@ -58,7 +60,7 @@ impl Name {
         dir.join(self.to_string())
     }
 
-    /// Bytes of a commit at `position`, up to which the file is synced.
+    /// Encodes `entries` as one commit that will be written at `position`. The file must be synced up to `position`.
     pub(super) fn encode(self, position: u64, entries: &[Entry]) -> Vec<u8> {
         let size = |batch: &Option<Batch>| batch.as_ref().map_or(0, |batch| batch.bytes().len());
         let mut out = Vec::with_capacity(entries.iter().map(|(_, batch)| PREFIX_BYTES + size(batch)).sum());
@@ -84,30 +86,31 @@ impl fmt::Display for Name {
     }
 }
 
-/// Part of a file.
+/// Result of decoding one part of a journal file.
 #[derive(Debug)]
 pub(super) enum Found {
     Entry(Entry),
-    /// Batch that is not intact, with its replica and its end.
+    /// Damaged batch, with its replica and its end offset.
     LostBatch(Key, u64),
-    /// Bytes that may have been entries of any replica.
+    /// Unreadable or missing bytes, which may have held entries of any replica.
     LostBytes,
 }
 
-/// Content of a file, without a torn write at its end.
+/// Content of a journal file, excluding any torn write at its end.
 ///
 /// # Terms
 ///
-/// - A *commit* is one write and one sync of entries. It begins only after the commit before it was synced.
-/// - Each entry names the position of its commit. An intact prefix thus proves that the file was synced up to there.
-/// - The *known end* is the position up to which the list of the journal says that the file was synced.
-/// - The *synced end* is the highest position that an entry or the list proves to be synced.
+/// - A *commit* is one write and one sync of entries. It begins only after the previous commit was synced.
+/// - Each entry has a *prefix*, which holds the position at which the entry's commit begins. An intact prefix thus
+///   proves that the file was synced up to that position.
+/// - The *known end* is the position up to which the file was synced according to `journal.list`.
+/// - The *synced end* is the highest position that an entry or `journal.list` proves to be synced.
 /// - A *fault* is a part that cannot be read: [`Found::LostBatch`] or [`Found::LostBytes`].
 ///
 /// # Cases of recovery
 ///
-/// A power cut can keep any sectors of the last commit, and changes nothing before it. So the position of a fault tells a
-/// torn write from damage.
+/// After a power cut, any subset of the last commit's sectors may be on the disk, and all earlier bytes are unchanged.
+/// So the position of a fault shows whether the fault is a torn write or damage.
 ///
 /// | Case | Found | Meaning | Result |
 /// |---|---|---|---|
@@ -117,18 +120,20 @@ pub(super) enum Found {
 /// | damaged prefix | bytes that are no entry, before the synced end | any replica may have lost durable records | [`Found::LostBytes`] |
 /// | cut short | the entries end before the known end | durable entries were removed or zeroed | [`Found::LostBytes`] |
 ///
-/// A file ends in one of the first two cases, and may have any of the others before that. Entries after damage still
-/// count. Entries after a torn write do not, even if they are intact: they would leave a gap in their replica.
+/// Every file ends with either a clean end or a torn write. The other three cases may occur before that. Entries after
+/// damage are still valid. Entries after a torn write are discarded even if they are intact, because they would leave a
+/// gap in their replica.
 ///
-/// Damage to the last commit cannot be told from a torn write, unless the known end covers it.
+/// Damage to the last commit looks like a torn write, unless that commit lies before the known end.
 pub(super) struct Content {
     pub(super) parts: Vec<Found>,
-    /// Position and bytes of the last commit, if its sync may have failed. Otherwise the end, and no bytes.
+    /// Position and bytes of the last commit, if its sync may have failed. If all content is known to be synced, this
+    /// is the end position and no bytes.
     pub(super) last_commit: (u64, Vec<u8>),
 }
 
 impl Content {
-    /// Reads a file that was synced up to `known_end` at least.
+    /// Reads a journal file that is known to be synced at least up to `known_end`.
     pub(super) fn read(file: &File, name: Name, known_end: u64) -> io::Result<Self> {
         let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
         read_sectors(file, &mut bytes, 0)?;
@@ -150,11 +155,11 @@ impl Content {
     }
 }
 
-/// Way in which a file ends. See [`Content`].
+/// How a journal file ends. See [`Content`].
 enum Ending {
     Clean,
     TornWrite {
-        /// Position of the first fault in the last commit.
+        /// Position of the first unreadable part of the last commit.
         at: usize,
     },
 }
@@ -165,7 +170,7 @@ struct Part {
     found: Found,
 }
 
-/// All parts of a file, before a torn write is told from damage.
+/// All parts of a journal file, before the unreadable parts are classified as a torn write or as damage.
 #[derive(Default)]
 struct Scan {
     /// Sorted by position.
@@ -178,8 +183,8 @@ struct Scan {
 
 impl Scan {
     fn of(salt: u64, bytes: &[u8]) -> Self {
-        // The writer fills the file with zeroes ahead of its commits. An entry may end with zeroes too, so the last one may
-        // reach beyond `used`.
+        // The writer pads the file with zeroes ahead of its commits, so scan only up to the last non-zero byte. An
+        // entry may end with zeroes too, so the last entry may reach beyond `used`.
         let used = bytes
             .iter()
             .rposition(|byte| *byte != 0)
@@ -200,13 +205,14 @@ impl Scan {
             at,
             found: entry.found,
         });
-        // A commit begins at or before its entries. The value is from the disk, so it is bounded and not asserted.
+        // A commit never begins after one of its own entries. `entry.commit` comes from the disk, so clamp it instead
+        // of asserting that.
         self.synced_end = self.synced_end.max(entry.commit.min(at));
         self.end += entry.size;
     }
 
-    /// Passes a byte at which no entry begins. The size in a damaged prefix is of no use, so the next entry is searched byte
-    /// by byte. All bytes up to it form one part.
+    /// Skips one byte at which no entry begins. The size in a damaged prefix cannot be trusted, so the scan searches
+    /// for the next entry byte by byte. Consecutive skipped bytes form one `LostBytes` part.
     fn skip_byte(&mut self) {
         let continues_a_loss = self
             .parts
@@ -225,7 +231,8 @@ impl Scan {
         });
     }
 
-    /// Adds the evidence of the list, by which the file was synced up to `known_end`.
+    /// Takes into account that the file was synced up to `known_end`, according to `journal.list`. If the entries end
+    /// earlier, the missing bytes count as lost.
     fn extend_to(&mut self, known_end: usize) {
         let is_cut_short = self.end < known_end;
         if is_cut_short {
@@ -249,11 +256,11 @@ struct Decoded {
     found: Found,
     /// Size in bytes, with the prefix.
     size: usize,
-    /// Position at which its commit begins.
+    /// Position at which the entry's commit begins.
     commit: usize,
 }
 
-/// Entry that begins at `at`; `None` if no intact prefix does.
+/// Decodes the entry that begins at `at`. Returns `None` if there is no intact entry prefix at that position.
 fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<Decoded> {
     let (mut prefix, rest) = bytes.get(at..)?.split_at_checked(PREFIX_BYTES)?;
     let sum = prefix.get_u32_le();

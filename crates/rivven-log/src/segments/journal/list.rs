@@ -14,16 +14,16 @@ use rivven_cluster::disk::{self, File};
 use super::file::Name;
 use crate::segments::dir::{MODE, renew_names};
 
-/// Files of a journal, oldest first, with their synced ends.
+/// Files of a journal, oldest first, each with the position up to which it is synced.
 pub(super) type Ends = BTreeMap<Name, u64>;
 
-/// Size of a line. It divides the sector size, so a power cut never tears a line.
+/// Size of one line of the list. The sector size is a multiple of it, so a power cut never tears a line.
 const LINE_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct List {
     path: PathBuf,
-    /// File as it was last written, and the position of its last line.
+    /// Open handle of the list's file as it was last written, and the position of the file's last line.
     last_line: Option<(File, u64)>,
 }
 
@@ -36,7 +36,8 @@ impl List {
         }
     }
 
-    /// Durably replaces the list. On a full disk, removes the list, because otherwise no journal file could be removed.
+    /// Durably replaces the list. If the disk is too full for that, deletes the list instead. A journal file must be
+    /// off the list before it is removed, so a list that cannot be changed would block all removals.
     pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
         let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
         self.last_line = None;
@@ -53,8 +54,8 @@ impl List {
         Ok(())
     }
 
-    /// Updates the synced end of the newest file in the list, without a sync. The previous end is still a valid lower
-    /// bound, so an error does no harm.
+    /// Updates the position up to which the newest journal file is synced. Does not sync the list. A failed update does
+    /// no harm, because the previous position is still a valid lower bound.
     pub(super) fn note(&self, newest: Name, end: u64) {
         if let Some((file, position)) = &self.last_line
             && let Err(error) = file.write_all_at(line(newest, end).as_bytes(), *position)
@@ -90,7 +91,8 @@ impl List {
     }
 }
 
-/// The end has a checksum, because a wrong one would make all replicas suspect a loss of records.
+/// Formats one line of the list. The line has a checksum, because a wrong `end` would mark all replicas as possibly
+/// incomplete.
 fn line(name: Name, end: u64) -> String {
     let text = format!("{name} {:08x}", end.min(u32::MAX.into()));
     format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))

@@ -1,4 +1,4 @@
-//! [`Replayed`]: the tails of all replicas, rebuilt from the files of a journal.
+//! [`Replayed`]: the unflushed batches of all replicas, rebuilt from the files of a journal.
 
 use std::{collections::BTreeMap, io, path::Path};
 
@@ -17,7 +17,8 @@ pub(super) struct Replayed {
     pub(super) tails: Tails,
     /// Replicas with damaged batches in the journal, each with the end offset of its last damaged batch.
     pub(super) lost_batches: BTreeMap<Key, u64>,
-    /// Whether any replica may have lost entries.
+    /// Whether bytes or files of the journal are lost whose replica is unknown. Every replica may then have lost
+    /// entries.
     pub(super) has_lost_bytes: bool,
 }
 

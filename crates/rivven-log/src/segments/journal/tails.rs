@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use super::file::{Entry, Key};
 use crate::Batch;
 
-/// Memory that a batch takes besides its bytes.
+/// Memory overhead of each batch, which is counted in addition to the batch's bytes.
 const BATCH_OVERHEAD: usize = 160;
 
-/// Size from which a tail is worth a sync of its own.
+/// When a replica's unflushed batches take this much memory, they are flushed to its segments. At this size the flush
+/// is worth its sync.
 const RIPE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -16,30 +17,35 @@ pub(super) struct Tails {
     tails: BTreeMap<Key, Tail>,
     /// Entries for the next commit.
     staged: Vec<Entry>,
-    /// Number of entries that were ever staged, and of those that are durable.
+    /// `count` is the number of entries that were ever staged for a commit. `durable` is how many of them are synced.
     count: u64,
     durable: u64,
-    /// Number of the file that takes commits.
+    /// Number of the journal file to which commits are currently written.
     pub(super) file: u64,
-    /// Memory of all batches.
+    /// Memory that all unflushed batches take, in bytes.
     pub(super) bytes: usize,
-    /// Files below this number have batches that were removed from their replica, or come before such a file.
+    /// Journal files with a number below this should be removed soon. Each of them contains batches that their replica
+    /// has removed, or is older than a file that does.
     pub(super) obsolete_below: u64,
 }
 
-/// Last batches of a replica. It exists as long as a file may have an entry of the replica.
+/// Newest batches of a replica, which are not flushed yet. A `Tail` is kept, even if empty, as long as any journal file
+/// may have an entry of the replica.
 #[derive(Debug, Default)]
 struct Tail {
-    /// Ascending; consecutive unless the journal is damaged.
+    /// Sorted by offset. The batches are consecutive unless the journal is damaged.
     batches: VecDeque<Batch>,
     bytes: usize,
-    /// No file before this one has the only copy of one of the batches.
+    /// Number of the oldest journal file that may be needed for `batches`. No earlier file has the only copy of any of
+    /// them.
     first_file: u64,
-    /// No file after this one has an entry of the replica.
+    /// Number of the newest journal file that may have an entry of the replica.
     last_file: u64,
-    /// Offset of the first batch of the replica in each file, flushed or not.
+    /// For each journal file, by number: the offset of the replica's first batch in that file. Includes flushed
+    /// batches.
     first_offsets: BTreeMap<u64, u64>,
-    /// Value of [`Tails::count`] after the last entry.
+    /// Value of [`Tails::count`] after the replica's last entry was staged. The replica's entries are durable once
+    /// `durable` reaches this value.
     ticket: u64,
 }
 
@@ -55,7 +61,8 @@ fn memory(batch: &Batch) -> usize {
 }
 
 impl Tails {
-    /// Applies an entry of the current file. A batch may be repeated, but only a reset changes the one at an offset.
+    /// Applies an entry of the current journal file. Ignores a batch whose offset is already present, because the batch
+    /// at an offset can change only after a reset entry.
     pub(super) fn apply(&mut self, (key, batch): Entry) {
         let Some(batch) = batch else {
             return self.remove_below(key, u64::MAX, self.file);
@@ -90,7 +97,8 @@ impl Tails {
         self.staged.push(entry);
     }
 
-    /// Stages the batches of a replica again, so that no earlier file is needed for them.
+    /// Adds the unflushed batches of a replica to the next commit again, so that they no longer depend on older journal
+    /// files.
     pub(super) fn carry_over(&mut self, key: Key) {
         let batches = self.batches(key);
         self.remove_below(key, u64::MAX, self.file);
@@ -116,13 +124,14 @@ impl Tails {
         self.durable += entries as u64;
     }
 
-    /// Whether all entries of a replica are durable; those of all replicas for `None`.
+    /// Whether all journal entries of the replica `key` are durable. With `None`, checks the entries of all replicas.
     pub(super) fn is_durable(&self, key: Option<Key>) -> bool {
         let ticket = |key| self.tails.get(&key).map_or(0, |tail| tail.ticket);
         key.map_or(self.count, ticket) <= self.durable
     }
 
-    /// Removes the batches that end at or below `offset`. The others are in `file` or later.
+    /// Removes a replica's batches that end at or below `offset`. The caller guarantees that the remaining batches are
+    /// in journal file number `file` or later.
     pub(super) fn remove_below(&mut self, key: Key, offset: u64, file: u64) {
         if let Some(tail) = self.tails.get_mut(&key) {
             let count = tail.batches.partition_point(|batch| batch.end() <= offset);
@@ -133,7 +142,7 @@ impl Tails {
         }
     }
 
-    /// Forgets the replicas whose entries have gone with the files up to `removed`.
+    /// Forgets the replicas that have no entries left, after the journal files up to number `removed` were removed.
     pub(super) fn forget(&mut self, removed: u64) {
         let is_needed =
             |tail: &Tail| !tail.batches.is_empty() || tail.last_file > removed || tail.ticket > self.durable;
@@ -143,7 +152,7 @@ impl Tails {
         });
     }
 
-    /// Marks the files as obsolete that have batches of a replica below `offset`.
+    /// Marks the journal files as obsolete if they contain batches of the replica `key` below `offset`.
     pub(super) fn note_removed(&mut self, key: Key, offset: u64) {
         let mut files = self
             .tails
@@ -155,7 +164,8 @@ impl Tails {
         }
     }
 
-    /// Memory of the batches of these replicas, which exceeds the size of their entries.
+    /// Memory that the unflushed batches of these replicas take. This is an upper bound for the size of their journal
+    /// entries.
     pub(super) fn bytes_of(&self, keys: &[Key]) -> u64 {
         let tails = keys.iter().filter_map(|key| self.tails.get(key));
         tails.map(|tail| tail.bytes as u64).sum()
@@ -175,7 +185,8 @@ impl Tails {
         tail.into_iter().flat_map(|tail| &tail.batches).cloned().collect()
     }
 
-    /// Batch that contains `offset`, and those that follow while all have at most `max_bytes`.
+    /// Returns the batch that contains `offset`, and the following batches as long as the total stays within
+    /// `max_bytes`.
     pub(super) fn read(&self, key: Key, offset: u64, max_bytes: usize) -> Option<Vec<Batch>> {
         let batches = &self.tails.get(&key)?.batches;
         let first = batches.partition_point(|batch| batch.end() <= offset);
@@ -183,12 +194,12 @@ impl Tails {
         Some(Batch::first_within(batches.range(first..), max_bytes))
     }
 
-    /// Replicas with batches for which a file up to `file` is needed.
+    /// Replicas whose unflushed batches may depend on a journal file with a number up to `file`.
     pub(super) fn needing(&self, file: u64) -> Vec<Key> {
         self.select(|tail| tail.first_file <= file)
     }
 
-    /// Replicas with many batches.
+    /// Replicas whose unflushed batches have reached `RIPE_BYTES`, and so are worth a flush.
     pub(super) fn ripe(&self) -> Vec<Key> {
         self.select(|tail| tail.bytes >= RIPE_BYTES)
     }

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::segments::dir::MODE;
 
-/// Number of zeroes written after a small commit that extends its file. The following syncs then need not write file
-/// metadata.
+/// When a small commit extends its file, this many zero bytes are written after the commit. The next commits then do
+/// not change the file's size, so their syncs need not write file metadata.
 const PADDING_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
@@ -23,16 +23,17 @@ pub(super) struct Writer {
     /// Files on the disk.
     pub(super) ends: Ends,
     list: List,
-    /// File that takes commits, which may not exist yet.
+    /// File to which the next commit is written. It may not exist yet.
     pub(super) current: Name,
     file: Option<File>,
-    /// Position of the next commit, and size of the file.
+    /// `position` is where the next commit begins in the current file. `size` is the size of that file, including
+    /// padding.
     pub(super) position: u64,
     size: u64,
-    /// Files below this number are renamed and never removed, because they may contain batches that no replica has
-    /// recovered.
+    /// Files with a number below this are renamed to `*.damaged` instead of being removed, because they may contain
+    /// batches that no replica has recovered.
     pub(super) keeps_below: u64,
-    /// Files below this number are being removed, and so are not in the list.
+    /// Files with a number below this are being removed, so they are left out of `journal.list`.
     listed_from: u64,
 }
 
@@ -54,8 +55,8 @@ impl Writer {
 
     /// Writes and syncs `entries`.
     ///
-    /// After an error, the next commit must begin with the same entries. It rewrites them at the same position, because
-    /// the page cache may show bytes that never reached the disk.
+    /// After an error, the next commit must begin with the same entries. That commit writes them again at the same
+    /// position, because after a failed sync the page cache may show bytes that never reached the disk.
     pub(super) fn commit(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut bytes = self.current.encode(self.position, entries);
         let end = self.position + bytes.len() as u64;
@@ -84,7 +85,8 @@ impl Writer {
         self.current.salt = self.current.salt.wrapping_add(1);
     }
 
-    /// Takes the oldest file off the list. Returns its path, and whether it has to be kept.
+    /// Takes the oldest journal file off `journal.list`. Returns the file's path, and whether the file must be kept as
+    /// `*.damaged`.
     pub(super) fn release_oldest(&mut self) -> io::Result<Option<(PathBuf, bool)>> {
         let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
@@ -113,7 +115,8 @@ impl Writer {
         self.ends.iter().any(is_gone) || self.file.as_ref().is_some_and(is_elsewhere)
     }
 
-    /// Creates the current file with a durable name, and adds it to the list. Reuses the file of an earlier attempt.
+    /// Creates the current journal file, syncs its directory, and adds the file to `journal.list`. If an earlier
+    /// attempt has already created the file, reuses it.
     fn create(&mut self) -> io::Result<File> {
         let path = self.current.path(&self.dir);
         if !self.ends.contains_key(&self.current) {

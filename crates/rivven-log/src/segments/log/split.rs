@@ -1,14 +1,14 @@
-//! Removal of the beginning of a segment.
+//! Removes the beginning of a segment, by splitting the segment.
 //!
-//! The frames that stay are copied to new segments, one *piece* at a time, beginning with the last piece. After each
-//! copy the old file is truncated, so the disk needs room for only one piece. In the end the old file has only removed
-//! frames, and is deleted like any other segment.
+//! The frames that stay are copied to new segments in chunks, called *pieces*, beginning with the last piece. After
+//! each copy the old file is truncated, so the disk needs room for only one piece. In the end the old file contains
+//! only the frames to remove, and is deleted like any other segment.
 //!
-//! A frame is tied to its position in the replica and not to a file, so it is copied unchanged. Every step leaves
-//! ordinary segments, which all releases can open.
+//! The checksum of a frame covers its position in the replica and not in a file, so frames are copied unchanged. Every
+//! step leaves ordinary segments, which all releases can open.
 //!
-//! A crash can leave the file `split`, which recovery removes. It can also leave a duplicate of one piece after the end
-//! of the old segment, which is never read.
+//! A crash can leave the temporary file `split`, which recovery removes. A crash can also leave a duplicate of one
+//! piece after the end of the old segment. That duplicate is never read.
 
 use std::{
     io::{self, ErrorKind},
@@ -30,17 +30,18 @@ use crate::{
     },
 };
 
-/// Number of pieces into which a full-size segment is divided.
+/// A split copies a segment in pieces. Normally, a piece is the maximum segment size divided by this number.
 const PIECES: u64 = 8;
-/// Number of pieces of a full-size segment when the disk is too full for larger pieces.
+/// On a nearly full disk, a split copies smaller pieces, down to the maximum segment size divided by this number.
 const SMALL_PIECES: u64 = 128;
 
-/// Fewest bytes that are worth a split on a nearly full disk: two blocks of the file system.
+/// On a nearly full disk, a segment is split only if that frees at least this many bytes: two blocks of the file
+/// system.
 const MIN_URGENT_BYTES: u64 = 8 << 10;
 
 impl Log {
-    /// Removes the leading frames of the first segment that `retention` allows, if the freed space is worth copying the
-    /// remaining frames.
+    /// Removes frames from the beginning of the first segment, as far as `retention` allows. Does so only if the freed
+    /// space is worth copying the remaining frames.
     ///
     /// Keeps the leading frames if the disk has no room for a piece, or if any remaining frame is damaged.
     pub(super) fn trim_first_segment(&mut self, retention: Retention) -> io::Result<()> {
@@ -76,14 +77,14 @@ impl Log {
         self.commit(|layout| layout.trim(1))
     }
 
-    /// Fewest bytes whose removal is worth copying the rest of `segment`.
+    /// Minimum number of bytes that a split must remove to be worth copying the rest of `segment`.
     ///
-    /// | Case | Share | Why |
+    /// | Case | Minimum to remove | Why |
     /// |---|---|---|
-    /// | deleted records are erased | any | they must not stay readable |
-    /// | the disk is nearly full | a sixteenth of the segment | room counts more than copies |
-    /// | a size limit, or a deletion | a fifth of the replica | it exceeds what it must keep by at most a quarter |
-    /// | an age limit alone | half of the replica | the whole segment expires soon, unless the limit was lowered |
+    /// | deleted records must be erased | one byte | deleted records must not stay readable |
+    /// | the disk is nearly full | a sixteenth of the segment | free space matters more than the cost of copying |
+    /// | a size limit, or a deletion | a fifth of the replica | the excess stays within a quarter of the kept size |
+    /// | only an age limit | half of the replica | the segment soon expires anyway, unless the limit was lowered |
     fn worthwhile_bytes(&self, segment: &Segment, retention: Retention) -> u64 {
         if retention.is_thorough {
             return 1;
@@ -95,10 +96,11 @@ impl Log {
         if retention.is_urgent { urgent } else { ordinary }
     }
 
-    /// Start of the first frame of `segment` that must stay, if enough bytes come before it.
+    /// Finds the start of the first frame of `segment` that must stay. Returns `None` if too few bytes come before that
+    /// frame to be worth a split.
     ///
-    /// The search bisects, and gives up as soon as too few bytes could be removed. Bisection works for the age limit
-    /// because each frame stores the highest time of its segment so far.
+    /// Uses a binary search, and gives up as soon as too few bytes could be removed. A binary search also works for the
+    /// age limit, because each frame stores the highest timestamp of its segment so far.
     fn first_kept(&mut self, segment: &Segment, retention: Retention) -> io::Result<Option<Point>> {
         let needed = segment.start.position + self.worthwhile_bytes(segment, retention);
         if segment.end.position <= needed || retention.up_to <= segment.start.offset {
@@ -125,7 +127,8 @@ impl Log {
         Ok(Some(open.start).filter(|first| (needed..segment.end.position).contains(&first.position)))
     }
 
-    /// Frame that contains `offset`, or the damaged frames around it, with their highest time.
+    /// Returns the range of the frame that contains `offset`, and the segment's highest timestamp up to that frame. If
+    /// the frame is damaged, returns the whole damaged range and `u64::MAX`.
     fn frames_at(&self, offset: u64) -> io::Result<(Range<Point>, u64)> {
         Ok(match self.search(offset)? {
             Found::Frame(frame, _) => {
@@ -139,7 +142,8 @@ impl Log {
         })
     }
 
-    /// Divides `segment` from `first` on into pieces of one frame, or of at most `piece_bytes`. Checks all their frames.
+    /// Divides `segment` from `first` on into pieces to copy, and returns the start of each piece. A piece has at most
+    /// `piece_bytes`, unless it is a single frame. Fails if any of the frames is damaged.
     fn starts_of_pieces(&self, segment: &Segment, first: Point, piece_bytes: u64) -> io::Result<Vec<Point>> {
         let mut reader = Reader::new(&self.dir, self.layout.state.salt, segment, first, MAX_READ_BYTES)?;
         let mut starts = vec![first];
@@ -155,7 +159,8 @@ impl Log {
         Ok(starts)
     }
 
-    /// Copies `piece` of the segment that begins at `start` to the file `split`, and syncs the copy.
+    /// Copies the range `piece` to the temporary file `split`, and syncs the copy. `start` identifies the source
+    /// segment.
     fn copy_piece(&self, start: Point, piece: Range<Point>) -> io::Result<()> {
         let source = self.dir.file(Name::Segment(start))?;
         self.dir.remove(Name::Split)?;
@@ -170,8 +175,8 @@ impl Log {
         copy.sync()
     }
 
-    /// Renames the file `split` to the segment that begins at `at`. Then truncates the first segment, which begins at
-    /// `start`, so that it ends at `at`.
+    /// Renames the temporary file `split`, so that it becomes the segment that begins at `at`. Then truncates the first
+    /// segment to end at `at`. `start` is the beginning of that first segment.
     fn adopt_piece(&mut self, start: Point, at: Point) -> io::Result<()> {
         let copy = self.dir.path_of(Name::Split);
         self.as_unfinished(|| disk::rename(&copy, &self.dir.path_of(Name::Segment(at))))?;

@@ -1,4 +1,5 @@
-//! [`Partition`]: one state of the search, the actions that lead to the next, and the rules that each must keep.
+//! [`Partition`]: one state of the model checker's search. Also defines the actions that lead to the next state, and
+//! the rules that every state must satisfy.
 
 use std::{collections::BTreeMap, future::ready};
 
@@ -25,9 +26,9 @@ pub(super) enum Rule {
     /// Every replica that may be elected has every committed record, durably and at its offset.
     CommittedRecordsStay,
     NoRecordTwice,
-    /// The offset that a producer gets is that of its batch, also for a repeat.
+    /// The offset that is returned to a producer is the offset of its batch, also if the batch was a retry.
     OffsetsAreTrue,
-    /// After an unclean election, a reader whose last record is gone is sent back, and no other.
+    /// After an unclean election, a reader is told to rewind if and only if the last record that it read is gone.
     ReadersLearnOfLosses,
     PatchesChangeNothing,
 }
@@ -41,39 +42,42 @@ pub(super) enum Action {
     Sync {
         node: usize,
     },
-    /// A follower stores the piece with this index, and its leader gets the answer.
+    /// A follower stores the replication message at index `call`, and the leader receives the follower's answer.
     Deliver {
         call: usize,
     },
     RecordReport,
     LearnMap,
-    /// The leader of an unclean election takes over a record that this follower has beyond its end.
+    /// After an unclean election, the new leader copies a record that the follower `from` has beyond the end of the
+    /// leader's log.
     Adopt {
         from: usize,
     },
-    /// A batch is damaged, and another replica offers a different one of that offset.
+    /// The batch at `offset` is damaged on `node`. The replica `from` offers a different batch for that offset as the
+    /// repair.
     Patch {
         node: usize,
         from: usize,
         offset: u64,
     },
-    /// The number selects among [`Partition::choices_of`] the fault.
+    /// Injects a fault. The number selects one of the fault's variants, which [`Partition::choices_of`] counts.
     Fault(Fault, usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// Later pieces may overtake this one. Without a bound, that could keep a follower from ever matching.
+    /// A replication message is delayed, so later messages may overtake it. This is a fault, and thus bounded, because
+    /// unlimited reordering could keep a follower from ever matching its leader.
     LatePiece,
-    /// The leader gives a piece up, which may still arrive later.
+    /// The leader stops waiting for the answer to a replication message. The message may still arrive later.
     Timeout,
-    /// A follower stores a piece, and its answer arrives later.
+    /// A follower stores a replication message, but its answer is delayed.
     LateAnswer,
     /// A follower exceeds the lag limit.
     Lag,
     /// An in-sync replica is elected, and the former leader is not told.
     Election,
-    /// A process starts again without its unsynced batches.
+    /// A process restarts, and loses its unsynced batches.
     PowerCut,
     EmptyDisk,
     Trim,
@@ -94,7 +98,7 @@ impl Fault {
     ];
 }
 
-/// Piece on its way, or its answer.
+/// Replication message (piece) in flight, or the answer to it.
 #[derive(Clone, PartialEq, Hash)]
 struct Call {
     leader: usize,
@@ -109,11 +113,12 @@ pub(super) struct Partition {
     now: Instant,
     map: Map,
     replicas: Vec<Replica>,
-    /// Sorted. Those of one leader to one follower arrive in this order, unless they are late.
+    /// Replication calls in flight, sorted. Calls from one leader to one follower arrive in this order, unless they are
+    /// marked as late.
     calls: Vec<Call>,
-    /// Batches below the watermark of any leader since the last unclean election, by offset.
+    /// Batches that any leader has committed since the last unclean election, by offset.
     committed: BTreeMap<u64, Batch>,
-    /// Batches that readers have got before an unclean election.
+    /// Batches that readers have read before an unclean election.
     read_before: Vec<Batch>,
     unclean_epoch: Option<LeaderEpoch>,
     pub(super) faults: usize,
@@ -185,7 +190,8 @@ impl Partition {
     pub(super) fn choices_of(&self, fault: Fault) -> usize {
         match fault {
             Fault::LatePiece | Fault::Timeout | Fault::LateAnswer => self.calls.len(),
-            // The victim, and its successor if it leads.
+            // One choice for each pair of the replica that loses power and the replica that takes over if the first was
+            // the leader.
             Fault::PowerCut => REPLICAS * REPLICAS,
             Fault::Lag | Fault::Election | Fault::EmptyDisk | Fault::Trim | Fault::UncleanElection => {
                 REPLICAS
@@ -193,7 +199,7 @@ impl Partition {
         }
     }
 
-    /// `None` if the action is not possible.
+    /// Returns the state after `action`, or `None` if the action is not possible.
     pub(super) fn after(&self, action: Action) -> Option<Self> {
         let mut next = self.clone();
         match action {
@@ -279,7 +285,8 @@ impl Partition {
         Some(())
     }
 
-    /// `None` while the piece waits for an earlier one.
+    /// Delivers the piece of `call` to its follower, and returns the answer. Returns `None` while the piece has to wait
+    /// for an earlier piece.
     fn store_piece(&mut self, call: usize) -> Option<Answer> {
         let link = |call: &Call| (call.to, call.piece.epoch);
         let mut ahead = self.calls[..call]
@@ -312,7 +319,8 @@ impl Partition {
         else {
             return;
         };
-        // A former leader would probe for ever, with ever higher serials.
+        // Hide refusals from a deposed leader. It would otherwise probe for ever with rising serial numbers, and the
+        // search would never end.
         if answer != Answer::Refused || call.piece.epoch == self.map.epoch {
             leading
                 .core
@@ -377,7 +385,8 @@ impl Partition {
                 self.unclean_epoch = Some(self.map.epoch);
                 self.read_before
                     .extend(std::mem::take(&mut self.committed).into_values());
-                // Only the lease stops a leader that does not need the new one for its commits.
+                // Model the expiry of the former leader's lease. Only the lease can stop that leader, because it can
+                // commit without the newly elected replica.
                 self.replicas
                     .iter_mut()
                     .for_each(|replica| replica.step_down_before(self.map.epoch));
@@ -400,7 +409,8 @@ impl Partition {
         );
     }
 
-    /// Lets a leader send its pieces, and reads what it has committed.
+    /// If `node` leads, sends its due replication messages, and checks the rules against the batches that it has
+    /// committed.
     fn settle(&mut self, node: usize) {
         let settled = self.replicas[node].with(|storage, leading| {
             let leading = leading.as_mut()?;
@@ -447,7 +457,8 @@ impl Partition {
     }
 }
 
-/// Whether a reader that has got `last` learns if a log that is committed up to `end` has lost it.
+/// Checks a reader whose last read batch is `last`, against the log on `disk`, which is committed up to `end`. Returns
+/// whether the reader detects a truncation exactly if the log has lost `last`.
 fn is_told_truly(last: &Batch, disk: &Contents, end: u64) -> bool {
     if last.end() <= disk.start {
         return true;
@@ -455,7 +466,8 @@ fn is_told_truly(last: &Batch, disk: &Contents, end: u64) -> bool {
     let epoch_at = |offset| disk.batch_at(offset).map(|batch| batch.header().epoch);
     let position = Position::new(last.header().epoch, last.end());
     let is_lost = !disk.has(last) || end < last.end();
-    // The client checks only if the next record has another epoch.
+    // The client checks for a truncation only if the next record has a different epoch than the last record that it
+    // read.
     if last.end() < end && epoch_at(last.end()) == Some(position.epoch) {
         return !is_lost;
     }

@@ -1,4 +1,4 @@
-//! [`Replica`]: the disk and the memory of one process, as a value.
+//! [`Replica`]: the disk and the memory of one process, as a value that the model checker can copy and compare.
 
 use std::time::Duration;
 
@@ -26,14 +26,15 @@ pub(super) struct Replica {
 #[derive(Clone, PartialEq, Hash)]
 pub(super) struct Leading {
     pub(super) core: Leader,
-    /// Map as this leader knows it.
+    /// This leader's view of the partition map.
     pub(super) map: Map,
     pub(super) report: Option<Report>,
-    /// Last serial of each follower. A common one would tell states apart that behave the same.
+    /// Last serial number sent to each follower. With one counter for all followers, the search would distinguish
+    /// states that behave the same.
     serials: [u64; 3],
 }
 
-/// Report of in-sync followers whose result the leader does not know yet.
+/// Leader's report of its in-sync followers to the controller. The leader does not know the result yet.
 #[derive(Clone, PartialEq, Hash)]
 pub(super) struct Report {
     pub(super) followers: Vec<Start>,
@@ -41,7 +42,7 @@ pub(super) struct Report {
 }
 
 impl Replica {
-    /// Starts a process on `contents`.
+    /// Starts a process whose disk holds `contents`.
     pub(super) fn start(me: Start, contents: Contents) -> Self {
         let disk = Disk::default();
         *disk.contents() = contents;
@@ -55,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// Runs code of the real protocol.
+    /// Runs `work` with the production `Storage`, which is attached to this replica's disk and memory for the call.
     pub(super) fn with<T>(&mut self, work: impl FnOnce(&mut Storage, &mut Option<Leading>) -> T) -> T {
         let disk = Disk::default();
         std::mem::swap(&mut *disk.contents(), &mut self.disk);
@@ -66,14 +67,15 @@ impl Replica {
         result
     }
 
-    /// Learns `map`, in which this process leads.
+    /// Applies a partition map that names this process as the leader.
     pub(super) fn lead(&mut self, map: &Map) {
         self.step_down_before(map.epoch);
         let me = self.me;
         self.with(|storage, leading| {
             assert!(storage.enter(map.epoch));
             let leading = leading.get_or_insert_with(|| Leading {
-                // Pauses and holds are multiples of the lag limit, and so end at once.
+                // The leader's pauses and hold-off times are multiples of the lag limit. A lag limit of zero makes them
+                // end at once.
                 core: Leader::new(me, map.epoch, storage, Duration::ZERO),
                 map: map.clone(),
                 report: None,
@@ -125,12 +127,14 @@ impl Replica {
 }
 
 impl Leading {
-    /// No lease limits this, so a leader goes on for any time after it was replaced.
+    /// Whether this leader sees enough in-sync replicas to commit. The model has no lease, so a deposed leader may
+    /// continue indefinitely.
     pub(super) fn may_commit(&self) -> bool {
         self.map.in_sync.len() >= MIN_IN_SYNC
     }
 
-    /// Acts on the inputs of the core, like the driver. Returns the pieces with their followers.
+    /// Advances the leader's state machine, as the node's driver does. Returns the replication messages to send, each
+    /// with its follower.
     pub(super) fn settle(&mut self, storage: &Storage, now: Instant) -> Vec<(Start, Piece)> {
         self.advance(now);
         if self.report.is_none() {
@@ -150,7 +154,7 @@ impl Leading {
                 pieces.push((to, order.with(storage.beginning())));
                 continue;
             };
-            // One batch in each piece gives the most orders of events.
+            // Send only one batch per piece, because that gives the search the most interleavings.
             let mut batches = storage.read(after.offset, 0).unwrap();
             batches.retain(|_| has_batches);
             if let Some(last) = batches.last() {
