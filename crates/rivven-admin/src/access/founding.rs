@@ -1,4 +1,6 @@
-//! Header `Rivven-Founding`: names the history that an answer comes from, and that a request expects.
+//! Header `Rivven-Founding`. Its value is the id of the cluster's founding, which identifies the cluster's history
+//! since it was created. A response names the founding that it comes from. A request can name the founding that it
+//! expects.
 
 use hyper::{HeaderMap, Response, StatusCode, header::HeaderValue};
 use rivven_cluster::Cluster;
@@ -10,7 +12,7 @@ pub(crate) const NAME: &str = "Rivven-Founding";
 
 const HEADER: &str = "rivven-founding";
 
-/// Adds the founding of the node to `response`, if it has one.
+/// Adds the header `Rivven-Founding` to `response`, unless the node belongs to no cluster yet.
 pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response<Body> {
     let own = cluster.foundings().into_iter().next();
     if let Some(own) = own.and_then(|id| HeaderValue::try_from(id.to_string()).ok()) {
@@ -19,7 +21,9 @@ pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response
     response
 }
 
-/// Refuses a request that expects another founding than that of the node, or one that it was recovered from.
+/// Checks the header `Rivven-Founding` of a request, which identifies the cluster history that the caller expects.
+/// Accepts the node's current founding, and any earlier founding from which the cluster was recovered. Refuses all
+/// others.
 pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiError> {
     for value in headers.get_all(HEADER) {
         let Some(expected) = value.to_str().ok().and_then(|text| text.parse().ok()) else {

@@ -35,34 +35,37 @@ pub struct RebalanceStateBody {
     pub dropped: u32,
 }
 
-/// Answer of `GET /v1/rebalance`: a [`RebalanceBody`] with the bytes.
+/// Answer of `GET /v1/rebalance`: a [`RebalanceBody`], extended with progress in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "RebalanceBody")]
 #[non_exhaustive]
 pub struct ProgressBody {
     /// Running rebalance; `null` if there is none.
     pub rebalance: Option<RebalanceStateBody>,
-    /// Nodes that report sizes, with all copies to them, also those outside a rebalance.
+    /// Progress of each node that reports sizes. Counts all replicas that are being copied to the node, including those
+    /// that are not part of a rebalance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeProgress>,
-    /// Nodes that the running rebalance waits for, also those that do not answer.
+    /// Nodes that the running rebalance waits for, including nodes that do not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<AwaitedNodeBody>,
 }
 
-/// Node that moves of a rebalance wait for: it must receive a replica, or has the last one.
+/// Node that moves of a rebalance wait for. The node either must receive a replica, or holds the last in-sync replica
+/// of a partition without a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AwaitedNodeBody {
     /// Id of the node.
     pub node: NodeId,
-    /// Its status as in `GET /v1/nodes`.
+    /// Status of the node, as in `GET /v1/nodes`.
     pub status: String,
-    /// Number of moves that wait for it.
+    /// Number of moves that wait for the node.
     pub moves: u64,
 }
 
-/// Defines a body with the counts of a plan, and further fields. The OpenAPI document cannot describe a flattened field.
+/// Defines a body that has the counts of a plan, followed by further fields. This is a macro because the generated API
+/// schema cannot describe a flattened field.
 macro_rules! plan_body {
     ($(#[$attribute:meta])* pub struct $name:ident { $($further:tt)* }) => {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,21 +77,23 @@ macro_rules! plan_body {
             pub id: Option<u64>,
             /// Generation of the assignments that the plan is based on.
             pub against: u64,
-            /// Partitions that get other replicas or another preferred leader.
+            /// Number of partitions whose replicas or preferred leader change.
             pub partitions: u64,
             /// Number of replicas that are copied.
             pub replica_moves: u64,
-            /// Lowest number of copies that reaches the same distribution.
+            /// Minimum number of replica copies that any plan needs to reach the same distribution.
             pub lower_bound: u64,
-            /// Planned copies divided by that lowest number.
+            /// Number of planned copies (`replica_moves`) divided by the minimum number (`lower_bound`).
             pub ratio: f64,
             /// Partitions whose preferred leader changes.
             pub leader_moves: u64,
             /// Replicas that should move, but cannot.
             pub stuck: u64,
-            /// Replicas of the fullest node divided by the mean, before and after.
+            /// Highest number of replicas on one node, divided by the mean of all nodes. The two values are before and
+            /// after the plan.
             pub replicas_max_over_mean: (f64, f64),
-            /// Preferred leaders of the fullest node divided by the mean, before and after.
+            /// Highest number of preferred leaders on one node, divided by the mean of all nodes. The two values are
+            /// before and after the plan.
             pub leaders_max_over_mean: (f64, f64),
             $($further)*
         }
@@ -101,13 +106,14 @@ plan_body! {
 }
 
 plan_body! {
-    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`] with the bytes.
+    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`: a [`PlanBody`], extended with sizes in bytes.
     #[non_exhaustive]
     pub struct SizedPlanBody {
-        /// Bytes and time; missing if no node reports sizes.
+        /// Bytes that the plan copies, and the time that this takes; missing if no node reports sizes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub sizes: Option<PlanSizes>,
-        /// Id of an earlier rebalance that is under way. The plan counts its moves as done.
+        /// Id of an earlier rebalance that is still running. This plan assumes that the moves of that rebalance are
+        /// done.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub under_way: Option<u64>,
     }

@@ -14,8 +14,8 @@ pub struct ChangedStateBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StateAnswerBody {
-    /// Index of the command, or of the last command that the reply shows.
+    /// For a command, its index. For a query, the index of the last command that the reply reflects.
     pub index: u64,
-    /// Answer or reply of the state.
+    /// The state's answer to the command, or its reply to the query.
     pub answer: serde_json::Value,
 }

@@ -6,21 +6,22 @@ use rivven_cluster::NodeId;
 use rivven_log::{NewRecord, Record};
 use serde::{Deserialize, Serialize};
 
-/// Record. Its key, its value and those of its headers are text if they are UTF-8, and in base64 otherwise.
+/// Record in JSON. The key, the value and each header value are given as text if they are valid UTF-8, and in base64
+/// otherwise.
 ///
 /// An append ignores `topic`, `offset`, `epoch` and `time_ms`, so a record that was read can be appended as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RecordBody {
-    /// Name of the topic; only from `rivven-node consume`.
+    /// Name of the topic. Set only in the output of `rivven-node consume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Number of the partition. An append without it chooses one by the key.
+    /// Number of the partition. If an append omits this field, the partition is chosen by the key.
     pub partition: Option<u32>,
     /// Position in the partition.
     pub offset: Option<u64>,
-    /// Epoch of the leader that has accepted it.
+    /// Epoch of the leader that accepted the record.
     pub epoch: Option<u64>,
     /// Time of the append, in milliseconds since 1970.
     pub time_ms: Option<u64>,
@@ -101,10 +102,10 @@ impl RecordBody {
         }
     }
 
-    /// Record to append.
+    /// Converts the body into a record to append.
     ///
     /// # Errors
-    /// Text that names the field which is missing, given twice, or not base64.
+    /// A field is missing, is given both as text and in base64, or is not valid base64. The message names the field.
     pub fn into_record(self) -> Result<NewRecord, String> {
         let value = decode("value", self.value, self.value_base64)?;
         let value = value.or(self.is_tombstone.then(Bytes::new));
@@ -150,7 +151,7 @@ fn decode(field: &str, text: Option<String>, base64: Option<String>) -> Result<O
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AppendBody {
-    /// Records. Those of one partition are stored together and in order.
+    /// Records to append. Records for the same partition are stored together and in order.
     pub records: Vec<RecordBody>,
 }
 
@@ -158,7 +159,7 @@ pub struct AppendBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AppendedBody {
-    /// Place of each record, in the order of the request.
+    /// Partition and offset of each record, in the order of the request.
     pub records: Vec<PlaceBody>,
 }
 
@@ -180,11 +181,11 @@ pub struct RecordsBody {
     pub records: Vec<RecordBody>,
     /// Offset of the oldest record.
     pub start: u64,
-    /// Offset after the newest record; `None` while a new leader does not know it.
+    /// Offset after the newest record; `None` while a new leader does not know that offset yet.
     pub end: Option<u64>,
-    /// Parameter `offset` of the next request.
+    /// Value to pass as the parameter `offset` in the next request.
     pub next_offset: u64,
-    /// Parameter `epoch` of the next request, with which a truncation is reported.
+    /// Value to pass as the parameter `epoch` in the next request. It lets the server report if the log was truncated.
     pub next_epoch: u64,
 }
 
@@ -202,28 +203,28 @@ pub struct DeletedRecordsBody {
 pub struct TopicOffsetsBody {
     /// Name of the topic.
     pub topic: String,
-    /// Whether the nodes store data in their partitions, and do not only assign them.
+    /// Whether the nodes store data in their partitions. `false` if the cluster only assigns partitions to nodes.
     pub is_stored: bool,
     /// Number of records; `None` if a partition has no `end`.
     pub records: Option<u64>,
-    /// Sum of the sizes of the partitions; `None` if one is unknown.
+    /// Sum of the sizes of the partitions; `None` if the size of any partition is unknown.
     pub bytes: Option<u64>,
     /// All partitions, in order.
     pub partitions: Vec<PartitionOffsetsBody>,
-    /// Up to 100 groups that read the topic: first those with members, then by lag. `None` if they cannot be read in
-    /// time, as without a quorum.
+    /// Up to 100 groups that read the topic. Groups with members come first, and within that order the largest lag
+    /// comes first. `None` if the groups cannot be read in time, for example without a quorum.
     pub groups: Option<Vec<TopicGroupBody>>,
-    /// Number of further groups.
+    /// Number of groups that read the topic but are not listed in `groups`.
     pub more_groups: u64,
 }
 
-/// Records of one partition.
+/// Offsets, size and lag of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PartitionOffsetsBody {
     /// Number of the partition.
     pub partition: u32,
-    /// Node that leads it.
+    /// Node that leads the partition.
     pub leader: Option<NodeId>,
     /// Nodes with a replica.
     pub replicas: Vec<NodeId>,
@@ -231,13 +232,14 @@ pub struct PartitionOffsetsBody {
     pub isr: Vec<NodeId>,
     /// Offset of the oldest record; `None` if no leader answers within two seconds.
     pub start: Option<u64>,
-    /// Offset after the newest record; `None` likewise.
+    /// Offset after the newest record; `None` if no leader answers within two seconds.
     pub end: Option<u64>,
-    /// Without an `end`, that of the best running replica. It may lack records, or have some that are not committed.
+    /// End offset of the most up-to-date running replica; set only if `end` is `None`. That replica may lack records,
+    /// or have records that are not committed.
     pub replica_end: Option<u64>,
     /// Size of the largest running replica.
     pub bytes: Option<u64>,
-    /// Records that `slowest_group` has not committed.
+    /// Number of records that `slowest_group` has not committed.
     pub lag: Option<u64>,
     /// Group with the most lag in this partition.
     pub slowest_group: Option<String>,
@@ -251,7 +253,8 @@ pub struct TopicGroupBody {
     pub name: String,
     /// Number of its members.
     pub members: u64,
-    /// Records that it has not committed; `None` if a partition has no `end`, or an offset is beyond it.
+    /// Number of records that the group has not committed. `None` if a partition has no `end`, or if an offset of the
+    /// group is beyond the end of its partition.
     pub lag: Option<u64>,
 }
 
@@ -271,9 +274,10 @@ pub struct GroupSummaryBody {
     pub name: String,
     /// Number of its members.
     pub members: u64,
-    /// Topics that it reads, or has offsets of.
+    /// Topics that the group reads, or in which it has committed offsets.
     pub topics: Vec<String>,
-    /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
+    /// Number of records that the group has not committed. `None` if the group works on shards, if a partition's leader
+    /// does not answer, or if an offset is beyond the end of its partition.
     pub lag: Option<u64>,
     /// Reason why the keys of this group cannot be read, with the remedy. The other figures are then incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -288,14 +292,16 @@ pub struct GroupBody {
     pub name: String,
     /// Names of its members.
     pub members: Vec<String>,
-    /// Records that it has not committed; `None` for shards, if a leader does not answer, or an offset is beyond the end.
+    /// Number of records that the group has not committed. `None` if the group works on shards, if a partition's leader
+    /// does not answer, or if an offset is beyond the end of its partition.
     pub lag: Option<u64>,
     /// Partitions or shards with an owner or an offset.
     pub partitions: Vec<GroupPartitionBody>,
-    /// Topics of `partitions` to which none of its members subscribes. They do not count in `lag`.
+    /// Topics that appear in `partitions`, but to which no member of the group subscribes. These topics do not count in
+    /// `lag`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_topics: Vec<String>,
-    /// Origin of each of the `members`. Empty from a release up to 0.1.3.
+    /// Host, certificate and state of each of the `members`. Empty if the answering node runs a release up to 0.1.3.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub member_details: Vec<GroupMemberBody>,
 }
@@ -306,13 +312,13 @@ pub struct GroupBody {
 pub struct GroupMemberBody {
     /// Name of the member.
     pub name: String,
-    /// Address and port from which it has joined, or `node N` for a worker in a node.
+    /// Address and port from which the member joined, or `node N` for a worker that runs inside a node.
     pub host: Option<String>,
-    /// Holder of its certificate, such as `client/billing`; `None` for a worker in a node.
+    /// Holder of the member's certificate, such as `client/billing`; `None` for a worker that runs inside a node.
     pub certificate: Option<String>,
-    /// Number of partitions or shards that it owns.
+    /// Number of partitions or shards that the member owns.
     pub partitions: u64,
-    /// `false` if it has stopped, and its share waits for a successor of the same name.
+    /// `false` if the member has stopped, and its partitions are kept for a new process that joins under the same name.
     pub is_running: bool,
 }
 
@@ -322,7 +328,8 @@ pub struct GroupMemberBody {
 pub struct EvictedBody {
     /// Name of the member.
     pub member: String,
-    /// `false` if it still has its partitions, until its session ends.
+    /// Whether the member has left the group. If `false`, the member still has its partitions, at most until its
+    /// session ends.
     pub has_left: bool,
 }
 
@@ -338,11 +345,12 @@ pub struct GroupPartitionBody {
     pub offset: Option<u64>,
     /// Offset of the oldest record; `None` if the leader does not answer within two seconds.
     pub start: Option<u64>,
-    /// Offset after the newest record; `None` likewise.
+    /// Offset after the newest record; `None` if the leader does not answer within two seconds.
     pub end: Option<u64>,
-    /// Records after the offset, deleted ones too; without an offset, all that are there.
+    /// Number of records after the committed offset, including deleted records. If there is no committed offset, the
+    /// number of records in the partition.
     pub lag: Option<u64>,
-    /// Member that works on it.
+    /// Member that owns the partition or shard.
     pub owner: Option<String>,
 }
 
@@ -352,7 +360,7 @@ pub struct GroupPartitionBody {
 pub struct ResetBody {
     /// Former and new offset of each partition.
     pub partitions: Vec<ResetPartitionBody>,
-    /// Whether nothing was changed, because of `plan=true`.
+    /// Whether this was a dry run (`plan=true`), which changed nothing.
     pub is_plan: bool,
 }
 
@@ -366,7 +374,7 @@ pub struct ResetPartitionBody {
     pub partition: u32,
     /// Offset before the change.
     pub from: Option<u64>,
-    /// Offset after it.
+    /// Offset after the change.
     pub to: u64,
 }
 
@@ -382,14 +390,15 @@ pub struct DeletedGroupBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeletedGroupsBody {
-    /// Groups that were deleted, or with `topic` those whose offsets in it were.
+    /// Groups that were deleted. If the request names a `topic`, the groups whose offsets in that topic were deleted.
     pub deleted: Vec<String>,
-    /// Number of their offsets that were deleted.
+    /// Total number of offsets that were deleted.
     pub offsets: u64,
-    /// Groups that were kept, because they have members, or with `topic` members that subscribe to it.
+    /// Groups that were kept because they have members. If the request names a `topic`, the groups that were kept
+    /// because a member subscribes to that topic.
     pub in_use: Vec<String>,
     /// Value of `start_after` for the next request, if further groups may match.
     pub next: Option<String>,
-    /// Whether nothing was changed, because of `plan=true`.
+    /// Whether this was a dry run (`plan=true`), which changed nothing.
     pub is_plan: bool,
 }

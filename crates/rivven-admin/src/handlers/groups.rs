@@ -31,14 +31,17 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Number of partitions that are asked at a time.
+/// Maximum number of partitions that are queried concurrently.
 pub(super) const AT_ONCE: usize = 64;
 
-/// Time in which the leaders must tell their offsets. A partition without a leader leaves its lag unknown.
+/// Timeout for asking the partition leaders for their offsets. If no leader answers for a partition, its lag is
+/// reported as unknown.
 const OFFSETS_TIME: Duration = Duration::from_secs(2);
 
-/// Runs a read as this node, for a caller who may see the cluster, but not its keys and topics. Nothing that writes may
-/// run like this, since it would escape the quotas of the caller. The work ends if the caller goes away.
+/// Runs a read with this node's own permissions instead of the caller's. This serves callers who may view the cluster,
+/// but may not read its keys and topics. The read is cancelled if the caller goes away.
+///
+/// Never run a write this way, because it would bypass the caller's quotas.
 pub(super) async fn view_as_node<T: Send + 'static>(
     api: &Api,
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
@@ -70,7 +73,8 @@ pub(crate) fn list(_: &mut Params<'_>) -> Prepared<GroupsBody> {
 async fn summaries(api: Arc<Api>) -> Result<GroupsBody, ApiError> {
     let groups = Groups::from(&api.cluster);
     let map = api.cluster.partitions().assignments();
-    // The groups are read twice, so that the offsets of only one are in memory.
+    // Scan the groups twice: first for their topics, then for their lag. That way, only one group's offsets are in
+    // memory at a time.
     let mut topics = BTreeSet::new();
     let mut scan = groups.scan("");
     while let Some(group) = scan.next().await? {
@@ -102,7 +106,8 @@ pub(super) fn topics_of(group: &GroupInfo, map: &PartitionMap) -> BTreeSet<Strin
         .collect()
 }
 
-/// Row of a listing. A client may write the keys of its group, so one that is unreadable must not hide the others.
+/// Builds the row of one group in a listing. A client may write the keys of its own group, and so can make that group
+/// unreadable. Such a group gets an error in its row, so that it does not hide the other groups.
 fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummaryBody {
     let topics = topics_of(&group, map);
     let lag_in = |name: &String| {
@@ -130,7 +135,8 @@ fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummar
     }
 }
 
-/// Records of `range` after `offset`, deleted ones too. `None` if the offset is beyond the end.
+/// Number of records from `offset` to the end of `range`, including deleted records. Without an offset, counts from the
+/// start of `range`. Returns `None` if the offset is beyond the end.
 pub(super) fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
     range.end.checked_sub(offset.unwrap_or(range.start))
 }
@@ -158,8 +164,10 @@ async fn require_existing(group: &Group) -> Result<(), ApiError> {
         .ok_or_else(|| unknown_group(group.name()))
 }
 
-/// Members and offsets of a group, without those of deleted topics. Lists all partitions of its topics, because those that
-/// were added while it did not run have neither an offset nor an owner.
+/// Returns the members and offsets of a group. Omits offsets in deleted topics.
+///
+/// Lists every partition of the group's topics. A partition that was added while the group was stopped has neither an
+/// offset nor an owner, and would otherwise be missing.
 async fn progress(api: Arc<Api>, group: Group) -> Result<GroupBody, GroupError> {
     let members = group.describe().await?;
     let offsets = group.offsets().await?;
@@ -244,7 +252,8 @@ async fn add_lag(api: &Api, group: &mut GroupBody) {
     group.lag = group.partitions.iter().filter(counts).map(|of| of.lag).sum();
 }
 
-/// Offsets of the records by topic and partition; `None` if the leader has not answered.
+/// Range of offsets of each partition, by topic name and partition number. `None` if the partition's leader has not
+/// answered.
 pub(super) type Ranges = BTreeMap<(String, u32), Option<Range<u64>>>;
 
 pub(super) async fn ask_leaders(api: &Api, partitions: Vec<(String, u32)>) -> Ranges {
@@ -267,7 +276,7 @@ async fn offsets_of(
     (key, offsets)
 }
 
-/// New offset of a reset.
+/// Position to which a reset moves the offsets of a group.
 #[derive(Clone, Copy)]
 enum Target {
     Earliest,
@@ -276,7 +285,8 @@ enum Target {
     TimeMs(u64),
 }
 
-/// Takes the group from the path. Its permissions are those of its keys.
+/// Takes the name of the group from the path. A request that changes a group needs the permission for the keys below
+/// `rivven/groups/NAME/`.
 fn changed_group(params: &mut Params<'_>) -> Result<String, ApiError> {
     let name = params.name()?;
     params.rules.keys = format!("rivven/groups/{name}/");
@@ -320,8 +330,11 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
     })
 }
 
-/// Notes which partitions the topics of `moves` have now. After a reset of a single partition, the offsets alone would
-/// not tell the other partitions from those that are added later.
+/// Records in the group how many partitions each topic in `moves` has now, unless the group has begun that topic
+/// earlier.
+///
+/// After a reset of a single partition, the topic's other partitions may have no offset. Without this record, they
+/// could not be distinguished from partitions that are added later.
 async fn begin_topics(
     api: &Api,
     group: &Group,
@@ -336,7 +349,8 @@ async fn begin_topics(
     Ok(())
 }
 
-/// New offsets for the named topic, or for all of which the group has offsets.
+/// Computes the new offsets of a reset, without applying them. If no topic is named, covers all topics in which the
+/// group has offsets.
 async fn plan(
     api: &Api,
     group: &Group,
@@ -358,7 +372,7 @@ async fn plan(
         )));
     }
     for topic in topics {
-        // The leaders on other nodes see only this node, and not the caller.
+        // Check the caller's permission here, because leaders on other nodes see only this node's identity.
         check_keys(&format!("rivven/topics/{topic}/"), false)?;
         let logs = match partition {
             Some(partition) => vec![client.partition(&topic, partition).await?],

@@ -1,7 +1,8 @@
 //! Long polls: reads that wait for a change, for clients that cannot read server-sent events.
 //!
-//! Each poll makes a linearizable read. Otherwise a node that is cut off would answer short polls with "no change" for
-//! ever, because a watch needs seconds to notice that.
+//! Each poll begins with a linearizable read, which fails on a node that is cut off from the cluster. A watch alone
+//! needs seconds to notice that its node is cut off. Without the read, such a node would answer every shorter poll with
+//! "no change", for ever.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +18,7 @@ use crate::{
     pieces::Writer,
 };
 
-/// Remedy for a revision at which no poll can continue.
+/// Advice in the error for a poll whose start revision is compacted or lies in the future.
 const BEGIN_AGAIN: &str = "list the keys with GET /v1/kv, and continue after the revision of that listing";
 
 /// Time for which a request waits for a change.
@@ -36,7 +37,8 @@ impl Wait {
         self.0.is_zero()
     }
 
-    /// Waits for `change` with the permit of a watch. `None` if the time is up, or another caller takes the permit.
+    /// Waits for `change`, and holds one of the permits for watches meanwhile. Returns `None` on timeout, or if the
+    /// permit is revoked in favour of another caller.
     pub(super) async fn until<T>(
         self,
         api: &Api,
@@ -52,7 +54,7 @@ impl Wait {
     }
 }
 
-/// Answers with the changes of keys from a revision on, as soon as there are any.
+/// Long poll for changes of keys. Answers as soon as there are changes at or after `from_revision`.
 pub(crate) fn changes(params: &mut Params<'_>) -> Prepared<PolledChangesBody> {
     let prefix = params.query.take("prefix").unwrap_or_default();
     let from: u64 = params.query.require_number("from_revision")?;

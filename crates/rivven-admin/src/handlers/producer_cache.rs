@@ -10,13 +10,15 @@ use rivven_cluster::{TopicId, transport::TaskGroup};
 use rivven_log::Producer;
 use tokio::time::{Instant, sleep};
 
-/// Time after which an unused producer is dropped. So a partition sees at most 24 producers a day from this node.
+/// A producer is dropped after it has been unused for this long. With one hour, this node creates at most 24 producers
+/// a day for a partition.
 const IDLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// Interval at which unused producers, and the producers of deleted topics, are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Producers by topic. A sweeping task runs while the cache is not empty.
+/// Cached producers, by topic. While the cache is not empty, a background task drops the producers that are no longer
+/// needed.
 #[derive(Clone, Debug)]
 pub(crate) struct ProducerCache<P = Producer>(Arc<Mutex<BTreeMap<TopicId, Cached<P>>>>);
 

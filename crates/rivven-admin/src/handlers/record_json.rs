@@ -1,7 +1,7 @@
 //! Converts records from and to JSON, one record at a time.
 //!
-//! A body of 1 MiB can hold 350,000 records or 500,000 headers. Decoded as a list of [`RecordBody`] or [`HeaderBody`],
-//! it would take up to 90 times its size in memory.
+//! A body of 1 MiB can hold 350,000 records or 500,000 headers. Decoding it all at once into a list of [`RecordBody`]
+//! or [`HeaderBody`] would take up to 90 times its size in memory.
 
 use std::fmt;
 
@@ -15,7 +15,8 @@ use serde::{
 
 use crate::api::{HeaderBody, RecordBody};
 
-/// Bytes of keys, values and headers after which a page takes no further record.
+/// Size limit of one page of records, counting their keys, values and headers. Only a page with a single record may be
+/// larger.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 
 /// [`AppendBody`](crate::AppendBody) whose records are checked as they are parsed.
@@ -87,8 +88,8 @@ fn headers<S: Serializer>(headers: &[(String, Bytes)], out: S) -> Result<S::Ok, 
 }
 
 impl Page {
-    /// Page with the first records that were fetched at `from`. It has at most `limit` records, and at most
-    /// [`PAGE_BYTES`] unless its only record is larger.
+    /// Builds a page from the first records of `fetched`, which were read at `from`. The page has at most `limit`
+    /// records. Its size is at most [`PAGE_BYTES`], unless its only record is larger.
     pub(super) fn new(partition: u32, from: Position, fetched: Fetched, limit: usize) -> Self {
         let mut records = Vec::new();
         let mut next = from;
@@ -117,7 +118,7 @@ impl Page {
 }
 
 pub(super) fn size(record: &Record) -> usize {
-    // An empty header takes two bytes for its lengths.
+    // Count two bytes per header for the lengths of its name and value, so that empty headers count too.
     let headers = record
         .headers
         .iter()

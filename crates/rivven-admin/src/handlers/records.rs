@@ -1,4 +1,5 @@
-//! Appends, reads and deletions of the records of `rivven-log`. This node calls the leaders of the partitions.
+//! Endpoints that append, read and delete the records of `rivven-log`. This node forwards each request to the leaders
+//! of the partitions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,24 +23,26 @@ use crate::{
     },
 };
 
-/// Time for which a request is repeated while no leader serves it.
+/// A request is retried for this long while no leader serves it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Default and highest number of records in a read, which bounds its JSON.
+/// Default and maximum number of records in one read. The limit bounds the size of the JSON response.
 const MAX_RECORDS: usize = 10_000;
 
 pub(super) fn client(api: &Api) -> LogClient {
     LogClient::from(&api.cluster).with_timeout(TIMEOUT)
 }
 
-/// Takes the topic from the path. Its permissions are those of the keys below `prefix`.
+/// Takes the name of the topic from the path. The request then needs the permission for the keys below
+/// `{prefix}{topic}/`.
 fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
     let topic = params.name()?;
     params.rules.keys = format!("{prefix}{topic}/");
     Ok(topic)
 }
 
-/// Point in time of a request: the parameter `time_ms`, or a date in `time`.
+/// Point in time that a request names, either as a number in the parameter `time_ms` or as a date in the parameter
+/// `time`.
 pub(super) struct Moment {
     number: Option<u64>,
     date: Option<String>,
@@ -165,7 +168,8 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
         };
         let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {
-            // Thousands of polls may wake at once, so each reads its records again when it has the memory for them.
+            // Thousands of polls may wake at once. So this read only waits for new records, and discards them. The poll
+            // reads the records again once it has been granted the memory for them.
             let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
             if idle(wait.until(&api, Box::pin(news)))
                 .await?

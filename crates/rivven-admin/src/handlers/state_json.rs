@@ -1,4 +1,4 @@
-//! Queries and commands of the states of `rivven-state` that serve JSON.
+//! Endpoints for queries and commands in JSON, for those states of `rivven-state` that support JSON.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -42,7 +42,8 @@ pub(crate) fn query(params: &mut Params<'_>) -> Prepared<StateAnswerBody> {
 pub(crate) fn propose(params: &mut Params<'_>) -> Prepared<StateAnswerBody, Value> {
     let name = name(params)?;
     let key = params.query.take("key");
-    // Refuse an empty key. An unset variable in a script would otherwise make all its commands look like repeats.
+    // Refuse an empty key. An unset variable in a script would otherwise give all commands the same key, so that they
+    // look like retries of one command.
     if key.as_ref().is_some_and(String::is_empty) {
         return Err(bad_parameter("`key` is empty"));
     }

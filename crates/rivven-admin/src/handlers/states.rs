@@ -1,4 +1,5 @@
-//! Changes of the states of `rivven-state` by an operator. `/v1/health` lists them.
+//! Endpoints with which an operator skips a command of a `rivven-state` state, or deletes a state. `/v1/health` lists
+//! the states.
 
 use super::{Params, Prepared, answer};
 use crate::api::ChangedStateBody;

@@ -20,11 +20,11 @@ use crate::{
     error::ApiError,
 };
 
-/// Most groups that an answer lists.
+/// Maximum number of groups that a response lists.
 const MAX_GROUPS: usize = 100;
 
-/// Timeout for querying the groups and the replicas, which follows the query of the leaders. A replica that does not
-/// answer uses up 2 s of this time.
+/// Timeout of the second step of a request. The first step queries the leaders, and the second queries the groups and
+/// the replicas. A replica that does not answer uses up 2 s of this timeout.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
@@ -78,7 +78,7 @@ fn assignments(api: &Api, id: TopicId) -> Vec<PartitionOffsetsBody> {
     bodies.collect()
 }
 
-/// End of the best replica of each partition whose leader has not answered.
+/// For each partition whose leader has not answered, returns the end offset of its most up-to-date replica.
 async fn replica_ends(api: &Api, body: &TopicOffsetsBody) -> BTreeMap<u32, Option<u64>> {
     let unknown = body
         .partitions

@@ -1,4 +1,4 @@
-//! [`Workers`]: converts large records from and to JSON outside of the runtime.
+//! [`Workers`]: converts large records from and to JSON on blocking threads, outside the async runtime.
 
 use std::{sync::Arc, thread::available_parallelism};
 
@@ -8,7 +8,8 @@ use tokio::sync::Semaphore;
 
 use crate::error::ApiError;
 
-/// Size in bytes from which a conversion costs more than moving it to another thread.
+/// A JSON conversion of at least this many bytes runs on a blocking thread. For a smaller conversion, switching threads
+/// would cost more than the work.
 const LARGE_BYTES: usize = 32 << 10;
 
 /// Threads for conversions.

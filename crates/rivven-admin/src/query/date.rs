@@ -1,4 +1,4 @@
-//! Times as users write them.
+//! Parses the dates and timestamps that users enter.
 
 use std::str::FromStr;
 
@@ -21,11 +21,12 @@ pub fn date_ms(text: &str) -> Option<u64> {
     u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
-/// Checks that the time `number` is in milliseconds. A time in seconds would be read as 1970, and a time in a finer
-/// unit as later than all records.
+/// Checks that the timestamp `number` is in milliseconds. A timestamp in seconds would be misread as a time in 1970. A
+/// timestamp in a finer unit would be misread as later than all records.
 ///
 /// # Errors
-/// Text with the right number. It puts `prefix` before each number, as the user has to.
+/// The timestamp seems to be in another unit. The message suggests the value in milliseconds. It writes `prefix` before
+/// each number, so that the number appears as the user has to type it.
 pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
     // In milliseconds, the years from 1973 to 5138 have 12 to 14 digits.
     let (unit, time_ms) = match number.checked_ilog10().map_or(1, |log| log + 1) {
@@ -66,7 +67,7 @@ fn offset(zone: &str) -> Option<UtcOffset> {
     .ok()
 }
 
-/// Number with exactly `count` digits.
+/// Parses a number that has exactly `count` digits.
 fn digits<T: FromStr>(text: &str, count: usize) -> Option<T> {
     let is_plain = text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_plain)

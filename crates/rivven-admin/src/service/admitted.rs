@@ -22,7 +22,8 @@ use crate::{
     routing,
 };
 
-/// Longest wait for a quota or for memory. Shorter than the default time limit of `rivven-node`.
+/// A request waits at most this long for its quota or for memory. This is shorter than the default timeout of
+/// `rivven-node` commands.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) fn deadline() -> Instant {
@@ -46,7 +47,8 @@ pub(super) fn read<'a>(
                 Some(run) => run,
                 None => routing::find(&head.method, head.uri.path(), head.uri.query(), &head.headers)?.1,
             };
-            // The version is read before the answer is made, so it is never newer than the answer.
+            // Read the version of the partition map before building the response, so that the version is never newer
+            // than the response.
             let version = shows_partition_map.then(|| api.cluster.partitions().assignments().generation());
             let input = Input {
                 body: Bytes::new(),
@@ -56,7 +58,7 @@ pub(super) fn read<'a>(
             if let Some(version) = version {
                 conditions::tag(&mut response, version, true);
             }
-            // A read ignores an invalid condition, because the worst result is an unneeded transfer of the body.
+            // A read ignores an invalid conditional header. At worst, the body is then sent unnecessarily.
             let conditions = Conditions::of(&head.headers).unwrap_or_default();
             Ok::<_, ApiError>(Rest::split(conditions.check(response)).await)
         }
@@ -84,14 +86,15 @@ pub(super) fn write(api: &Arc<Api>, cost: Cost, run: Run, input: Input) -> BoxFu
         .boxed()
 }
 
-/// Adds a `Retry-After` header to the error of an exceeded rate. The wait can be long, because a large request can use
-/// up the quota of many seconds.
+/// If `error` reports an exceeded rate limit, adds a `Retry-After` header to it. The wait can be long, because one
+/// large request can use up the quota of many seconds.
 fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
     if error.status != StatusCode::TOO_MANY_REQUESTS {
         return error;
     }
     let wait = match api.admission.time_until_turn(cost) {
-        // Admission has no wait for requests for keys, because Raft counts their quota.
+        // The quota of key-value requests is counted by Raft, and not by admission control. So if admission control
+        // reports no wait, ask Raft.
         Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
         wait => wait,
     };

@@ -11,10 +11,10 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Most groups that one request looks at.
+/// Maximum number of groups that one request scans.
 const PAGE_GROUPS: usize = 500;
 
-/// Most groups that are written at a time.
+/// Maximum number of groups that are deleted or changed concurrently.
 const MAX_WRITES: usize = 32;
 
 /// Topic whose offsets are deleted.
@@ -24,7 +24,7 @@ struct Topic {
     id: TopicId,
 }
 
-/// Group that the request selects for deletion, or whose offsets it selects.
+/// Group that the request selects, either to delete the group or to delete its offsets in one topic.
 struct Candidate {
     name: String,
     offsets: u64,
@@ -112,8 +112,8 @@ fn find_topic(api: &Api, name: String) -> Result<Topic, ApiError> {
     }
 }
 
-/// Scans the next page of groups with `prefix`. Returns their candidates, and the name of the last scanned group if
-/// more groups may follow.
+/// Scans the next page of groups whose names begin with `prefix`. Returns the groups that the request selects. If more
+/// groups may follow, also returns the name of the last scanned group.
 async fn page(
     groups: &Groups,
     prefix: &str,
