@@ -17,15 +17,18 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Selection {
-    /// Names of the topics to read. A deleted topic is read from the last backup that contains it. Default: all topics.
+    /// Names of the topics to read. Default: all topics. If a named topic has been deleted, it is read from the last
+    /// backup that contains it.
     pub topics: Vec<String>,
-    /// Number of a backup in a directory. Default: the newest backup, or the first backup taken at or after `until_ms`.
+    /// Number of the backup to read from a directory. Default: the newest backup. If `until_ms` is set, the default is
+    /// the first backup taken at or after that time.
     pub backup: Option<u64>,
-    /// Time in milliseconds since 1970. Each partition ends before its first record of that time or later.
+    /// Point in time to read up to, in milliseconds since 1970. Each partition is cut off before its first record with
+    /// this time or a later one.
     pub until_ms: Option<u64>,
 }
 
-/// Saved topics in a directory or a stream. Its methods block.
+/// Reader for the saved topics in a backup directory or a stream. Its methods block.
 pub struct Archive {
     pub(crate) manifest: Manifest,
     pub(crate) until_ms: Option<u64>,
@@ -41,7 +44,7 @@ impl Archive {
     /// Opens a directory that [`Backups::save`](crate::Backups::save) has written.
     ///
     /// # Errors
-    /// The selected backup or topic is missing, or a manifest on the way to it is damaged.
+    /// The selected backup or topic is missing, or a manifest that must be read to find it is damaged.
     pub fn open(dir: &Path, selection: &Selection) -> Result<Self, ArchiveError> {
         let layout = Layout::of(dir);
         let mut names = layout.expected_manifests()?;
@@ -91,13 +94,14 @@ impl Archive {
         &self.manifest.cluster_id
     }
 
-    /// Selected topics, by name.
+    /// Selected topics, sorted by name.
     #[must_use]
     pub fn topics(&self) -> &[SavedTopic] {
         &self.manifest.topics
     }
 
-    /// For each topic name, the number of an earlier backup with records that the selected backup lacks.
+    /// Finds earlier backups with records that the selected backup lacks. Returns the number of such a backup for each
+    /// affected topic name.
     ///
     /// The earlier backup either has records that the cluster has since lost, or is the last backup before
     /// [`Selection::until_ms`].
@@ -133,10 +137,10 @@ impl Archive {
         found
     }
 
-    /// Reads the selected records to their end.
+    /// Reads all selected records, to check them for damage.
     ///
     /// # Errors
-    /// The first damage.
+    /// Returns the first damage that it finds.
     pub fn verify(mut self, progress: &Progress) -> Result<(), ArchiveError> {
         self.topics()
             .iter()
@@ -147,10 +151,11 @@ impl Archive {
         Ok(())
     }
 
-    /// Checks the selected files of a directory, and returns an error for each damaged file.
+    /// Checks the selected files of a backup directory, and returns an error for each damaged file. Does nothing for a
+    /// stream.
     ///
-    /// A later restore does not fail on this damage. It marks the records from the damage to the end of the file as
-    /// lost. Does nothing for a stream.
+    /// After this call, a restore from this archive does not fail on the reported damage. Instead, the restore marks
+    /// the records from the damage to the end of that file as lost.
     pub fn skip_damage(&mut self, progress: &Progress) -> Vec<ArchiveError> {
         let Source::Directory(directory) = &mut self.source else {
             return Vec::new();
@@ -192,8 +197,8 @@ impl fmt::Debug for Archive {
 impl Selection {
     /// Takes each topic from the newest manifest that contains it. `manifests` must be ordered newest first.
     ///
-    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time, because it lacks the
-    /// fewest deleted records.
+    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time. Later backups may lack
+    /// more records, which were deleted in the meantime.
     fn choose(
         &self,
         path: &Path,

@@ -8,7 +8,8 @@ use rivven_log::LogClient;
 
 use crate::error::ArchiveError;
 
-/// Access to the records of a cluster: `Backups::from(&client)` or `Backups::from(&cluster)`.
+/// Handle for saving and restoring the records of a cluster. Create it with `Backups::from(&client)` or
+/// `Backups::from(&cluster)`.
 #[derive(Clone, Debug)]
 pub struct Backups {
     pub(crate) logs: LogClient,
@@ -38,7 +39,7 @@ impl From<&Cluster> for Backups {
 }
 
 impl Backups {
-    /// Sets the time for which a partition may be without a leader. Default: 30 s.
+    /// Sets how long a request is retried while its partition has no leader. Default: 30 s.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.logs = self.logs.with_timeout(timeout);

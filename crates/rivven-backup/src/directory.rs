@@ -49,7 +49,8 @@ pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, Arch
     let layout = Layout::of(dir);
     let mut damage = Vec::new();
     let mut files = BTreeMap::new();
-    // Begin with the newest backup, because it covers the longest prefix of each shared file.
+    // Begin with the newest backup. Backups share files and only append to them, so the newest backup covers the most
+    // bytes of each file.
     for listed in list(dir)?.rev() {
         for topic in listed
             .topics

@@ -22,7 +22,7 @@ pub enum ArchiveError {
         #[source]
         cause: io::Error,
     },
-    /// A file or a stream is changed, cut short or missing.
+    /// A file or a stream has been altered, is cut short, or is missing.
     #[error("{} is damaged: {cause}; use another copy of it", path.display())]
     Damaged {
         /// File, or name of the stream.
@@ -30,7 +30,7 @@ pub enum ArchiveError {
         /// Place and kind of the damage.
         cause: String,
     },
-    /// The directory or stream lacks what was asked for, or is of a later release.
+    /// The directory or stream lacks the requested backup or topic, or was written by a later release.
     #[error("{} has no {wanted}; name what `rivven-node records save` has written, which `records list` shows", path.display())]
     NotFound {
         /// Directory, or name of the stream.
@@ -55,7 +55,7 @@ pub enum ArchiveError {
     OtherCluster {
         /// Directory.
         path: PathBuf,
-        /// Id of that cluster.
+        /// Id of the cluster whose backups the directory holds.
         cluster_id: String,
     },
     /// Retention, a deletion or an unclean election has removed records while they were being saved.
@@ -77,7 +77,7 @@ pub enum ArchiveError {
         #[source]
         cause: Box<LogError>,
     },
-    /// A member of a group reads the topic whose offsets are to be restored.
+    /// A group's offsets in a topic cannot be restored, because a member of the group is reading that topic.
     #[error("group {group} has members that read topic {topic}; stop them, and repeat the restore")]
     GroupReads {
         /// Group name.

@@ -35,10 +35,11 @@ pub use scheduled::schedule;
 /// Number of partitions that are copied at a time. Each partition holds a few chunks in memory.
 const AT_ONCE: usize = 8;
 
-/// Most bytes of batches in one chunk, unless a single batch is larger. A chunk fits into one call.
+/// Maximum size of the batches in one chunk, unless a single batch is larger. The limit makes a chunk fit into one call
+/// to a leader.
 const CHUNK_BYTES: usize = 900 << 10;
 
-/// Locks a mutex whose holders do not panic halfway through a change.
+/// Locks a mutex, and ignores poisoning. Use it only for mutexes whose holders do not panic halfway through a change.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -38,13 +38,15 @@ pub struct TopicInfo {
 pub struct SavedTopic {
     /// Definition of the topic.
     pub info: TopicInfo,
-    /// Id in the saved cluster.
+    /// Id that the topic had in the cluster from which it was saved.
     pub id: TopicId,
-    /// Time in milliseconds since 1970. The backup has all records that were acknowledged before it.
+    /// Time of the backup, in milliseconds since 1970. The backup has all records that were acknowledged before this
+    /// time.
     pub taken_ms: u64,
     /// Partitions in their order.
     pub partitions: Vec<SavedPartition>,
-    /// Committed offsets, by group and partition. The backup read them before it read the ends of the partitions.
+    /// Committed offsets of consumer groups, by group and partition. The backup read these offsets before it read the
+    /// end offsets of the partitions.
     pub groups: GroupOffsets,
 }
 
@@ -79,8 +81,8 @@ pub struct SavedPartition {
     /// Time of the last record; 0 if there is none.
     #[serde(default)]
     pub(crate) time_ms: u64,
-    /// Consecutive files with the partition's records. The first file may begin with earlier records. Empty in a
-    /// stream.
+    /// Consecutive files with the partition's records. The first file may also contain records before `offsets`. Empty
+    /// if the backup is a stream.
     pub(crate) files: Vec<SavedFile>,
 }
 
@@ -102,8 +104,8 @@ impl SavedPartition {
         }
     }
 
-    /// Whether this partition has records that `later` lacks. A different first file implies this, because a partition
-    /// that has lost records is saved into new files.
+    /// Whether this saved partition has records that the later backup `later` lacks. That is assumed if the two begin
+    /// with different files, because a partition that has lost records is saved into new files.
     fn has_more_than(&self, later: &Self) -> bool {
         let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
         !self.offsets.is_empty()
@@ -111,8 +113,8 @@ impl SavedPartition {
     }
 }
 
-/// Offset after a record, with the epoch and time that identify the record. The epoch alone is not enough, because a
-/// cluster whose disks were all rolled back reuses its epochs.
+/// Offset after a record, with the epoch and time that identify the record. The epoch alone is not enough: if all disks
+/// of a cluster are rolled back, the cluster uses the same epochs again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) offset: u64,
@@ -121,7 +123,7 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// End of the record before `offset`, which `batch` must contain.
+    /// Returns the `End` at `offset`. `batch` must contain the record just before `offset`.
     pub(crate) const fn within(batch: &Batch, offset: u64) -> Self {
         Self {
             offset,
@@ -131,7 +133,8 @@ impl End {
     }
 }
 
-/// Prefix of a batch file that belongs to one backup. Later backups may have appended to the file.
+/// The part of a batch file that one backup uses. That part starts at the beginning of the file. Later backups may have
+/// appended more to the file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SavedFile {
     pub(crate) topic: TopicId,
@@ -158,7 +161,7 @@ impl SavedFile {
     }
 }
 
-/// Next batches of one partition.
+/// Consecutive batches of one partition, which are saved or restored in one step.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub(crate) topic: TopicId,

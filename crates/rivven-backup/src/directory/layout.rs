@@ -1,4 +1,5 @@
-//! [`Layout`]: the file names in a backup directory, and the reading and writing of its manifests and heads.
+//! [`Layout`]: the file names in a backup directory. Also reads and writes the manifests, and the file `heads`, which
+//! says where the next backup continues.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,7 @@ pub(super) const MODE: u32 = 0o600;
 
 const HEADS: &str = "heads";
 
-/// Largest manifest.
+/// Maximum size of a manifest or of the file `heads`.
 const MAX_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug)]
@@ -36,8 +37,8 @@ pub(crate) struct ManifestName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Complete,
-    /// Backup in which some topics have failed. The next backup replaces it, so that repeated attempts do not displace
-    /// a complete backup.
+    /// Backup in which some topics could not be saved. It is deleted once a newer backup exists, so that repeated
+    /// failed attempts do not displace a complete backup.
     Incomplete,
     /// Backup with records that the cluster has since lost.
     OtherHistory,
@@ -53,13 +54,15 @@ impl Kind {
     }
 }
 
-/// Positions at which the next backup continues. After an interrupted backup, they are ahead of the last manifest.
+/// Content of the file `heads`: the position in each partition at which the next backup continues. After an interrupted
+/// backup, these positions are ahead of the last manifest.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Heads {
     pub(super) cluster_id: String,
-    /// Number of the last manifest that was written, or 0 if there is none. It reveals a deleted manifest.
+    /// Number of the last manifest that was written, or 0 if there is none. Readers use it to notice that this manifest
+    /// was deleted.
     pub(super) last_backup: u64,
-    /// Synced records, by topic id and partition.
+    /// Records that are saved and synced so far, by topic id and partition.
     pub(super) topics: BTreeMap<u64, BTreeMap<u32, SavedPartition>>,
 }
 
@@ -119,8 +122,8 @@ impl Layout {
         }
     }
 
-    /// Error for a directory without backups. It points to a subdirectory that has backups, because scheduled backups
-    /// go into a subdirectory of `backup.dir`.
+    /// Builds the error for a directory without backups. If a subdirectory has backups, the message names that
+    /// subdirectory, because scheduled backups go into a subdirectory of `backup.dir`.
     fn has_no_backup(&self) -> ArchiveError {
         let names = disk::names(&self.root).unwrap_or_default();
         let mut below = names.iter().map(|name| self.root.join(name));

@@ -26,7 +26,7 @@ pub(crate) struct Damage {
     pub(crate) error: ArchiveError,
 }
 
-/// Reads all of a file of `topic`.
+/// Reads all batches of one backup file, to check it for damage. `topic` is used in the error message.
 pub(crate) fn check(
     layout: &Layout,
     topic: &str,
@@ -53,9 +53,9 @@ struct PartitionReader {
     topic: String,
     start: u64,
     files: VecDeque<FileReader>,
-    /// Epoch of the last batch, which a placeholder takes over.
+    /// Epoch of the last batch that was read. A placeholder for lost records gets this epoch.
     epoch: LeaderEpoch,
-    /// Batch that did not fit into the last chunk.
+    /// Batch that did not fit into the previous chunk, and begins the next chunk.
     surplus: Option<Chunk>,
 }
 
@@ -133,7 +133,7 @@ struct FileReader {
     file: SavedFile,
     /// Opened by the first read.
     input: Option<BufReader<Sequential>>,
-    /// Offset of the next batch, and its position in the file.
+    /// `offset` is the first record offset of the next batch. `position` is that batch's byte position in the file.
     offset: u64,
     position: u64,
     checksum: u32,

@@ -25,25 +25,27 @@ use crate::{
     manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
 };
 
-/// File size at which a partition continues in a new file. Expired records are removed from the directory only in whole
-/// files.
+/// When a partition's backup file reaches this size, the partition continues in a new file. The size is limited because
+/// expired records are removed from the directory only in whole files.
 const FILE_BYTES: u64 = 64 << 20;
 
-/// File age at which a partition continues in a new file. Otherwise a partition with few records would keep expired
-/// records for years.
+/// When a partition's backup file reaches this age, the partition continues in a new file. Only whole files are
+/// removed, so a partition with few records would otherwise keep expired records for years.
 const FILE_AGE_MS: u64 = 7 * 86_400_000;
 
-/// Bytes that are written for a partition between two syncs. An interruption loses the unsynced bytes.
+/// A partition's backup file is synced after this many bytes. An interrupted backup loses the unsynced bytes.
 const SYNC_BYTES: usize = 8 << 20;
-/// Time between two writes of the heads. An interruption loses the progress since the last write.
+/// Interval at which a running backup saves its progress in the file `heads`. An interrupted backup loses the progress
+/// since the last save.
 const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A backup leaves the volume's size divided by this number free, but at most [`MAX_RESERVE_BYTES`]. A node on the same
-/// volume may need that space.
+/// A backup leaves part of the volume free, because a node on the same volume may need the space. That part is the
+/// volume's size divided by this number, but at most [`MAX_RESERVE_BYTES`].
 const RESERVE_SHARE: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
-/// Files that mark the data directory and the store of a node.
+/// A directory that contains one of these files is the data directory or the store of a node, and is refused for
+/// backups.
 const NODE_FILES: [&str; 2] = ["identity.json", "owner.json"];
 
 pub(crate) struct DirectoryWriter {
@@ -64,8 +66,8 @@ struct State {
 }
 
 impl DirectoryWriter {
-    /// Locks the directory `root`, and creates it if its parent exists. A missing parent is an error, because it may be
-    /// a disk that is not mounted.
+    /// Locks the backup directory `root`, and creates it if necessary. Fails if the parent directory is missing,
+    /// because the parent may be on a disk that is not mounted.
     pub(crate) fn open(
         root: &Path,
         cluster_id: &str,
@@ -146,7 +148,7 @@ impl DirectoryWriter {
             .cloned()
     }
 
-    /// Protects the last backup from deletion, because the cluster has lost some of its records.
+    /// Protects the last backup from deletion. Call it if that backup has records that the cluster has since lost.
     pub(crate) fn keep_previous(&self) -> Result<(), ArchiveError> {
         let mut state = lock(&self.state);
         let Some((name, _)) = state
@@ -173,8 +175,10 @@ impl DirectoryWriter {
         (name.kind == Kind::OtherHistory).then_some(name.number)
     }
 
-    /// Writer for the records of a partition from `start` on. It appends to `head` if `head` contains the record at
-    /// `start`, and all its files are complete.
+    /// Returns a writer for the records of a partition from `start` on.
+    ///
+    /// `head` describes what earlier runs have saved. The writer continues those files if they contain the record at
+    /// `start`, and none of them is missing or cut short. Otherwise the writer begins new files.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -202,8 +206,10 @@ impl DirectoryWriter {
         }
     }
 
-    /// Writes the manifest of `topics`, and returns its number. The manifest also keeps each other topic of the last
-    /// backup for whose name `is_carried` returns `true`.
+    /// Writes the manifest of `topics`, and returns the number of the new backup.
+    ///
+    /// If a topic of the previous backup is not in `topics`, `is_carried` gets its name and decides whether the new
+    /// manifest keeps the topic.
     pub(crate) fn finish(
         &self,
         mut topics: Vec<SavedTopic>,
@@ -237,7 +243,7 @@ impl DirectoryWriter {
         Ok(number)
     }
 
-    /// Saves the heads, so that the next run continues after the records that are synced.
+    /// Saves the progress in the file `heads`, so that the next run continues after the records that are synced.
     pub(crate) fn store_heads(&self) -> Result<(), ArchiveError> {
         let mut state = lock(&self.state);
         self.sync_names()?;
@@ -251,7 +257,8 @@ impl DirectoryWriter {
         disk::sync_dir(&dir).map_err(ArchiveError::io(&dir))
     }
 
-    /// Deletes the backups beyond `keep`, and the files that nothing refers to.
+    /// Deletes the oldest backups beyond the limit `keep`. Then deletes the batch files that neither a manifest nor
+    /// `heads` refers to.
     fn prune(&self) -> Result<(), ArchiveError> {
         let mut needed = BTreeSet::new();
         let mut complete = 0;
@@ -280,7 +287,8 @@ impl DirectoryWriter {
                 is_any_damaged = true;
             }
         }
-        // Delete no batch files. An operator may restore a damaged manifest from a copy, and it may refer to any file.
+        // While a manifest is damaged, delete no batch files. An operator may replace that manifest with an intact
+        // copy, which may refer to any of the files.
         if is_any_damaged {
             return Ok(());
         }
@@ -294,7 +302,8 @@ impl DirectoryWriter {
         }
         let dir = self.layout.batches_dir();
         let remove_others = || {
-            // Sync the deletions of manifests first, so that no manifest reappears after a crash without its files.
+            // Sync the deletions of manifests first. Otherwise a deleted manifest could reappear after a crash, when
+            // its batch files are already gone.
             disk::sync_dir(&self.layout.root)?;
             let names = disk::names(&dir)?;
             let mut others = names
@@ -337,7 +346,7 @@ pub(crate) struct PartitionWriter {
     topic: TopicId,
     number: u32,
     pub(crate) saved: SavedPartition,
-    /// Last file, while it has writes that are not synced.
+    /// The partition's last file. It is open only while it has unsynced writes.
     output: Option<File>,
     unsynced_bytes: usize,
 }
@@ -404,8 +413,8 @@ impl PartitionWriter {
         Ok(())
     }
 
-    /// Reopens the partition's last file, if it can take more batches. A file with unknown bytes at its end is not
-    /// reused, because another manifest may cover those bytes.
+    /// Reopens the partition's last file, if it can take more batches. A file that is longer than this writer expects
+    /// is not reused, because another manifest may refer to the extra bytes.
     fn reopen(&self) -> Option<File> {
         let file = self.saved.files.last()?;
         let is_recent = file.created_ms.abs_diff(self.directory.taken_ms) < FILE_AGE_MS;
