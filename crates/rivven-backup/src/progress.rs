@@ -1,4 +1,4 @@
-//! [`Progress`]: counters that another task can show.
+//! [`Progress`]: counters of a backup, a verification or a restore, which another task can read to display progress.
 
 use std::sync::{
     Arc,
@@ -20,19 +20,20 @@ struct Counters {
 }
 
 impl Progress {
-    /// Number of records so far.
+    /// Number of records processed so far.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.0.records.load(Ordering::Relaxed)
     }
 
-    /// Number of records so far that the cluster had lost. The backup keeps only their offsets.
+    /// Number of lost records among the records processed so far. The cluster no longer had their data, so the backup
+    /// keeps only their offsets.
     #[must_use]
     pub fn lost_records(&self) -> u64 {
         self.0.lost_records.load(Ordering::Relaxed)
     }
 
-    /// Total size of the batches so far, in bytes.
+    /// Total size of the batches processed so far, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.bytes.load(Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! Restore of records, and of the offsets of their groups.
+//! Restores the records of topics from a backup, along with the offsets of their consumer groups.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,16 +24,18 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RestoreTarget {
-    /// Name of the topic. It must have the saved number of partitions, and [`rivven_log::RESTORING_SETTING`].
+    /// Name of the target topic. The topic must have as many partitions as the saved topic, and must have the setting
+    /// [`rivven_log::RESTORING_SETTING`].
     pub name: String,
-    /// Number of partitions, from 0 on, that get [`RestoredEpochs::Saved`]. Default 0.
+    /// Number of partitions, counted from partition 0, whose records keep their saved leader epochs
+    /// ([`RestoredEpochs::Saved`]). Default 0.
     pub partitions_with_saved_epochs: u32,
-    /// Whether groups get their saved offsets. Default `true`.
+    /// Whether the saved offsets of consumer groups are restored too. Default `true`.
     pub has_groups: bool,
 }
 
 impl RestoreTarget {
-    /// Topic `name`, with the defaults.
+    /// Creates a target for the topic `name`, with default options.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -43,29 +45,29 @@ impl RestoreTarget {
     }
 }
 
-/// Content of a restored topic.
+/// Summary of what was restored into one topic.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RestoredTopic {
     /// Number of records.
     pub records: u64,
-    /// Number of groups with an offset.
+    /// Number of consumer groups that have an offset in the topic.
     pub groups: usize,
     /// Time of the oldest record, in milliseconds since 1970. Retention measures the record's age from this time.
     pub oldest_ms: Option<u64>,
 }
 
-/// Saved id of a topic, and a partition.
+/// Identifies a saved partition: the id that its topic has in the backup, and the partition number.
 type Key = (TopicId, u32);
 
 impl Backups {
-    /// Restores each topic of `archive` into the target with the same index.
+    /// Restores the topics of `archive`. The n-th saved topic is restored into the n-th element of `targets`.
     ///
     /// To continue after an error, call this method again with the same arguments. The targets serve clients once you
     /// remove their [`rivven_log::RESTORING_SETTING`].
     ///
     /// # Errors
-    /// [`ArchiveError`]. No record is replaced.
+    /// Returns an [`ArchiveError`] if the restore fails. Existing records are never replaced.
     pub async fn restore(
         &self,
         archive: Archive,
@@ -145,7 +147,8 @@ impl Backups {
         })
     }
 
-    /// Sends all chunks to the leaders. The chunks of each partition are sent in order.
+    /// Sends all chunks of `archive` to the leaders of their partitions. The chunks of each partition are sent in
+    /// order.
     async fn copy(
         &self,
         mut archive: Archive,
@@ -169,7 +172,7 @@ impl Backups {
                 }
             }
         }
-        // Restore the offset of each empty partition too.
+        // A partition without records still needs one call, which restores the offset at which it begins.
         for (key, partition) in partitions {
             if partition.offsets.is_empty() {
                 calls.send(self, *key, partition, Vec::new()).await?;
@@ -204,10 +207,10 @@ struct Partition {
     epochs: RestoredEpochs,
     /// End offset of the records that earlier attempts have restored.
     stored_end: u64,
-    /// Offsets of the records so far.
+    /// Range of offsets that the restore has covered so far.
     offsets: Range<u64>,
     stage: Stage,
-    /// Number of records so far, not counting lost records.
+    /// Number of records restored so far, not counting placeholders for lost records.
     records: u64,
     oldest_ms: Option<u64>,
 }
@@ -216,7 +219,7 @@ struct Partition {
 enum Stage {
     Unread,
     Reading,
-    /// A record has reached `until_ms`, so all later records are skipped.
+    /// The time of a record has reached the cut-off `until_ms`, so that record and all later records are skipped.
     Ended,
 }
 
@@ -237,7 +240,8 @@ impl Partition {
                 self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
-            // Resend the last stored batch, so that the leader can check that the topic has the same records.
+            // Skip the batches that an earlier attempt has stored, except for the last. Resending that batch lets the
+            // leader check that the topic holds the same records as the backup.
             batch.end() >= self.stored_end
         });
         batches
@@ -297,11 +301,13 @@ impl Drop for Call {
     }
 }
 
-/// Offsets to write for each group of the topic `id`, whose partitions have the `restored` offsets.
+/// Computes the offsets to write for each consumer group of the topic `id`. `restored` holds the range of restored
+/// offsets of each partition, and `present` holds the group offsets that the cluster already has.
 ///
-/// An offset that is already `present` in the cluster is kept, unless it lies before the restored records. Such an
-/// offset came with the backup of the keys and states, so it matches what a consumer has written there. An offset
-/// beyond the end is lowered to the end, because it would skip new records.
+/// A `present` offset is kept, unless it lies before the restored records. It was restored with the backup of the keys
+/// and states, so it matches the data that the consumer has written to those keys and states.
+///
+/// An offset beyond the end of its partition is lowered to that end. Otherwise the group would skip new records.
 pub(crate) fn changed_offsets(
     topic: &SavedTopic,
     target: &RestoreTarget,
@@ -325,7 +331,7 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
-                // The present offset refers to another topic of the same name, so it is replaced.
+                // The offset in the cluster refers to another topic of the same name, so replace the offset.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =

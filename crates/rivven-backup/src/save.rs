@@ -1,4 +1,4 @@
-//! Backups into a directory or a stream.
+//! Saves backups of records to a directory or to a stream.
 
 mod source;
 
@@ -27,7 +27,7 @@ use crate::{
     stream::StreamWriter,
 };
 
-/// Content of a backup.
+/// Options that select what a backup contains, and how many backups are kept.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SaveOptions {
@@ -44,7 +44,7 @@ pub struct SaveOptions {
 }
 
 impl SaveOptions {
-    /// Saves `topics` of the cluster with this id.
+    /// Creates options that save `topics` of the cluster with the id `cluster_id`.
     #[must_use]
     pub const fn new(cluster_id: String, topics: Vec<TopicInfo>) -> Self {
         Self {
@@ -71,20 +71,24 @@ pub struct Saved {
     pub number: Option<u64>,
     /// Topics that are saved.
     pub topics: Vec<SavedTopic>,
-    /// Error of each topic that is **not** saved. The backup carries such a topic over from the previous backup.
+    /// Error of each topic that could **not** be saved. For such a topic, the new backup keeps the content of the
+    /// previous backup.
     pub failures: Vec<ArchiveError>,
-    /// Number of the previous backup, if the cluster has lost some of that backup's records. That backup is never
+    /// Number of the previous backup, if it holds records that the cluster has since lost. Such a backup is never
     /// deleted automatically.
     pub other_history: Option<u64>,
-    /// Reason why the status of the cluster does not show this backup.
+    /// Error that occurred while recording this backup in the cluster. If set, the cluster's status does not show the
+    /// backup.
     pub not_noted: Option<WriteError>,
 }
 
 impl Backups {
-    /// Adds a backup to `dir`. It copies only the records that the directory lacks, also after an interruption.
+    /// Adds a backup to `dir`. Copies only the records that the directory lacks, even if an earlier backup was
+    /// interrupted.
     ///
     /// # Errors
-    /// No topic is saved. If only some fail, [`Saved::failures`] names them.
+    /// Fails if no topic could be saved. If only some topics fail, the call succeeds and [`Saved::failures`] names
+    /// them.
     pub async fn save(
         &self,
         dir: &Path,
@@ -146,7 +150,8 @@ impl Backups {
             Kind::Incomplete
         };
         let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Only a complete backup drops deleted topics, because the next backup replaces an incomplete backup.
+        // Drop deleted topics only if this backup is complete. An incomplete backup is replaced by the next backup, so
+        // it must still carry them.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
         let other_history = directory.kept_previous();
@@ -164,10 +169,10 @@ impl Backups {
         })
     }
 
-    /// Writes a whole backup to `output`. Error messages refer to the output as `name`.
+    /// Writes a full backup to `output`. Error messages refer to the output as `name`.
     ///
     /// # Errors
-    /// Any topic has failed. The stream then lacks its end, so that it passes no verification.
+    /// Fails if any topic could not be saved. The stream then lacks its end marker, so it fails verification.
     pub async fn save_to(
         &self,
         output: Box<dyn Write + Send>,
@@ -228,7 +233,8 @@ impl Backups {
                     position = end;
                     has_written = true;
                 }
-                // Records that are written to a stream cannot be withdrawn, and a saved partition must not have a gap.
+                // Retention has removed records that were not saved yet. A saved partition must not have a gap, and the
+                // earlier records cannot be withdrawn from the stream, so fail.
                 Next::Expired { .. } if has_written => return Err(source.changed()),
                 Next::Expired { start } => position.offset = start,
                 Next::End => return Ok(()),

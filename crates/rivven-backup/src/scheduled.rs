@@ -1,7 +1,7 @@
-//! Backups of all topics on the schedule of a node.
+//! Scheduled backups of the records of all topics, taken by a node.
 //!
-//! The records are saved after each backup of the keys and states, so that no offset stored in the keys or states lies
-//! beyond the saved records. If the backup of the keys keeps failing, the records are saved anyway.
+//! The records are saved after each backup of the keys and states. This order ensures that no offset stored in the keys
+//! or states lies beyond the saved records. If the backup of the keys keeps failing, the records are saved anyway.
 
 use std::{
     num::NonZeroUsize,
@@ -29,7 +29,7 @@ use crate::{
 /// Interval at which a node checks whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time until a failed backup is repeated.
+/// Delay before a failed backup is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` is set.
@@ -38,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// `backup-failed` in the status.
 ///
 /// # Errors
-/// It was called before, or the node has stopped.
+/// Fails if this function was already called for the node, or if the node has stopped.
 pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartError> {
     let backup = config.effective().backup;
     let Some(dir) = backup.dir.filter(|_| backup.records == Some(true)) else {
@@ -99,8 +99,8 @@ impl Schedule {
         }
     }
 
-    /// Time of the last backup in seconds since 1970, if that backup is complete. Returns `None` for a time in the
-    /// future, which says nothing about the backup's age.
+    /// Time of the last backup in seconds since 1970, or `None` if that backup is incomplete. Also returns `None` if
+    /// the time lies in the future, because the backup's age is then unknown.
     async fn last_complete_s(&self) -> Option<u64> {
         let layout = Layout::of(&self.dir);
         let read = move || {
@@ -153,7 +153,7 @@ impl Schedule {
 }
 
 struct Attempt {
-    /// Time of the latest backup of the keys when this attempt began, in seconds since 1970.
+    /// Timestamp of the backup of the keys that was the latest when this attempt began, in seconds since 1970.
     keys_s: Option<u64>,
     ended: Instant,
     has_failed: bool,

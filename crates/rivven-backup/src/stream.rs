@@ -1,4 +1,4 @@
-//! A backup as one stream: the manifest, the chunks, and an empty frame.
+//! Stream format of a backup: a frame with the manifest, a frame for each chunk, and an empty frame that marks the end.
 //!
 //! The checksum of a frame also covers all earlier frames, so that a missing or repeated frame is detected.
 
@@ -12,8 +12,8 @@ use crate::{
     manifest::{Chunk, FORMAT, Manifest},
 };
 
-/// Largest frames for the manifest and for a chunk. Beyond the size of a chunk, the reader allocates memory only as
-/// bytes arrive.
+/// Maximum frame sizes for the manifest and for a chunk. The reader preallocates at most the size of a chunk. For a
+/// larger frame, it allocates more memory only as the bytes arrive.
 const MAX_MANIFEST_BYTES: u32 = 1 << 30;
 const MAX_CHUNK_BYTES: u32 = 2 << 20;
 

@@ -1,4 +1,4 @@
-//! [`Requester`]: makes calls for a protocol, on a node or in a client.
+//! [`Requester`]: sends the calls of a protocol, through the same API on a node and in a client.
 
 mod lost_nodes;
 mod node;
@@ -17,15 +17,15 @@ use crate::{Client, Kv, LeaderError, PartitionLeader, Retry, client::call_leader
 
 pub use self::node::{NodeRequester, leader_in};
 
-/// Time for which a client repeats the lookup of an unknown topic. The answering node may not have applied the topic's
-/// creation yet.
+/// Time for which a client retries the lookup of an unknown topic. The retries are needed because the answering node
+/// may not have applied the topic's creation yet.
 const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause between two lookups of an unknown topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
 
-/// Calling side of a protocol that works both on nodes and in clients: `Requester::from(&cluster)` or
-/// `Requester::from(&client)`. Cheap to clone.
+/// Handle through which a protocol makes its calls, both on nodes and in clients. Create it with
+/// `Requester::from(&cluster)` or `Requester::from(&client)`. Cheap to clone.
 ///
 /// A requester keeps the connections of a client open, but does not keep a node running.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl From<&Client> for Requester {
 }
 
 impl NodeRequester {
-    /// Requester that calls as this node.
+    /// Converts these parts of a node into a requester that makes its calls as that node.
     pub fn into_requester(self) -> Requester {
         Requester(Arc::new(Side::Node(self)))
     }
@@ -72,7 +72,7 @@ impl Requester {
     /// New task group for the protocol. On a node, its tasks end when the node stops.
     ///
     /// # Panics
-    /// Called for a client outside a tokio runtime.
+    /// Panics if the requester belongs to a client and is used outside a tokio runtime.
     #[must_use]
     pub fn tasks(&self) -> TaskGroup {
         match &*self.0 {
@@ -81,7 +81,7 @@ impl Requester {
         }
     }
 
-    /// Calls method `M` of node `to` once. [`Self::retry`] repeats it.
+    /// Calls method `M` of node `to` once. To retry the call, wrap it in [`Self::retry`].
     ///
     /// Cancel safety: if the future is dropped, the node may have acted.
     ///
@@ -99,10 +99,11 @@ impl Requester {
         }
     }
 
-    /// Calls method `M` of this node. In a client, calls any node, like [`Client::call_any`].
+    /// On a node, calls method `M` of that node itself. In a client, calls any node, like [`Client::call_any`].
     ///
-    /// A client repeats the call at one node after the other. So do not use this method for a request whose input might
-    /// crash a node. Use it only to get a node id, and send that request with [`Self::call`] inside [`Self::retry`].
+    /// A client retries the call on one node after the other, so a request that crashes a node could crash them all. If
+    /// the input of a request might crash a node, use this method only to get a node id. Then send the request itself
+    /// with [`Self::call`] inside [`Self::retry`].
     ///
     /// # Errors
     /// As [`Client::call_any`].
@@ -133,7 +134,8 @@ impl Requester {
             .await
     }
 
-    /// Like [`Self::call_leader`], with the `grace` of [`Client::call_leader_with_grace`].
+    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. See
+    /// [`Client::call_leader_with_grace`].
     ///
     /// # Errors
     /// As [`Client::call_leader`].
@@ -157,9 +159,9 @@ impl Requester {
 
     /// Runs `attempt` until it succeeds, `retry` allows no further attempt, or this node or client has stopped.
     ///
-    /// A request that crashes one node would crash the next node too. So the retries also stop once two nodes are lost.
-    /// A node counts as lost if it has left an attempt unanswered, and has since restarted or does not answer within a
-    /// second.
+    /// The retries also stop once two nodes are lost during the call, because a request that crashes one node would
+    /// crash the next node too. A node counts as lost if two things hold: it has left an attempt unanswered, and it has
+    /// since restarted or does not answer a ping within a second.
     ///
     /// # Errors
     /// The error of the last attempt. [`Retry::outcome`] says whether any attempt may have had an effect.
@@ -186,8 +188,10 @@ impl Requester {
         }
     }
 
-    /// Id of `topic`, if it has the partition. Also finds a topic that was just created through another node; a client
-    /// waits up to two seconds for that.
+    /// Returns the id of `topic`, after checking that the topic has `partition`.
+    ///
+    /// Also finds a topic that was just created through another node. A client waits up to two seconds for such a topic
+    /// to appear.
     ///
     /// # Errors
     /// The topic or the partition does not exist, or no node answered.
@@ -227,7 +231,7 @@ impl Requester {
     /// Number of partitions of `topic`, as far as this process knows; 0 if the topic with this `id` was deleted.
     ///
     /// # Errors
-    /// A client does not know the topic, or no node answered it.
+    /// A client does not know the topic, or no node has answered the client.
     pub async fn partition_count(&self, topic: &str, id: TopicId) -> Result<u32, LeaderError> {
         let count = match &*self.0 {
             Side::Node(node) => node

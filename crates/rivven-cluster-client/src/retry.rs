@@ -1,4 +1,4 @@
-//! [`Retry`]: decides whether a failed call is repeated, and after which pause.
+//! [`Retry`]: decides whether a failed call is retried, and how long to wait before the retry.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::Lapsed;
 
-/// First pause before a call is repeated. It doubles with each attempt.
+/// Pause before the first retry of a call. The pause doubles with each further attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 /// Default of [`Retry::longest_pause`].
@@ -26,17 +26,19 @@ const NOT_LEADING: [Lapsed; 6] = [
     Lapsed::Failed,
 ];
 
-/// Retry policy, and the state of one call under it. Pass it to [`Requester::retry`](crate::Requester::retry).
+/// Retry policy of one call, along with the state of its retries. Pass it to
+/// [`Requester::retry`](crate::Requester::retry).
 ///
-/// | Failure | The call is repeated |
+/// | Failure | The call is retried |
 /// |---|---|
-/// | not sent; the node is unreachable, stops, does not lead, or has too many clients | always |
+/// | the request was not sent | always |
+/// | the node is unreachable, is shutting down, is not the leader, or has too many clients | always |
 /// | `request-quota`, `overloaded` | always |
 /// | another rejection | if [`Self::also_after`] names its code |
 /// | the outcome is unknown | if the call is [idempotent](Self::idempotent) |
 /// | any other, such as a revoked certificate | never |
 ///
-/// Pauses double from 10 to 250 ms, and none lasts beyond the deadline.
+/// The pause between attempts doubles from 10 ms up to 250 ms. No pause lasts beyond the deadline.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Retry {
@@ -50,7 +52,7 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// Policy for a call that must be executed at most once, and ends at `deadline`.
+    /// Creates the policy for a call that must be executed at most once. Retries stop at `deadline`.
     pub const fn until(deadline: Instant) -> Self {
         Self {
             deadline,
@@ -63,13 +65,14 @@ impl Retry {
         }
     }
 
-    /// Also repeats the call after an unknown outcome. For reads, and for writes that their handler applies only once.
+    /// Also retries the call after an attempt with an unknown outcome. Use this for reads, and for writes whose handler
+    /// applies a repeated request only once.
     pub const fn idempotent(mut self) -> Self {
         self.is_idempotent = true;
         self
     }
 
-    /// Also repeats the call after a rejection with one of these codes.
+    /// Also retries the call after a rejection with one of these codes.
     pub const fn also_after(mut self, codes: &'static [&'static str]) -> Self {
         self.further_codes = codes;
         self
@@ -81,8 +84,8 @@ impl Retry {
         self
     }
 
-    /// Lets [`Requester::retry`](crate::Requester::retry) continue however many nodes are lost during the call. Use it
-    /// for requests that cannot crash a node, and that must outlast a restart of the whole cluster.
+    /// Lets [`Requester::retry`](crate::Requester::retry) keep retrying, no matter how many nodes are lost during the
+    /// call. Use this for requests that cannot crash a node, and that must survive a restart of the whole cluster.
     pub const fn despite_lost_nodes(mut self) -> Self {
         self.stops_at_lost_nodes = false;
         self
@@ -106,7 +109,7 @@ impl Retry {
         self.outcome
     }
 
-    /// Pause before the next attempt; `None` if the deadline would pass during it.
+    /// Returns the pause before the next attempt, or `None` if the pause would reach the deadline.
     pub(crate) fn next_pause(&mut self) -> Option<Duration> {
         let pause = self.pause;
         self.pause = self.longest_pause.min(pause.saturating_mul(2));
@@ -134,7 +137,7 @@ fn is_temporary(error: &CallError) -> bool {
 /// Like [`is_temporary`], but also considers the method and the size of the request.
 pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
-        // A node that starts has not registered its handlers yet.
+        // A node that is still starting may not have registered its handlers yet.
         CallError::Rejected(rejection) if rejection.code == "unknown-method" => !M::HAS_FALLBACK,
         CallError::NotSent { .. } => {
             postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)
@@ -143,7 +146,7 @@ pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Reques
     }
 }
 
-/// Whether a node has refused a call because of its own load, or of the quota of the caller.
+/// Whether a node has refused a call because the node is overloaded, or because the caller has exceeded its quota.
 pub(crate) fn is_refused_for_load(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(rejection) if LOAD_CODES.contains(&rejection.code.as_str()))
 }

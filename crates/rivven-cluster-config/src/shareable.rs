@@ -1,8 +1,9 @@
-//! Allow-list of the settings that may leave the node, in a debug archive.
+//! Allow-list of the settings that may be included in a debug archive, and thus leave the node.
 
 use crate::{ClusterConfig, schema};
 
-/// Keys by section. None holds a secret: `ca_key` is the path of a file.
+/// Names of the shareable settings, by section. None of these settings holds a secret: `ca_key` is only the path of a
+/// file.
 const SHAREABLE: [(&str, &str); 10] = [
     (
         "cluster",
@@ -28,7 +29,7 @@ const SHAREABLE: [(&str, &str); 10] = [
     ("cluster.admin", "address health_address insecure anonymous"),
 ];
 
-/// Settings of `config` that are on the list, as YAML.
+/// Formats the settings of `config` that are on the allow-list as YAML.
 pub(super) fn to_yaml(config: &ClusterConfig) -> String {
     let mut settings = schema::settings(config);
     settings.retain(|(path, _)| is_shareable(path));

@@ -13,7 +13,7 @@ use crate::{
     manifest::{End, GroupOffsets, SavedPartition, SavedTopic, TopicInfo},
 };
 
-/// Topic with the ends up to which it is saved.
+/// Topic to save, with the end offset up to which each of its partitions will be saved.
 pub(super) struct PlannedTopic {
     pub(super) saved: SavedTopic,
     logs: Vec<PartitionLog>,
@@ -31,8 +31,8 @@ impl PlannedTopic {
 }
 
 impl Backups {
-    /// Determines the end up to which each partition is saved. Reads the offsets of groups first, so that no offset
-    /// lies beyond the end of its partition.
+    /// Determines the end offset up to which each partition is saved. The offsets of consumer groups are read before
+    /// the end offsets, so that no saved group offset lies beyond the saved end of its partition.
     pub(super) async fn plan(
         &self,
         topics: &[TopicInfo],
@@ -69,7 +69,7 @@ impl Backups {
         Ok(stream::iter(opened).map(plan).buffered(AT_ONCE).collect().await)
     }
 
-    /// Offsets of all groups in these topics.
+    /// Reads the offsets that all consumer groups have in `topics`.
     pub(crate) async fn group_offsets(
         &self,
         topics: &BTreeSet<TopicId>,
@@ -109,7 +109,8 @@ async fn extent(log: PartitionLog) -> Result<SavedPartition, LogError> {
     })
 }
 
-/// End of the record before `offset`, or `None` if that record has expired.
+/// Reads the record before `offset`, and returns the position at which it ends. Returns `None` if there is no such
+/// record, or if retention has removed it.
 async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError> {
     let Some(last) = offset.checked_sub(1) else {
         return Ok(None);
@@ -117,7 +118,7 @@ async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError
     match log.read_batches(last, 0).await {
         Ok(batches) => Ok(Some(match batches.first() {
             Some(batch) => End::within(batch, offset),
-            // The log has just been truncated. The epoch 0 matches no record.
+            // The log has just been truncated. Return a position with epoch 0, which matches no record.
             None => SavedPartition::empty_at(offset).end(),
         })),
         Err(LogError::OffsetOutOfRange { available, .. }) if last < available.start => Ok(None),
@@ -138,7 +139,7 @@ pub(super) enum Next {
         batches: Vec<Batch>,
         end: End,
     },
-    /// Retention has removed the next records. The partition begins at this offset now.
+    /// Retention has removed the records that were to be read next. The partition now begins at `start`.
     Expired {
         start: u64,
     },
@@ -146,8 +147,8 @@ pub(super) enum Next {
 }
 
 impl Source {
-    /// Whether the log still continues the saved records that end at `position`. Returns `false` if the log has lost
-    /// some of the saved records.
+    /// Whether the partition's log is still a continuation of the saved records, which end at `position`. Returns
+    /// `false` if the log has lost some of the saved records.
     pub(super) async fn continues(&self, position: End) -> Result<bool, ArchiveError> {
         if position.offset > self.planned.offsets.end {
             return Ok(false);
@@ -176,7 +177,8 @@ impl Source {
             .first()
             .zip(batches.last())
             .ok_or_else(|| self.changed())?;
-        // A leader never changes what it has written, so only a change of the epoch needs a check.
+        // A leader never changes records that it has written. So the log can have diverged from the saved records only
+        // if the leader epoch has changed, and only then is the check needed.
         let is_new_epoch = position.epoch != Position::EMPTY.epoch && first.epoch() != position.epoch;
         if first.offset() != position.offset || is_new_epoch && !self.continues(position).await? {
             return Err(self.changed());

@@ -1,7 +1,11 @@
-//! Keeps a client with the founding that first served it, and with the recoveries of that.
+//! Keeps a client from switching to another cluster unnoticed.
 //!
-//! Nodes that start with empty data directories and their old certificates found another cluster, whose keys, revisions
-//! and fencing tokens say nothing about the first. So a client asks each start of a node before its first call.
+//! A *founding* is the creation of a cluster by its first nodes, and has an id. A client stays with the founding that
+//! first served it. If a recovery replaces that founding, the client follows to the new founding.
+//!
+//! If nodes start with empty data directories and their old certificates, they create a new cluster. Its keys,
+//! revisions and fencing tokens are unrelated to those of the first cluster. To detect this, a client asks a node for
+//! its founding before the first call, and again after each restart of the node.
 
 use std::{
     collections::BTreeMap,
@@ -22,20 +26,21 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 methods! {
-    /// Founding of a node, if it has one. Nodes of earlier releases do not know the call.
+    /// Asks a node for its founding, which identifies the cluster that the node belongs to. The answer is `None` if the
+    /// node has no founding yet. Nodes of earlier releases do not support this call.
     AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
 }
 
-/// Founding of a node.
+/// A node's answer about its founding, which identifies the cluster that the node belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundingAnswer {
     /// Id of the founding.
     pub id: InstanceId,
-    /// Foundings that recoveries have replaced by this one.
+    /// Ids of the earlier foundings of this cluster, which recoveries have replaced.
     pub predecessors: Vec<InstanceId>,
-    /// Whether the node knows a leader, and does not refuse programs.
+    /// Whether the node knows a Raft leader, and currently accepts requests from applications.
     pub serves: bool,
 }
 
@@ -45,12 +50,13 @@ impl FoundingAnswer {
     }
 }
 
-/// Tells clients the founding that `answer` returns.
+/// Registers the handler that tells clients this node's founding. The handler gets the founding from `answer`.
 pub fn serve_founding(router: &Router, answer: impl Fn() -> Option<FoundingAnswer> + Send + Sync + 'static) {
     router.register::<AskFounding, _, _>(move |_caller, ()| std::future::ready(Ok(answer())));
 }
 
-/// Error of a call that was not sent to `node`, because a question before it has failed with `error`.
+/// Builds the error of a call that was never sent to `node`, because a preliminary check of the node failed with
+/// `error`.
 pub fn not_sent(node: NodeId, error: CallError) -> CallError {
     match error {
         CallError::Deadline | CallError::MaybeExecuted { .. } => CallError::Unreachable {
@@ -63,9 +69,10 @@ pub fn not_sent(node: NodeId, error: CallError) -> CallError {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Founding of this client.
+    /// Founding of the cluster that this client uses; `None` until a node has served the client.
     own: Option<FoundingAnswer>,
-    /// Latest start of each node with a certificate, and its founding; `None` for an earlier release.
+    /// For each node with a certificate, the identity of its latest process and the founding that it reported. The
+    /// founding is `None` if the node runs an earlier release.
     nodes: BTreeMap<NodeId, (PeerIdentity, Option<FoundingAnswer>)>,
 }
 
@@ -76,13 +83,17 @@ impl Known {
         if is_next && theirs.serves {
             self.own = Some(theirs.clone());
         }
-        // A node whose founding this client may still adopt is asked again.
+        // If this client could adopt the node's founding but the node does not serve yet, do not cache the answer. The
+        // node is then asked again before the next call.
         if !is_next || theirs.serves {
             self.nodes.insert(peer.node, (peer, Some(theirs.clone())));
         }
     }
 
-    /// Checks that a call may go to a node. The search for the leader avoids histories from before a recovery.
+    /// Fails if `node`, whose founding is `theirs`, belongs to another cluster than this client.
+    ///
+    /// A node that still has the founding from before a recovery passes this check. The search for the leader avoids
+    /// such nodes instead.
     fn judge(&self, node: NodeId, theirs: &FoundingAnswer) -> Result<(), CallError> {
         let is_other =
             |own: &&FoundingAnswer| own.id != theirs.id && !own.succeeds(theirs) && !theirs.succeeds(own);
@@ -112,7 +123,7 @@ fn check(
     node: NodeId,
     deadline: Instant,
 ) -> PeerVerdict<CallError> {
-    // The next connection may lead to another process.
+    // Use a cached answer only while the node is connected, because a new connection may lead to another process.
     let connected = transport
         .peer(node)
         .filter(|_| transport.status(node) == PeerStatus::Up);

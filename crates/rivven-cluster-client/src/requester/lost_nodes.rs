@@ -3,8 +3,8 @@
 //! A single lost node proves nothing, and a call must survive an ordinary crash. But if two nodes are lost while they
 //! handle the same request, the request may be the cause.
 //!
-//! A change of the leader also leaves a call unanswered. So a node counts as lost only if the process that had the
-//! request no longer answers.
+//! An unanswered call alone does not prove a crash, because a leader change also leaves calls unanswered. A node
+//! therefore counts as lost only if the process that received the request no longer answers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,18 +15,20 @@ use tokio::time::Instant;
 
 use crate::client::AskLeaders;
 
-/// Number of lost nodes at which a call is no longer repeated.
+/// A call is no longer retried once this many nodes were lost while handling it.
 const MAX_LOST_NODES: usize = 2;
 
-/// Time in which a node must answer to count as running.
+/// Timeout of the ping that checks whether a node still runs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Nodes that have left an attempt of one call unanswered. Each has the identity of its process at that time, if known.
+/// Nodes that have left an attempt of one call unanswered. Each node maps to the identity that its process had at that
+/// time, if known.
 #[derive(Default)]
 pub(super) struct LostNodes(BTreeMap<NodeId, Option<PeerIdentity>>);
 
 impl LostNodes {
-    /// Adds `node`. Fails if the call must not be repeated.
+    /// Records that `node` has left an attempt unanswered. Fails if so many nodes are lost that the call must not be
+    /// retried.
     pub(super) async fn add(
         &mut self,
         transport: &Transport,

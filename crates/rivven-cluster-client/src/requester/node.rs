@@ -1,4 +1,4 @@
-//! [`NodeRequester`]: the calls of a node, which finds leaders in its own copy of the partition map.
+//! [`NodeRequester`]: makes calls on behalf of a node. It looks up leaders in the node's own copy of the partition map.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -100,7 +100,7 @@ impl NodeRequester {
         !self.tasks.is_aborted() && (self.transport)().is_some()
     }
 
-    /// Completes when the leader of a partition is no longer `known`.
+    /// Waits until the leader of the partition differs from `known`.
     async fn until_other(&self, topic: &str, partition: u32, known: &Result<PartitionLeader, LeaderError>) {
         let mut generations = self.published.subscribe();
         // The sender is part of `published`, so `changed` cannot fail.

@@ -2,26 +2,26 @@
 
 use std::path::PathBuf;
 
-/// Name of the default store, in the data directory.
+/// Name of the subdirectory of the data directory in which records are stored by default.
 const STORE: &str = "records";
 
-/// Records and consumer groups of `rivven-node`. The library alone ignores these settings: a program passes its own data
-/// plane.
+/// Settings for the records and consumer groups of `rivven-node`. A program that embeds the library passes its own data
+/// plane, so the library ignores these settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordsSection {
-    /// Whether the node stores the records of all topics, and serves consumer groups. Default `false`. Equal on all
-    /// nodes that hold replicas.
+    /// Whether the node stores the records of all topics, and serves consumer groups. Default `false`. The value must
+    /// be the same on all nodes that hold replicas.
     pub enabled: Option<bool>,
     /// Directory of the records. Default `records` in the data directory.
     pub dir: Option<PathBuf>,
-    /// Size of all records of this node from which it refuses appends, in MiB. Default: 90 % of their volume. Reaching it
-    /// deletes nothing.
+    /// Limit on the total size of this node's records, in MiB. At the limit, the node refuses appends, but deletes
+    /// nothing. Default: 90 % of the volume that holds the records.
     pub max_size_mib: Option<u64>,
 }
 
 impl RecordsSection {
-    /// Fills in the default, if records are stored.
+    /// Returns these settings with the default of `dir` filled in, if the node stores records.
     pub(crate) fn effective(&self, data_dir: Option<&PathBuf>) -> Self {
         let default = data_dir
             .filter(|_| self.enabled == Some(true))

@@ -24,7 +24,7 @@ use crate::{
     kv::{listing::KvListing, node::KvNode, watch::Updates},
 };
 
-/// Backend for the node of this process. It does not keep the node running.
+/// Backend that uses the node of this process. Holding the backend does not keep the node running.
 #[derive(Debug)]
 pub(crate) struct Local(pub(crate) Weak<dyn KvNode>);
 

@@ -84,7 +84,7 @@ impl Backend for Remote {
                 .await
             {
                 Ok(answer) => Ok(postcard::from_bytes(&answer.value).ok()),
-                // Nodes of commit 210dbfa do not know the query.
+                // Nodes built from commit 210dbfa do not support the predecessor query, and refuse it.
                 Err(rivven_raft_proto::ReadError::Refused(_)) => Ok(None),
                 Err(error) => Err(error.into()),
             }
