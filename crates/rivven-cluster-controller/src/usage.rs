@@ -1,4 +1,5 @@
-//! Asks the nodes for the sizes of their replicas. Nothing is sent until a decision or an operator needs them.
+//! Asks the nodes for the sizes of their replicas. The sizes are fetched only on demand, when a placement decision or
+//! an operator needs them.
 
 pub(crate) mod cache;
 pub(crate) mod meter;
@@ -16,7 +17,7 @@ use rivven_types::NodeId;
 
 use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 
-/// Number of nodes that are asked at a time, each for one page.
+/// Maximum number of nodes that are asked at a time. Each node is asked for one page of sizes at a time.
 const MAX_AT_ONCE: usize = 64;
 
 /// Answers of the nodes. A node appears in neither field if it runs an earlier release, or if its data plane reports no
@@ -24,11 +25,11 @@ const MAX_AT_ONCE: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     pub(crate) usage: Usage,
-    /// Nodes that seem to run, and have not answered in time.
+    /// Nodes that seem to be running, but have not answered in time.
     pub(crate) silent: BTreeSet<NodeId>,
 }
 
-/// Asks all running nodes, with the time limit `limit` for each call.
+/// Asks all running nodes for their sizes. `limit` is the timeout of each call.
 pub(crate) async fn ask(
     context: &Context,
     peers: &Peers,

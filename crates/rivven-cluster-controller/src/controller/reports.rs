@@ -1,5 +1,5 @@
-//! [`Reports`]: fetches the sizes of the replicas in the background of the controller's rounds, so that no election
-//! waits for a slow node.
+//! [`Reports`]: fetches the sizes of the replicas for the controller. The fetch runs in the background, so that no
+//! election of a partition leader waits for a slow node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +14,13 @@ use tokio::{
 
 use crate::usage::{self, wire::Detail};
 
-/// Timeout of a call for sizes. A node that misses it counts as having unlimited capacity, so that a rebuild does not
-/// wait for it.
+/// Timeout of a call that asks a node for its replica sizes. If a node does not answer in time, it counts as having
+/// unlimited capacity, so that the rebuild of a replica does not wait for that node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Least time for which fetched sizes are used.
+/// Minimum time for which fetched sizes are reused.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// Fetched sizes are used for at least this multiple of the time that their fetch took.
+/// Fetched sizes are reused for at least the duration of their fetch multiplied by this factor.
 const LIFETIME_FACTOR: u32 = 10;
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Current sizes, or `None` if the controller must wait for a fetch before it starts copies.
+    /// Current replica sizes. `None` means that the controller must wait for a fetch before it starts to copy replicas.
     pub(super) fn current(&self, map: &PartitionMap) -> Option<Arc<Usage>> {
         match map.effective().in_sync() {
             InSyncRule::LiveReplica => Some(Arc::default()),

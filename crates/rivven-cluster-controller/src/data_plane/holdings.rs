@@ -1,5 +1,7 @@
-//! [`Holdings`]: the file in which a data directory remembers what the storage of its data plane holds, so that a
-//! missing or older storage does not pass for the whole data. Pure: the findings of a start are arguments.
+//! [`Holdings`]: a file in the data directory that records how much data each replica has in the data plane's storage.
+//!
+//! With this record, a node notices if the storage is missing or outdated, and does not treat it as complete. This
+//! module does no I/O: the caller passes in what it has found at startup.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +15,15 @@ use crate::duty::PartitionKey;
 /// Name of the file in the data directory.
 pub(super) const FILE: &str = "holdings";
 
-/// End of a replica that has had an unknown amount of data. No replica reaches it.
+/// End position recorded for a replica that had an unknown amount of data. No replica reaches this position, so the
+/// replica always counts as lacking data.
 const UNKNOWN_END: Position = Position::new(LeaderEpoch(u64::MAX), u64::MAX);
 
-/// Data of one replica, for `DataPlane::extent`.
+/// Positions up to which one replica holds data. Returned by `DataPlane::extent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Extent {
-    /// Position up to which this node knows that the data was acknowledged, and has synced it.
+    /// Position up to which the data is both synced on this node and known to be acknowledged.
     pub acknowledged: Position,
     /// Position after all synced data.
     pub end: Position,
@@ -30,58 +33,62 @@ impl Extent {
     /// Extent of a replica without data.
     pub const EMPTY: Self = Self::new(Position::EMPTY, Position::EMPTY);
 
-    /// Extent of a replica whose data is synced up to `end`, and known to be `acknowledged` up to that position.
+    /// Creates the extent of a replica whose data is synced up to `end`, and known to be acknowledged up to
+    /// `acknowledged`.
     #[must_use]
     pub const fn new(acknowledged: Position, end: Position) -> Self {
         Self { acknowledged, end }
     }
 }
 
-/// Storage and replicas of the last start that has asked to register.
+/// Record of the storage and its replicas, as of the last process of this node that asked to register with the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holdings {
     store: StoreId,
-    /// Whether the extents are those of a clean stop. Otherwise the replicas may have grown since.
+    /// Whether the extents were recorded at a clean shutdown. If not, the replicas may have grown since they were
+    /// recorded.
     is_final: bool,
-    /// Least data that each replica has.
+    /// For each replica, the data that it is known to have at least.
     extents: BTreeMap<PartitionKey, Extent>,
-    /// Replicas that lack data, until they are in sync again.
+    /// Replicas that have less data than they should. A replica stays listed until it is in sync again.
     lacking: BTreeMap<PartitionKey, Lack>,
 }
 
-/// Data that a replica should have.
+/// Data that a replica should have, but that was not found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lack {
     extent: Extent,
-    /// Storage in which the replica may have grown beyond that.
+    /// Id of the storage in which the replica may have grown beyond `extent`.
     grown_in: Option<StoreId>,
-    /// First start that has missed the data.
+    /// Boot epoch of the first process that found the data missing.
     since: BootEpoch,
 }
 
-/// Findings of a start.
+/// State of the storage, as a process has found it at startup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found<'a> {
     pub(super) boot_epoch: BootEpoch,
     pub(super) store: StoreId,
-    /// Positions of the replicas that have data, ascending.
+    /// End position of each replica that has data, sorted by partition.
     pub(super) positions: &'a [(PartitionKey, Position)],
-    /// Replicas whose end a repair may have cut off.
+    /// Replicas that were repaired, and may have lost their last data in the repair.
     pub(super) incomplete: &'a [PartitionKey],
-    /// Whether the start that the cluster knows has crashed, or has left other data.
+    /// Whether the process that is registered with the cluster has crashed, or the node's data has changed since that
+    /// process ran.
     pub(super) has_changed: bool,
 }
 
 impl Holdings {
-    /// Whether the data plane has ever reported an extent that still counts.
+    /// Whether any extent that the data plane has reported is still on record.
     pub(super) fn has_extents(&self) -> bool {
         !self.extents.is_empty() || !self.lacking.is_empty()
     }
 
-    /// Compares the replicas that the node holds with what it has `found`. Returns whether other replicas lack data
-    /// than before.
+    /// Compares the recorded extent of each `held` replica with the data that was `found` at startup. Returns whether
+    /// the set of replicas that lack data has changed.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        // Empty replicas wait with the others. They would otherwise take data that is hidden once the storage is back.
+        // If the whole storage is missing, even replicas that were empty count as lacking data. Otherwise they would
+        // accept new data, which would be hidden once the original storage is back.
         let is_missing = found.positions.is_empty() && !self.extents.is_empty();
         let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
@@ -95,12 +102,14 @@ impl Holdings {
             if !is_end_known && found.incomplete.contains(&key) {
                 lack.extent.end = UNKNOWN_END;
             }
-            // A storage with data and without an id may be this one, whose label was lost.
+            // A storage that has data but no id may be the original storage whose label file was lost. So only a
+            // storage with an id can count as a different storage.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
             let position = found.position(key);
             let end = lack.extent.end;
-            // A replica whose data has all expired may know only its offset.
+            // If all data of a replica has expired, the replica may know only its offset and no epoch. Compare only the
+            // offsets then.
             let is_shorter = if position.epoch.0 == 0 {
                 position.offset < end.offset
             } else {
@@ -118,19 +127,22 @@ impl Holdings {
         !before.keys().eq(self.lacking.keys())
     }
 
-    /// Ends the lack of each replica that the node no longer holds, or that has been in sync since. `in_sync` returns
-    /// `None` for the former, and else the start under which a replica is recorded as in sync.
+    /// Stops counting a replica as lacking data if the node no longer holds it, or if it has been in sync since the
+    /// data went missing.
+    ///
+    /// `in_sync` returns `None` for a replica that the node no longer holds. Otherwise it returns the boot epoch under
+    /// which the replica is recorded as in sync, if any.
     pub(super) fn settle(&mut self, in_sync: impl Fn(PartitionKey) -> Option<Option<BootEpoch>>) {
         self.lacking
             .retain(|key, lack| in_sync(*key).is_some_and(|start| start < Some(lack.since)));
         self.extents.retain(|key, _| in_sync(*key).is_some());
     }
 
-    /// Notes the current extents of replicas. `is_final` says that they do not change any more.
+    /// Records the current extents of replicas. Set `is_final` if the extents will not change any more.
     pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
         self.is_final = is_final;
         for (key, Extent { acknowledged, end }) in extents {
-            // A later leader may replace data that is not acknowledged.
+            // While the node runs, record only acknowledged data, because a later leader may replace the rest.
             let extent = Extent::new(acknowledged, if is_final { end } else { acknowledged });
             if extent == Extent::EMPTY || self.lacking.contains_key(&key) {
                 self.extents.remove(&key);
@@ -140,7 +152,7 @@ impl Holdings {
         }
     }
 
-    /// Replicas that lack data, each with the position up to which that is known to be acknowledged.
+    /// Replicas that lack data, each with the position up to which its data is known to have been acknowledged.
     pub(super) fn lacking(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
         self.lacking
             .iter()

@@ -1,4 +1,4 @@
-//! [`Label`]: the file in the storage of a data plane that names its cluster, node and data directory.
+//! [`Label`]: a file in the data plane's storage that names the cluster, node and data directory that own the storage.
 
 use std::{
     fmt, io,
@@ -12,22 +12,24 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::duty::PartitionKey;
 
-/// Name of the file in the storage directory.
+/// Name of the label file in the storage directory.
 const FILE: &str = "owner.json";
 
-/// End of the name of a file that marks the replica `TOPIC_ID-PARTITION` as repaired, perhaps without its last data.
+/// Suffix of the marker file `TOPIC_ID-PARTITION.incomplete`. The file says that the replica was repaired, and may have
+/// lost its last data.
 const INCOMPLETE: &str = ".incomplete";
 
-/// Name of that mark for all replicas.
+/// Name of the marker file which says that all replicas may have lost their last data in a repair.
 const ALL_INCOMPLETE: &str = "all.incomplete";
 
-/// Limit for reading the file, in bytes.
+/// Maximum size of the label file that is read, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
 
-/// Number of data directories that a label lists.
+/// Maximum number of data directories that a label lists.
 const MAX_DATA_DIRECTORIES: usize = 16;
 
-/// Id of a storage: the process that found it empty. `None` for one that had data before it had a label.
+/// Id of a storage, which is the identity of the process that found the storage empty. `None` if the storage already
+/// had data before it got a label.
 pub(super) type StoreId = Option<Start>;
 
 /// Owner of a storage.
@@ -40,19 +42,19 @@ pub(super) struct Label {
     store: StoreId,
 }
 
-/// Content of the file.
+/// Content of the label file: the label and its checksum.
 #[derive(Serialize, Deserialize)]
 struct Sealed {
     owner: Label,
     checksum: String,
 }
 
-/// Storage as a start has found it.
+/// State of the storage, as this process has found it at startup.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     dir: PathBuf,
     found: Option<Label>,
-    /// Label once this start has accepted the storage.
+    /// Label that the storage gets once this process has accepted it.
     own: Label,
     me: Start,
     /// Replicas that are marked as [`INCOMPLETE`].
@@ -61,7 +63,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Reads the label in `dir`. One that is damaged counts as missing.
+    /// Reads the label in `dir`. A damaged label counts as missing.
     pub(super) fn open(dir: PathBuf, (cluster, me): (ClusterId, Start), has_data: bool) -> Self {
         let path = dir.join(FILE);
         let found = Label::read(&path).inspect_err(|error| {
@@ -102,16 +104,18 @@ impl Store {
         self.own.store
     }
 
-    /// Cause and remedy, if the storage is that of another node id.
+    /// Returns an error message with cause and remedy if the storage belongs to another node id.
     pub(super) fn of_other_node(&self) -> Option<String> {
         let found = self.found.as_ref().filter(|label| label.node != self.me.node)?;
         Some(self.refusal(format_args!("belongs to {found}")))
     }
 
-    /// Cause and remedy, if the data at `positions` is not from the history of `state`.
+    /// Returns an error message with cause and remedy if the stored data, which ends at `positions`, was not written in
+    /// the history of the cluster that `state` describes.
     ///
-    /// The map lists every data directory that a node has had, through replacements, recoveries and restores. So the
-    /// storage follows its node through these, and no further.
+    /// The partition map lists every data directory that a node has had, across replacements, recoveries and restores.
+    /// A labelled storage is accepted only if its label names one of these directories. The node thus keeps its storage
+    /// through those events, but cannot bring it into an unrelated cluster.
     pub(super) fn of_other_history(
         &self,
         state: &PartitionState,
@@ -126,7 +130,7 @@ impl Store {
                 })
         };
         match &self.found {
-            // Nothing can be mixed.
+            // An empty storage has no data that could be mixed with the data of another history.
             _ if positions.is_empty() || rivven_types::internal::is_planted("any-store") => return None,
             Some(found) if !found.data_directories.iter().any(is_known) => {
                 let dir = self.dir.join(FILE);
@@ -159,7 +163,7 @@ impl Store {
         ))
     }
 
-    /// Writes the label durably, unless it is there. Blocks.
+    /// Writes the label durably, unless the storage already has this label. Blocks.
     pub(super) fn claim(&self) -> io::Result<()> {
         if self.found.as_ref() == Some(&self.own) {
             return Ok(());
@@ -172,7 +176,7 @@ impl Store {
         rivven_disk::replace(&self.dir.join(FILE), &text, 0o600)
     }
 
-    /// Removes the marks of incomplete replicas. Blocks.
+    /// Removes the files that mark replicas as incomplete. Blocks.
     pub(super) fn remove_marks(&self) -> io::Result<()> {
         for (topic, partition) in &self.incomplete {
             rivven_disk::remove(&self.dir.join(format!("{}-{partition}{INCOMPLETE}", topic.0)))?;

@@ -1,4 +1,5 @@
-//! Call that asks a node where its replica ends, so that an unclean election can go by position.
+//! Call that asks a node for the end position of its replica, so that an unclean election can choose the replica with
+//! the most data.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -11,16 +12,16 @@ use rivven_types::NodeId;
 use super::PlaneHost;
 use crate::{Extent, PartitionManager, duty::PartitionKey};
 
-/// Time for which a node may answer.
+/// Timeout of the call that asks a node for the position of its replica.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 methods! {
-    /// Returns the end of the receiver's replica, if its data plane tells it.
+    /// Returns the end position of the receiver's replica, or `None` if the receiver's data plane does not report it.
     AskPosition = 0x0250, "cluster.position", Control, 32 => 32, PartitionKey => Option<Position>;
 }
 
 impl PlaneHost {
-    /// Data of the replica on this node, if its data plane tells it.
+    /// Extent of this node's replica of the partition `key`, or `None` if the data plane does not report it.
     pub fn extent(&self, key: PartitionKey) -> Option<Extent> {
         self.restart.is_recorded().then(|| self.plane.extent(key))?
     }
@@ -34,8 +35,8 @@ impl PlaneHost {
 }
 
 impl PartitionManager {
-    /// Asks the running replicas of a partition where their data ends. The greatest position loses least in an
-    /// [unclean election](Self::elect_unclean).
+    /// Asks the running replicas of a partition where their data ends. In an [unclean election](Self::elect_unclean),
+    /// choosing the replica with the greatest position loses the least data.
     ///
     /// A node is left out if it is down, does not answer within 2 s, or its data plane has no `DataPlane::extent`.
     ///

@@ -1,17 +1,19 @@
-//! Files of a data plane in the data directory: a version, the content in postcard, and a checksum.
+//! Format of the files that a node keeps about its data plane in the data directory. Each file holds a version byte,
+//! the content in postcard encoding, and a checksum.
 
 use std::{io, path::Path};
 
 use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::data_plane::inventory";
 
-/// First byte of a file.
+/// Format version, stored as the first byte of each file.
 const VERSION: u8 = 0;
 
-/// Limit for reading a file, in bytes: more than its size with the most topics and partitions.
+/// Maximum size of a file that is read, in bytes. Even with the maximum number of topics and partitions, a file stays
+/// below this size.
 const MAX_BYTES: u64 = 256 << 20;
 
 /// Reads a file. `None` if it is missing or damaged.

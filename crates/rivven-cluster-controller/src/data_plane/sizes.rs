@@ -15,7 +15,8 @@ use crate::usage::{
 };
 
 impl PlaneHost {
-    /// Serves the calls for sizes. Also reads the sizes periodically, so that even the first caller gets a fill rate.
+    /// Answers the calls for replica sizes. Also reads the sizes periodically, so that even the first caller gets the
+    /// rate at which replicas are being copied to this node.
     pub fn serve_usage(
         self: &Arc<Self>,
         router: &Router,
@@ -28,8 +29,8 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            // A question about a single topic starts after partition `u32::MAX` of the previous topic, so it is a first
-            // page too.
+            // Refresh the sizes only for a first page. A request for a single topic starts after partition `u32::MAX`
+            // of the previous topic, so such a request counts as a first page too.
             let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
             if is_first_page {
                 reader.refresh().await;

@@ -21,26 +21,26 @@ use crate::{
     },
 };
 
-/// Timeout of a call for sizes when a plan is made.
+/// Timeout for fetching a node's replica sizes when a rebalance is planned.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Timeout of a call for sizes when a new topic is placed, or progress is reported. A health report also waits this
-/// long for a plan.
+/// Timeout for fetching a node's sizes when a new topic is placed, or when progress is reported. A health report also
+/// waits at most this long for a rebalance plan.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Time for which fetched sizes are reused to place new topics.
 const ROOM_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Time for which health reports reuse a plan, unless the placement changes.
+/// Time for which health reports reuse a rebalance plan, unless the placement of replicas changes.
 const OFFER_LIFETIME: Duration = Duration::from_secs(10);
 
 type Members = BTreeMap<NodeId, Liveness>;
 type Planner = Box<dyn FnOnce(&PartitionState, &Members, &Usage) -> Result<Plan, PartitionError> + Send>;
 
 impl PartitionManager {
-    /// Plans to move the replica of one partition from the node `from` to the node `to`. Changes nothing:
-    /// [`Self::start_rebalance`] carries the plan out. A later rebalance may move the replica again, unless its
-    /// partition is pinned.
+    /// Plans to move the replica of one partition from the node `from` to the node `to`. This call changes nothing;
+    /// pass the plan to [`Self::start_rebalance`] to carry it out. A later rebalance may move the replica again, unless
+    /// its partition is pinned.
     ///
     /// # Errors
     /// [`WriteError`]: the replica does not exist, `to` cannot take it, or no quorum answered.
@@ -59,7 +59,8 @@ impl PartitionManager {
         self.plan_by(planner).await
     }
 
-    /// Size of each node, and the bytes that moves, rebuilds and refills have yet to copy to it. Needs no quorum.
+    /// For each node, the size of its replicas and the bytes that still have to be copied to it. The copies are those
+    /// of replicas that are being moved, rebuilt or refilled. Needs no quorum.
     ///
     /// A node is left out if it does not answer within 0.75 s, or its data plane reports no sizes.
     pub async fn progress(&self) -> Vec<NodeProgress> {
@@ -69,7 +70,8 @@ impl PartitionManager {
         }
     }
 
-    /// For each node, the number of moves of the running rebalance that wait for it, as known to this node.
+    /// For each node, the number of replica moves in the running rebalance that are waiting for that node. The counts
+    /// come from the local copy of the partition map.
     ///
     /// A move waits for the nodes that must fill a replica. If the partition has no leader, the move waits for the
     /// nodes that hold its last in-sync replicas.
@@ -92,9 +94,10 @@ impl PartitionManager {
 }
 
 impl DutySource {
-    /// Sizes of the rebalance that an operator could start now, for the health report. Needs no quorum.
+    /// Plans the rebalance that an operator could start now, and returns the plan's sizes for the health report. Needs
+    /// no quorum.
     ///
-    /// If planning takes long, it finishes in the background, and this call returns the previous plan.
+    /// If planning takes long, it continues in the background, and this call returns the sizes of the previous plan.
     pub async fn offered_plan(self: &Arc<Self>) -> Option<PlanSizes> {
         let state = self.published.read(PartitionState::clone);
         if state.map().rebalance().is_some() {

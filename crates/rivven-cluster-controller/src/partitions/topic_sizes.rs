@@ -17,14 +17,15 @@ use crate::{
     usage::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question, Row},
 };
 
-/// Time limit of all calls together.
+/// Total timeout for fetching the sizes of a topic from all nodes.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of nodes that are asked at a time.
 const MAX_AT_ONCE: usize = 64;
 
 impl PartitionManager {
-    /// Bytes of the largest replica of each partition of `topic`, by its number. Needs neither a quorum nor leaders.
+    /// Maps each partition number of `topic` to the size of the partition's largest replica, in bytes. Needs neither a
+    /// quorum nor partition leaders.
     ///
     /// A partition is left out if none of its nodes reports a size within 2 s.
     pub async fn sizes(&self, topic: TopicId) -> BTreeMap<u32, u64> {

@@ -12,13 +12,13 @@ use tokio::{
 pub(crate) struct Cache {
     pub(crate) room: Mutex<Option<Room>>,
     pub(crate) offer: watch::Sender<Option<Offer>>,
-    /// Held while the next offered plan is computed.
+    /// Held while the next rebalance plan for the health report is computed.
     pub(crate) offering: Arc<Mutex<()>>,
     /// Held while any plan is computed, because each plan keeps the sizes of all partitions in memory.
     pub(crate) planning: Arc<Mutex<()>>,
 }
 
-/// Last sizes that were fetched to place new partitions.
+/// Cached size and capacity of each node, used to place new partitions.
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(crate) at: Instant,

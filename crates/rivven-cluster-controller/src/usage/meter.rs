@@ -1,4 +1,5 @@
-//! [`Meter`]: the last sizes of this node's replicas, and the rate at which they are filled. No I/O happens here.
+//! [`Meter`]: keeps the latest sizes of this node's replicas, and measures the *fill rate*, at which data is copied to
+//! replicas that are not in sync. No I/O happens here.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -9,14 +10,14 @@ use super::wire::{Detail, MAX_PAGE_REPLICAS, Page, Question, Row};
 
 /// Time over which the fill rate is measured.
 const WINDOW: Duration = Duration::from_secs(20);
-/// Least time between two samples of the fill rate.
+/// Minimum time between two samples of the fill rate.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A reading of all sizes is reused for this time multiplied by the number of replicas. This keeps the reading to a
-/// small share of one thread.
+/// Once the sizes of all replicas are read, they are reused for this duration multiplied by the number of replicas.
+/// Reading the sizes thus takes only a small share of one thread, however many replicas there are.
 const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 
-/// Reading of one replica.
+/// Size and sync state of one replica, as last read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading {
     pub(crate) row: Row,
@@ -56,7 +57,8 @@ impl Meter {
             };
             filled = filled.saturating_add(growth);
         }
-        // Drop the samples while nothing is copied, because idle time before a copy would lower its measured rate.
+        // Drop the samples while nothing is being copied. Otherwise the idle time before a copy would lower the rate
+        // that is measured for the copy.
         let is_idle =
             self.last.is_some_and(|last| last.filled == filled) && readings.iter().all(|of| of.is_in_sync);
         self.marks.retain(|mark| !is_idle && at - mark.at <= WINDOW);

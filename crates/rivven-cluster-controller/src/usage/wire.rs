@@ -4,15 +4,15 @@ use rivven_partition::{NodeUsage, TopicId};
 use rivven_transport::methods;
 use serde::{Deserialize, Serialize};
 
-/// Most replicas in one answer. A full page may be followed by another.
+/// Maximum number of replicas in one page of sizes. After a full page, the caller asks for the next page.
 pub(crate) const MAX_PAGE_REPLICAS: usize = 4_096;
 
 methods! {
-    /// Returns a page of the receiver's sizes, if its data plane reports any.
+    /// Returns a page of the receiver's replica sizes, or `None` if its data plane reports no sizes.
     pub(crate) AskUsage = 0x0251, "cluster.usage", Client, 32 => 256 << 10, Question => Option<Page>;
 }
 
-/// Replicas that an answer lists.
+/// Selects which replicas an answer lists individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Detail {
     Nothing,

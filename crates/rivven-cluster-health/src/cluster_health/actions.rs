@@ -1,12 +1,12 @@
-//! Completes the actions of all findings, and removes the actions that another finding forbids.
+//! Adds missing details to the actions of all findings, and removes each action that another finding forbids.
 
 use rivven_cluster_runtime::{ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
 use super::{HealthFinding, survey::Survey};
 
-/// Adjusts the actions of `findings`, so that an operator can safely take them one by one. Call it before findings that
-/// are effects are folded into their causes.
+/// Adjusts the actions of `findings`, so that an operator can safely take them one by one. Call this function before
+/// the findings that are only symptoms are merged into the findings that cause them.
 pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     let all = findings.iter().flat_map(|finding| &finding.actions);
     let kept_running = all.filter(|action| action.kind == ActionKind::KeepRunning);
@@ -14,7 +14,8 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     for finding in findings {
         withhold_stops(finding, &kept_running);
         add_data_dirs(survey, finding);
-        // A finding about several nodes has the actions of each node, so sort them and remove duplicates.
+        // A finding about several nodes combines the actions of all these nodes, so sort the actions and remove
+        // duplicates.
         finding.actions.sort_by_key(|action| action.is_last_resort);
         finding.actions.dedup();
     }
@@ -22,8 +23,8 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
 
 /// Removes the actions that would endanger the nodes in `kept_running`.
 ///
-/// Such a node has the last copy of some records only in open files. The records are lost if the node stops, or if it
-/// loses its quorum before another replica is filled.
+/// Such a node holds the last copy of some records only in open files. The records are lost if the node stops, or if
+/// the node loses its quorum before they are copied to another replica.
 fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
     if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {
         return finding

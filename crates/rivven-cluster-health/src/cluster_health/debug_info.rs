@@ -16,7 +16,8 @@ use super::{
 };
 use crate::monitor::Monitor;
 
-/// Time limit of a node. Longer than that of the verdict, because the report of a slow node is the one that is needed.
+/// Timeout for collecting the debug information of one node. It is longer than the timeout of a normal health check,
+/// because the report of a slow node is the most useful for debugging.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 methods! {
@@ -24,12 +25,13 @@ methods! {
     AskConfig = 0x020c, "cluster.config", Control, 0 => 256 << 10, () => String;
 }
 
-/// Result of `Cluster::debug_info`. Also the JSON of the admin API, so fields are only added.
+/// Result of `Cluster::debug_info`. The admin API also returns this type as JSON, so fields may be added but never
+/// removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct DebugInfo {
-    /// Node that asked the others.
+    /// Node that collected this information from the other nodes.
     pub asked: NodeId,
     /// All members, also those that did not answer, sorted by id.
     pub nodes: Vec<NodeDebugInfo>,
@@ -42,7 +44,8 @@ pub struct DebugInfo {
 pub struct NodeDebugInfo {
     /// Id of the node.
     pub node_id: NodeId,
-    /// State of the node and its view of its peers, as it sent them. For people: the fields may change in any release.
+    /// State of the node and its view of its peers, exactly as the node sent them. Meant for people to read: the fields
+    /// may change in any release.
     pub report: Option<Value>,
     /// Reason why there is no report.
     pub report_error: Option<String>,
@@ -64,13 +67,13 @@ impl NodeDebugInfo {
     }
 }
 
-/// Answers the calls of other nodes for the configuration of the node that `monitor` observes.
+/// Registers the handler that returns this node's shareable configuration to other nodes.
 pub fn serve_config(router: &Router, monitor: &Monitor) {
     let yaml = monitor.context.config.shareable_yaml.clone();
     router.register::<AskConfig, _, _>(move |_caller, ()| ready(Ok(yaml.clone())));
 }
 
-/// Asks all nodes that `monitor` knows, at the same time.
+/// Collects the debug information of all nodes that `monitor` knows, concurrently.
 pub async fn debug_info(monitor: &Monitor, reporter: &Reporter) -> DebugInfo {
     let context = &monitor.context;
     let asked = context.local.node;
@@ -98,7 +101,7 @@ async fn of_peer(transport: &Transport, node: NodeId) -> NodeDebugInfo {
         call_repeatedly::<AskReport>(transport, node, &request, COLLECT_TIMEOUT),
         call_repeatedly::<AskConfig>(transport, node, &(), COLLECT_TIMEOUT)
     );
-    // Not parsed as a `NodeReport`, which would drop the fields of a later release.
+    // Keep the report as plain JSON. Parsing it as a `NodeReport` would drop the fields that a later release has added.
     let report = report.map_err(cause).and_then(|text| {
         serde_json::from_str(&text).map_err(|error| format!("the report is not understood: {error}"))
     });

@@ -1,4 +1,4 @@
-//! Nodes that fill up, and the rebalance that relieves them.
+//! Findings about nodes that are running out of space, and advice on a rebalance that would free space on them.
 
 use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
 use rivven_partition::{NodeProgress, internal::rounded_size};
@@ -26,8 +26,8 @@ fn unwarned(survey: &Survey) -> impl Iterator<Item = &NodeProgress> {
         .filter(move |row| row.is_nearly_full() && has_no_store(row.node))
 }
 
-/// Adds warnings for nearly full nodes that have none. Where a rebalance would help, puts it before the other remedies,
-/// because it deletes nothing.
+/// Adds a warning for each nearly full node that has no warning yet. If a rebalance would help, it is listed before the
+/// other remedies, because a rebalance deletes nothing.
 pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
     let kind = ProblemKind::StoreNearlyFull;
     for row in unwarned(survey) {
@@ -59,7 +59,7 @@ pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
 }
 
 fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
-    // Moves count as relief only if more than a twentieth of the node's bytes are leaving.
+    // Advise waiting for the running moves only if they take more than 5 % of the node's bytes to other nodes.
     let leaving = survey
         .progress
         .iter()

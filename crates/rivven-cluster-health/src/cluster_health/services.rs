@@ -1,4 +1,4 @@
-//! Lets each service of this node derive findings from its reports on all members.
+//! Lets each service of this node derive findings from the reports that the same service has made on all members.
 
 use rivven_cluster_runtime::{ServiceFinding, ServiceReport, ServiceSurvey};
 

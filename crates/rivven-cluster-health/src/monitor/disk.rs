@@ -14,20 +14,24 @@ use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::time::{Instant, sleep};
 
-/// Interval of the measurements of the disk.
+/// Interval between measurements of the free disk space.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval while the disk is nearly full, so that an operator soon sees the effect of a remedy.
+/// Interval between measurements while the disk is nearly full. It is short, so that an operator soon sees the effect
+/// of a remedy.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Age at which a measurement is ignored, because the disk may have stopped answering.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
-/// A volume with this much free space never counts as nearly full. The value equals the largest ballast, so the problem
-/// stays reported while the node runs on the space of its released ballast.
+/// A volume with this much free space never counts as nearly full.
+///
+/// The value equals the maximum size of the ballast, a file that holds space for the node until the disk is full.
+/// Releasing the ballast therefore does not free enough space to clear the problem.
 const AMPLE_BYTES: u64 = 256 << 20;
 
-/// Number of files that the process must be able to open at once. With a single file, the reported problem would flap.
+/// Number of files that the process must be able to open at once, or else `open-files-exhausted` is raised. If the
+/// check opened only one file, the problem would flap.
 const SPARE_DESCRIPTORS: usize = 4;
 
 /// Latest measurement of the disk.
@@ -45,7 +49,8 @@ impl DiskMonitor {
         Arc::new(Self { dir, latest })
     }
 
-    /// Measures the directory periodically, and keeps its ballast. Never returns.
+    /// Periodically measures the free space of the data directory, and maintains its ballast (a file that holds space
+    /// for the node). Never returns.
     ///
     /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
     pub async fn run(self: Arc<Self>, tasks: TaskGroup) {

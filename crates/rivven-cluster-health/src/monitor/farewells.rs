@@ -1,4 +1,5 @@
-//! [`Farewells`]: reasons for which other nodes have stopped by themselves, so that `status` can name them.
+//! [`Farewells`]: the reasons that other nodes gave when they stopped because of a failure, kept so that `status` can
+//! show them.
 
 use std::{
     collections::BTreeMap,
@@ -13,18 +14,18 @@ use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 
-/// Longest reason, in characters.
+/// Maximum length of a reason, in characters.
 const MAX_REASON: usize = 1_000;
 
-/// Time limit for telling the other nodes.
+/// Timeout for sending this node's reason for stopping to the other nodes.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 methods! {
-    /// Call by which a node that has failed tells the reason before it exits.
+    /// Call by which a failed node tells the other members why it has failed, before it exits.
     Farewell = 0x020b, "cluster.farewell", Control, 4 << 10 => 0, String => ();
 }
 
-/// Latest reason of each node with a certificate, and the process that has told it.
+/// For each node with a certificate, the latest reason that it gave for stopping, and the process that sent the reason.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Farewells(Arc<Mutex<BTreeMap<NodeId, (PeerIdentity, String)>>>);
 
@@ -37,7 +38,8 @@ impl Farewells {
         });
     }
 
-    /// Reasons of the nodes that have neither registered nor been removed since.
+    /// Returns the reasons for which nodes have stopped. Forgets the reason of a node that has since registered again
+    /// or been removed.
     pub(crate) fn current(&self, published: &Published, raft: &RaftHandle) -> BTreeMap<NodeId, String> {
         let map = published.read(|state| state.map().clone());
         let mut heard = lock(&self.0);
@@ -55,7 +57,7 @@ impl Farewells {
     }
 }
 
-/// Tells the other members why Raft has stopped on this node, if it has.
+/// If Raft has stopped on this node, tells the other members why.
 pub(super) async fn send(raft: &RaftHandle, context: &Context) -> Option<()> {
     let status = raft.get()?.status();
     let reason: String = status

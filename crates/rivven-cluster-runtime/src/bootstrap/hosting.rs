@@ -1,4 +1,5 @@
-//! Start of a service whose data the cluster's own log lists, and which uses the inner parts of the node.
+//! Interface for starting a *hosted* service, such as replicated states. The cluster's own log lists the data of such a
+//! service, and the service uses the internal parts of the node.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use rivven_types::NodeId;
 use crate::{Service, context::Context, raft_handle::RaftHandle};
 
 methods! {
-    /// Id of a node that runs such a service: the asked one if it does.
+    /// Returns the id of a node that runs replicated states. If the receiver runs them, it returns its own id.
     pub Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
 }
 
-/// Parts of a node that such a service uses.
+/// Internal parts of a node that a hosted service, such as replicated states, uses.
 #[derive(Debug)]
 pub struct HostParts {
     /// Raft node of the cluster.
@@ -29,15 +30,16 @@ pub struct HostParts {
     pub context: Arc<Context>,
     /// State that the node has applied.
     pub published: Arc<Published>,
-    /// Handlers of the node.
+    /// Router on which the node's call handlers are registered.
     pub router: Router,
     /// Tasks of the node.
     pub tasks: TaskGroup,
 }
 
-/// Setting of the builder of a node.
+/// Extends the builder of a node, so that the node can host a service such as replicated states.
 pub trait Hosting {
-    /// Makes the node run the service that `start` starts, which has the entries `names` of that list.
+    /// Makes the node run the service that `start` creates. `names` are the entries in the cluster's list of states
+    /// that this service runs.
     #[must_use]
     fn hosting(
         self,

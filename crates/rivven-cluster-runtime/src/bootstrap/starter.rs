@@ -1,4 +1,5 @@
-//! [`RaftStarter`]: starts the Raft node of this process, once a founding is accepted.
+//! [`RaftStarter`]: starts the Raft node of this process, once the node has accepted a founding (the agreement of the
+//! first nodes to begin the cluster).
 
 use std::sync::{Arc, Mutex};
 
@@ -9,11 +10,14 @@ use rivven_transport_rpc::internal::lock;
 
 use crate::{StartError, context::Context, founding::Founding, quotas::memory, raft_handle::RaftHandle};
 
-/// Maximum number of founders passed to Raft, besides this node. They matter only until the membership is known. A node
-/// that joins is not among them, and would exceed the limit if the maximum number of nodes had founded the cluster.
+/// Maximum number of the cluster's founding nodes that are passed to Raft as initial peers, besides this node. Raft
+/// needs them only until it knows the membership.
+///
+/// The cap matters for a node that joins later. If the cluster was founded by the maximum number of nodes, the founders
+/// plus the joining node would exceed Raft's limit.
 const MAX_CONTACTS: usize = 14;
 
-/// Start of the Raft node. Holds the data directory until Raft takes it over.
+/// Starts the Raft node. Holds the data directory until Raft takes it over.
 #[derive(Debug)]
 pub struct RaftStarter {
     pub(super) raft: Arc<RaftHandle>,
@@ -24,7 +28,8 @@ pub struct RaftStarter {
 }
 
 impl RaftStarter {
-    /// Prepares the start of the node behind `raft`, which applies its log to `published`.
+    /// Prepares to start the Raft node. Once started, the node is reachable through `raft`, and applies its log to
+    /// `published`.
     pub fn new(
         raft: &Arc<RaftHandle>,
         context: &Arc<Context>,
@@ -97,7 +102,8 @@ impl RaftStarter {
         Ok(node)
     }
 
-    /// Takes the data directory, unless Raft has it. Dropping it releases the directory.
+    /// Takes the data directory out of the starter, or returns `None` if Raft already has it. Dropping the result
+    /// releases the directory.
     pub fn take_dir(&self) -> Option<NodeDir> {
         lock(&self.dir).take()
     }

@@ -1,14 +1,15 @@
-//! [`Action`]: a step of a remedy, as data.
+//! [`Action`]: one step of a remedy, in machine-readable form.
 
 use std::collections::BTreeMap;
 
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Step of a remedy, for programs that operate a cluster. The message beside it says the same to a person.
+/// One step of a remedy, for programs that operate a cluster. The message of the finding or error describes the same
+/// step for a person.
 ///
-/// A finding or an error lists its actions in the order in which to try them. Take the first that is possible, and ask
-/// again. Wait a few seconds before each step, because many problems end by themselves.
+/// A finding or an error lists its actions in the order in which to try them. Take the first action that is possible,
+/// and then check the status again. Wait a few seconds before each step, because many problems end by themselves.
 ///
 /// ```
 /// use rivven_cluster::advice::{Action, ActionKind};
@@ -23,9 +24,10 @@ use serde::{Deserialize, Serialize};
 pub struct Action {
     /// Step to take.
     pub kind: ActionKind,
-    /// Node that it concerns. `None` if it concerns the cluster, and in the error of a start.
+    /// Node that the action applies to. `None` if the action applies to the whole cluster, or if it is part of the
+    /// error of a failed start.
     pub node: Option<NodeId>,
-    /// Topic that it concerns.
+    /// Topic that the action applies to.
     pub topic: Option<String>,
     /// File or directory on the machine of the node.
     pub path: Option<String>,
@@ -33,8 +35,8 @@ pub struct Action {
     pub settings: BTreeMap<String, String>,
     /// Number of replicas to give the topic.
     pub replication_factor: Option<u16>,
-    /// Whether it may give up acknowledged data. Take it only if the missing files are lost for good, and no other
-    /// action of any finding helps.
+    /// Whether the action may lose acknowledged data. Take such an action only if the missing files are lost for good,
+    /// and no other action of any finding helps.
     pub is_last_resort: bool,
 }
 
@@ -43,44 +45,49 @@ pub struct Action {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ActionKind {
-    /// Start the node, unless it runs.
+    /// Start the node, unless it is already running.
     Start,
     /// Stop the node, and start it again.
     Restart,
-    /// Do not stop the node: it has the last copy of some data only in open files.
+    /// Do not stop the node. It holds the last copy of some data only in open files, so stopping it would lose that
+    /// data.
     KeepRunning,
     /// Stop the second process that uses the id of the node.
     StopDuplicate,
-    /// Stop all nodes of the unwanted one of two clusters. Start them with their earlier data directories, or with empty
-    /// ones and `raft.found: never`.
+    /// Two clusters are running: stop all nodes of the unwanted cluster. Then start these nodes with their earlier data
+    /// directories, or with empty data directories and `raft.found: never`.
     StopOtherCluster,
     /// Restart the node with the newest copy of its own data directory.
     UseOwnDataDir,
-    /// Stop the node, set its history aside with `rivven-node reset --data-dir DIR`, and start it.
+    /// Stop the node, run `rivven-node reset --data-dir DIR` to set its identity, log and states aside, and start the
+    /// node again.
     ResetDataDir,
     /// Restart the node with its own store of records.
     UseOwnStore,
-    /// Move the store of records away, keep it, and restart the node with an empty one.
+    /// Move the node's store of records elsewhere and keep it. Then restart the node with an empty store.
     EmptyStore,
-    /// Stop the node, and salvage each replica that `rivven-node store check` cannot open. Then start it.
+    /// Stop the node, and salvage each replica that `rivven-node store check` cannot open. Then start the node again.
     SalvageStore,
-    /// Append the records at the path again, and then remove it. Without a topic, create one that takes them.
+    /// Append the records that are stored at `path` to their topic again, and then remove `path`. If the action names
+    /// no topic, create a topic for the records.
     ReplayRecords,
-    /// Let the id of the node join again.
+    /// Allow a node with this id to join the cluster again.
     AddMember,
-    /// Accept the present data directory of the node. As a last resort, also if partitions depend on the former one.
+    /// Accept the node's current data directory in place of its former data directory. If the action is a last resort,
+    /// do so even if partitions depend on the former directory.
     ReplaceMember,
-    /// Remove the node from the cluster, also if partitions depend on it.
+    /// Remove the node from the cluster, even if partitions depend on it.
     RemoveMember,
-    /// Elect leaders for the partitions of the topic, or of all topics. As a last resort, also replicas that lack data.
+    /// Elect leaders for the partitions of the topic, or of all topics if the action names none. If the action is a
+    /// last resort, even replicas that lack data may be elected.
     ElectLeaders,
     /// Change the settings or the replication factor of the topic.
     ChangeTopic,
-    /// Save a backup from the node, a stale one if there is no quorum.
+    /// Save a backup from the node. If there is no quorum, save a stale backup.
     SaveBackup,
     /// Restore the newest backup.
     RestoreBackup,
-    /// Recover the cluster on the node, or without one on the node with the longest log.
+    /// Recover the cluster from the disk of the node. If the action names no node, use the node with the longest log.
     Recover,
     /// Correct the clock of the node's machine.
     SetClock,
@@ -92,7 +99,7 @@ pub enum ActionKind {
     RaiseFileLimit,
     /// Start a rebalance, which moves replicas to nodes with more room.
     Rebalance,
-    /// A kind of a later release. Follow the message.
+    /// A kind of action that a later release has added. Follow the message of the finding or error instead.
     #[default]
     #[serde(other)]
     Other,

@@ -10,26 +10,29 @@ use std::{
 
 use crate::status::services::{ServiceFinding, ServiceReport, ServiceSurvey};
 
-/// Result of a method of a [`Service`]: `Box::pin(async move { .. })`.
+/// Future that the asynchronous methods of a [`Service`] return. Create it with `Box::pin(async move { .. })`.
 pub type ServiceFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Protocol that runs on a node, and takes part in its status, its backups and its shutdown.
+/// Protocol that runs on a node, and takes part in the node's status, backups and shutdown.
 ///
 /// The node calls each method on a separate thread, within the service's [budget](Self::budget). If a method panics or
 /// exceeds its budget, the node continues without the result, and reports the problem `service-failed`.
 ///
 /// The node owns its services, so a service should hold a `WeakCluster`, not a `Cluster`.
 pub trait Service: Send + Sync + 'static {
-    /// Name in the status and in backups, equal on all nodes: 1 to 32 of the characters `a-z`, `0-9` and `-`. Names that
-    /// begin with `rivven-` belong to this project. Called once.
+    /// Name of the service in the status and in backups. The node calls this method once.
+    ///
+    /// The name must be the same on all nodes, and consist of 1 to 32 of the characters `a-z`, `0-9` and `-`. Names
+    /// that begin with `rivven-` belong to this project.
     fn name(&self) -> &str;
 
-    /// Limits for the other methods. Called once.
+    /// Time and size limits for the other methods of the service. The node calls this method once.
     fn budget(&self) -> ServiceBudget {
         ServiceBudget::default()
     }
 
-    /// Rows, findings and readiness of the service on this node. Called about once a second, and for each health report.
+    /// Returns the status rows, findings and readiness of the service on this node. Called about once a second, and for
+    /// each health report.
     fn report(&self) -> ServiceReport;
 
     /// Findings that need the reports of all members. Called on the node that is asked for the health of the cluster.
@@ -37,10 +40,11 @@ pub trait Service: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns up to 64 parts for a backup. The node calls it after it has read the keys for that backup.
+    /// Returns the service's data for a backup, as up to 64 parts. The node calls this method after it has read the
+    /// keys for that backup.
     ///
-    /// Unless `is_stale` is set, the parts must contain everything that the service has acknowledged. After an error,
-    /// the backup is written without the parts, and is marked as lacking them.
+    /// Unless `is_stale` is set, the parts must contain everything that the service has acknowledged. If this method
+    /// returns an error, the backup is written without the parts, and is marked as lacking them.
     fn backup(&self, _is_stale: bool) -> ServiceFuture<'_, Result<Vec<BackupPart>, String>> {
         Box::pin(ready(Ok(Vec::new())))
     }
@@ -51,7 +55,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(ready(Vec::new()))
     }
 
-    /// Releases files and threads, after a shutdown or `kill` has ended the tasks of the node.
+    /// Releases the service's files and threads. Called after a shutdown or `kill` has ended the tasks of the node.
     fn close(&self) -> ServiceFuture<'_, ()> {
         Box::pin(ready(()))
     }
@@ -61,7 +65,7 @@ pub trait Service: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceBudget {
-    /// Time limit for `hand_over`, and again for `close`. Default 5 s; at most 60 s.
+    /// Time limit that applies to `hand_over` and to `close`, each separately. Default 5 s; at most 60 s.
     pub stop_time: Duration,
     /// Time limit for `backup` and the writing of its parts. Default 60 s. It is capped at an hour, and at half of the
     /// time limit of the whole backup.
@@ -74,7 +78,7 @@ pub struct ServiceBudget {
     /// The node then starts no threads for the service. It calls `report` for each status request, so the status is
     /// never stale.
     ///
-    /// A method that blocks although this flag is set also blocks the status or the shutdown.
+    /// If this flag is set and a method blocks anyway, it blocks the node's status or shutdown.
     pub never_blocks: bool,
 }
 

@@ -29,7 +29,7 @@ use crate::{
     status::services::{ServiceFinding, ServiceStatus, ServiceSurvey, is_name, shorten},
 };
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
 /// Maximum number of services on a node. This project's own services take up to six of these places.
@@ -37,16 +37,17 @@ const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
 
-/// Name under which a backup lists the required services as missing.
+/// Service name that a backup lists as missing if it was taken without the required services.
 const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
 
-/// Time for which a health report waits for fresh reports of the services. After that, it uses their previous reports.
+/// Time for which a health report waits for fresh reports from the services. If a service takes longer, its previous
+/// report is used.
 const REPORT_WAIT: Duration = Duration::from_millis(200);
 
-/// Time limit for `judge`.
+/// Timeout of a call to a service's `judge` method.
 const JUDGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports of all services of a node.
@@ -58,7 +59,7 @@ pub struct Reports {
     pub findings: Vec<ServiceFinding>,
     /// Readiness checks of the services.
     pub checks: Vec<Check>,
-    /// Rows of the services that have dedicated types in the status.
+    /// Status rows of this project's own services, for which the status has dedicated types instead of generic tables.
     pub built_in: BuiltInRows,
 }
 
@@ -77,7 +78,8 @@ pub struct Services {
     /// Codes of the findings that are already logged.
     logged: Mutex<BTreeSet<&'static str>>,
     whole: Assembler,
-    /// Assembles backups without the required services. It is separate because a required service may hang in `whole`.
+    /// Assembles backups that leave out the required services. It is a separate assembler, because a hanging required
+    /// service may block the `whole` assembler.
     reduced: Assembler,
 }
 
@@ -90,7 +92,7 @@ impl fmt::Debug for Services {
 }
 
 impl Services {
-    /// Creates the empty set of a node that starts on the current runtime.
+    /// Creates an empty registry for a node that starts on the current tokio runtime.
     pub(super) fn new(local: &LocalIdentity, data_dir: &Path, is_simulated: bool) -> Self {
         Self {
             node_id: local.node,
@@ -107,7 +109,7 @@ impl Services {
     /// it cannot get the service's parts.
     ///
     /// # Errors
-    /// Its name is not valid or in use, the node has too many services, or it has stopped.
+    /// The service's name is invalid or already in use, the node has too many services, or the node has stopped.
     pub fn add(&self, service: Arc<dyn Service>, is_required: bool) -> Result<(), StartError> {
         let guarded = Guarded::new(service, is_required, self.is_simulated, self.runtime.clone());
         let name = &guarded.name;
@@ -128,7 +130,7 @@ impl Services {
         Err(StartError::InvalidService { message })
     }
 
-    /// Latest reports. Does not wait.
+    /// Returns the latest reports of all services, without waiting for fresh reports.
     pub fn reports(&self) -> Reports {
         let mut reports = Reports::default();
         let mut to_log = Vec::new();
@@ -166,8 +168,8 @@ impl Services {
         .await;
     }
 
-    /// Findings of all services about the cluster. `survey` takes the name of a service, and returns its reports from
-    /// all members.
+    /// Lets each service derive findings about the whole cluster, and returns all these findings. `survey` takes the
+    /// name of a service, and returns that service's reports from all members.
     pub async fn judge(&self, survey: impl Fn(&str) -> ServiceSurvey) -> Vec<ServiceFinding> {
         let judged = self.list().into_iter().map(|guarded| {
             let survey = survey(&guarded.name);
@@ -177,8 +179,8 @@ impl Services {
                 let findings = guarded.call(Method::Judge, JUDGE_TIMEOUT, call).await;
                 guarded.note(Method::Judge, findings.as_ref().err());
                 let mut findings = findings.unwrap_or_default();
-                // The findings of a required service are not limited, because it has a finding for each of its many
-                // parts.
+                // Do not cap the findings of a required service, because such a service has many parts and needs a
+                // finding for each part.
                 if !guarded.is_required {
                     ServiceFinding::limit_all(&mut findings);
                 }
@@ -250,8 +252,8 @@ impl Services {
                 .err()
         });
         let failures = join_all(Vec::from_iter(closed)).await;
-        // Drop the optional services, because they may hold a handle to the node. This copy of the list delays their
-        // drop until the lock is released.
+        // Drop the optional services, because they may hold a handle to the node. `_closed` keeps a reference to each
+        // service, so that no service is dropped while the lock is held.
         let _closed = self.list();
         lock(&self.registered)
             .services
@@ -259,7 +261,7 @@ impl Services {
         failures.into_iter().flatten().collect()
     }
 
-    /// Drops all services. This breaks a reference cycle, because a service may own the parts of the node that own this
+    /// Drops all services, to break a reference cycle: a service may own parts of the node, and those parts own this
     /// registry.
     pub fn clear(&self) {
         let services = std::mem::take(&mut lock(&self.registered).services);

@@ -1,7 +1,9 @@
-//! Rivals: running nodes of another cluster under the same certificate authority, and which cluster gives way.
+//! Tracks *rivals*: running nodes of another cluster that uses the same certificate authority. Decides which of the two
+//! clusters *gives way*, that is, serves only stale reads and backups.
 //!
-//! A cluster gives way only to one that has a leader, so a forgotten node of an earlier cluster stops nothing. Of two
-//! with leaders, the one with more members continues, and of two equal ones the older.
+//! A cluster gives way only to a cluster that has a leader, so a forgotten node of an earlier cluster stops nothing. If
+//! both clusters have a leader, the cluster with more members continues. If they also have equally many members, the
+//! older cluster continues.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -12,10 +14,11 @@ use tokio::time::Instant;
 use super::{Founding, FoundingId, other_side::STOPPED_AFTER};
 use crate::{Problem, ProblemKind};
 
-/// Time for which the leader refuses programs after a member has told it to.
+/// When a member reports that this cluster must give way to another cluster, the leader refuses requests from
+/// applications for this long.
 const TOLD_FOR: Duration = Duration::from_secs(5);
 
-/// Size and condition of a cluster, as one of its nodes knows them.
+/// Size of a cluster and whether it has a leader, as known to one of its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) members: u64,
@@ -25,7 +28,7 @@ pub(crate) struct Summary {
     pub(crate) keys: u64,
 }
 
-/// Founding of a cluster and its size, which a node of an earlier release does not tell.
+/// Identity and size of a cluster. Nodes of earlier releases do not report the size, so `summary` may be `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct History {
     pub(crate) id: FoundingId,
@@ -33,15 +36,17 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Whether this cluster must refuse programs while `other` runs. Never true in both directions.
+    /// Whether this cluster must refuse requests from applications while the cluster `other` runs. Two clusters never
+    /// both give way to each other.
     fn gives_way_to(&self, other: &Self) -> bool {
-        // An id without a time is from an earlier release, and counts as older.
+        // A founding id without a timestamp was made by an earlier release, so its cluster counts as the older cluster.
         let age = |history: &Self| Reverse((history.id.unix_ms(), history.id.0));
         match (self.summary, other.summary) {
             (Some(mine), Some(theirs)) => {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
-            // The other may be a single forgotten node, which must not stop more than a single new one.
+            // The size of the other cluster is unknown, so it may be a single forgotten node. Such a node must not stop
+            // a larger cluster. Give way only if this cluster is newer and has a single member too.
             (Some(mine), None) => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
             (None, _) => false,
         }
@@ -78,24 +83,27 @@ fn age(seconds: u64) -> String {
 struct Rival {
     id: FoundingId,
     heard: Instant,
-    /// Last time at which this cluster had to give way to it. An election there does not end that at once.
+    /// Last time at which this cluster had to give way to the rival's cluster. If that cluster loses its leader and
+    /// holds an election, this cluster keeps giving way for a while.
     outranked: Option<Instant>,
-    /// Comparison of the two clusters, once it has been made.
+    /// Message that compares the two clusters, once they have been compared.
     comparison: Option<String>,
 }
 
-/// Rivals that this node has met; each has a certificate of this cluster.
+/// Nodes of other clusters that this node has met. Each of them has a certificate that is valid in this cluster.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     running: BTreeMap<NodeId, Rival>,
     /// Last contact with any rival.
     last_met: Option<Instant>,
-    /// Comparison that another member has made, with the time of its arrival.
+    /// Message from another member which says that this cluster must give way to another cluster, and the time at which
+    /// it arrived.
     told: Option<(String, Instant)>,
 }
 
 impl Rivals {
-    /// Records that `peer` has answered with the founding of a rival, or with none. Returns whether the rival is new.
+    /// Records an answer of `peer`. `founding` identifies the peer's cluster if that is another cluster, and is `None`
+    /// otherwise. Returns whether `peer` is a newly found rival.
     pub(super) fn note(&mut self, peer: NodeId, founding: Option<&Founding>, now: Instant) -> bool {
         let known = self.running.remove(&peer);
         let Some(&Founding { id, .. }) = founding else {
@@ -119,7 +127,8 @@ impl Rivals {
         is_new
     }
 
-    /// Compares the cluster of this node with that of a rival.
+    /// Compares this node's cluster with the cluster of the rival `peer`, and records whether this cluster must give
+    /// way.
     pub(super) fn compare(
         &mut self,
         (me, mine): (NodeId, History),
@@ -150,7 +159,7 @@ impl Rivals {
         ));
     }
 
-    /// Records the comparison of a member that gives way.
+    /// Records another member's message that this cluster must give way to another cluster.
     pub(super) fn tell(&mut self, comparison: String, now: Instant) {
         self.told = Some((comparison, now));
     }
@@ -171,12 +180,13 @@ impl Rivals {
         self.running.keys().copied().collect()
     }
 
-    /// Whether a rival ran at `time` or later.
+    /// Whether a node of another cluster may have been running at `time` or later.
     pub(super) fn ran_since(&self, time: Instant) -> bool {
         self.last_met.is_some_and(|met| met + STOPPED_AFTER >= time)
     }
 
-    /// Problems with the current comparisons, those that make this node give way first.
+    /// Returns a problem for each rival whose cluster has been compared with this cluster. The rivals that this node
+    /// must give way to come first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut rivals: Vec<&Rival> = self.running.values().collect();
         rivals.sort_by_key(|rival| rival.outranked.is_none());
@@ -185,13 +195,14 @@ impl Rivals {
         compared.map(problem).collect()
     }
 
-    /// Comparison with a rival that this node has met and gives way to.
+    /// If this node has itself met a rival that it must give way to, returns the message that compares the two
+    /// clusters.
     pub(super) fn outranked(&self) -> Option<String> {
         let rival = self.running.values().find(|rival| rival.outranked.is_some())?;
         rival.comparison.clone()
     }
 
-    /// [`Self::outranked`], or the same from another member.
+    /// Like [`Self::outranked`], but falls back to the message that another member has sent about such a rival.
     pub(super) fn gives_way(&self) -> Option<String> {
         self.outranked().or_else(|| Some(self.told.as_ref()?.0.clone()))
     }

@@ -1,4 +1,4 @@
-//! Findings about nodes that are slow, and about what their callers get.
+//! Findings about slow nodes, and about requests that are slow or fail.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::cluster_health::{
     HealthFinding, finding::nodes, group::Group, report::NodeReport, survey::Survey,
 };
 
-/// Wait from which writes count as slow, in ms.
+/// Writes count as slow once they wait this long, in milliseconds.
 const SLOW_MS: u64 = 3_000;
 
-/// Fewest failed requests that make a finding.
+/// Minimum number of failed requests that raises a finding.
 const MIN_FAILED: u64 = 2;
 
-/// Problems that say already that no request succeeds.
+/// Problems which already imply that no request succeeds.
 const OUTAGES: [ProblemKind; 3] = [
     ProblemKind::NoQuorum,
     ProblemKind::LeaderStalled,
@@ -27,8 +27,10 @@ const OUTAGES: [ProblemKind; 3] = [
 const GIVES_WAY: &str =
     "It leads nothing that other nodes can lead, until some seconds after the fault has ended.";
 
-/// Adds findings about slow processes, disks and links. They explain the conclusions of the controller, and add the
-/// faults that most voters share.
+/// Adds findings about slow processes, disks and links.
+///
+/// Some of the findings explain why the controller ranks a node as slower than the others. The rest report faults that
+/// most voters share, which such a ranking does not reveal.
 pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
@@ -44,7 +46,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         is_starved,
         |first| format!("Its timers fire {} ms late.", ms(first.condition.late)),
     );
-    // A node with longer timeouts than the controller does not find its disk slow, and loses its partitions all the same.
+    // Also use the controller's ranking. A node with longer timeouts than the controller may not consider its own disk
+    // slow, but the controller still takes its partitions away.
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
@@ -52,7 +55,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         let sync = ms(first.condition.sync);
         format!("A sync in {dir} takes {sync} ms.")
     });
-    // Writers wait for a follower with a thin link, and its backlog comes in bursts.
+    // If some node has a slow link, do not also report the leader's link as full. Writers are then waiting for the slow
+    // follower, and the backlog for that follower is sent in bursts.
     let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
         let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
@@ -79,7 +83,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         };
         findings.push(explain(titled(survey, kind, &[node]), &facts));
     }
-    // The report of a node may be lost on just such a link.
+    // Take these findings from the controller's ranking, because a flapping or slow link may lose the node's own
+    // report.
     findings.extend(survey.answers.keys().filter_map(|&node| {
         let kind = match slowness(node)? {
             Slowness::Flapping => ProblemKind::LinkFlapping,
@@ -90,8 +95,11 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
     }));
 }
 
-/// Sentences about the failed calls of a `node` with a thin link, if it has any. They count as an effect of that link,
-/// but look the same as those on a link that is also cut.
+/// Returns sentences that describe the failed calls to and from `node`, which has a slow link. Returns an empty string
+/// if no calls fail.
+///
+/// The failures are attributed to the slow link. They are still mentioned, because they would look the same if the link
+/// were also blocked.
 fn failed_calls(survey: &Survey, node: NodeId) -> String {
     let fails = |from: NodeId, to: NodeId| {
         survey
@@ -111,12 +119,13 @@ fn failed_calls(survey: &Survey, node: NodeId) -> String {
     )
 }
 
-/// Way in which the controller finds `node` clearly worse than the others.
+/// Returns the respect in which the controller ranks `node` as clearly worse than the other nodes, if any.
 pub(super) fn slowness(survey: &Survey, group: &Group, node: NodeId) -> Option<Slowness> {
     survey.report(group.leader?)?.peers.get(&node)?.slowness
 }
 
-/// Nodes that are slower than others. Leaders of partitions may go on without them, so they stand in for no other node.
+/// Nodes that are slower than the others. Partition leaders may continue without such a node, so it cannot be counted
+/// on to replace a node that fails.
 pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
     let is_ranked = |node| slowness(survey, group, node).is_some();
     let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
@@ -125,7 +134,7 @@ pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
     slow.map(|(node, _)| node).collect()
 }
 
-/// Adds a finding if requests through nodes fail or are slow, unless `findings` say so already.
+/// Adds a finding if requests through some nodes fail or are slow, unless `findings` already reports that.
 pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let has = |kinds: &[ProblemKind]| {
         let mut found = findings.iter().filter_map(HealthFinding::kind);
@@ -134,7 +143,8 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let Some(leader) = group.leader.filter(|_| !has(&OUTAGES)) else {
         return;
     };
-    // A node that is known to be sick is not ready, so callers go elsewhere.
+    // Ignore impaired nodes other than the leader. Such a node reports that it is not ready, so callers use other
+    // nodes.
     let serving = || running(survey).filter(|(node, _)| *node == leader || !group.impaired.contains(node));
     let failing: Vec<_> = serving()
         .filter_map(|(node, report)| Some((node, fails(report)?)))
@@ -189,18 +199,19 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     findings.push(finding);
 }
 
-/// Members that answer and do not stop.
+/// Members that have answered, and are not shutting down.
 fn running(survey: &Survey) -> impl Iterator<Item = (NodeId, &NodeReport)> {
     let reports = survey.reports();
     reports.filter(|(node, report)| survey.takes_part(*node) && !report.is_stopping())
 }
 
-/// Whether writes through a node wait for long, or lose their connection to the leader.
+/// Whether writes through a node wait for a long time, or are interrupted by a lost connection to the leader.
 fn has_delayed_writes(report: &NodeReport) -> bool {
     wait_ms(report) >= SLOW_MS || report.outcomes.writes.interrupted > 0
 }
 
-/// Fewest writes that were turned away according to these `reports`. The leader counts some of those of its followers.
+/// Lower bound on the number of writes that were refused as overloaded, according to `reports`. The leader's count
+/// includes some of the writes that its followers count too, so the two are not added.
 fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &Group) -> u64 {
     let mut by_leader = 0;
     let mut by_others = 0_u64;
@@ -213,7 +224,8 @@ fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &
     by_leader.max(by_others)
 }
 
-/// Longest wait of a recent write through a node, whether or not its caller still waits.
+/// Longest time that a recent write through a node has waited, in milliseconds. A write counts even if its caller has
+/// stopped waiting.
 fn wait_ms(report: &NodeReport) -> u64 {
     let overdue = report
         .stalls
@@ -223,7 +235,7 @@ fn wait_ms(report: &NodeReport) -> u64 {
     writes.waiting_ms.max(writes.longest_ms).max(overdue)
 }
 
-/// Kind of requests through a node of which most fail, and their outcomes.
+/// If most writes or most reads through a node fail, returns the name of that kind of request and its outcomes.
 fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     let kinds = [
         ("writes", report.outcomes.writes),
@@ -233,8 +245,11 @@ fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     kinds.find(|(_, outcomes)| outcomes.failed >= MIN_FAILED && outcomes.failed > outcomes.answered)
 }
 
-/// Adds one finding about all nodes that `have` a fault, with the `facts` of the first. Nodes whose fault `findings`
-/// explain get another one, because it is shown as an effect and would hide the rest.
+/// Adds one finding that covers all nodes for which `have` reports a fault. The message uses the `facts` of the first
+/// of these nodes.
+///
+/// Nodes whose fault is already explained by one of `findings` go into a second finding. That finding is shown as a
+/// mere effect of its cause, so it would hide the unexplained nodes if it included them.
 fn add_shared(
     survey: &Survey,
     findings: &mut Vec<HealthFinding>,
@@ -262,7 +277,7 @@ fn titled(survey: &Survey, kind: ProblemKind, sick: &[NodeId]) -> HealthFinding 
         .title(format!("{subject}{}: {}", nodes(sick), kind.title()))
 }
 
-/// Sets a message of `facts` and the remedy.
+/// Sets the message of `finding` to `facts`, followed by the finding's remedy.
 fn explain(finding: HealthFinding, facts: &str) -> HealthFinding {
     let message = format!("{facts} Remedy: {}.", finding.remedy);
     finding.message(message)

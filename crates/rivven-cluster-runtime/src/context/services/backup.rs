@@ -1,8 +1,8 @@
-//! Parts of the services in a backup.
+//! Adds the data of the services to a backup. Each service supplies its data as named *parts*.
 //!
-//! The parts of a service are first written to a separate file, on the service's thread. So a service that fails, hangs
-//! or writes endlessly loses only its own parts. A required service writes directly into the backup, and its failure
-//! fails the whole backup.
+//! The parts of an optional service are first written to a separate file, on the service's thread. If that service
+//! fails, hangs or writes endlessly, the backup therefore lacks only the parts of that service. A required service
+//! writes directly into the backup, so its failure fails the whole backup.
 
 use std::{
     collections::BTreeSet,
@@ -31,7 +31,7 @@ use crate::{context::service::BackupPart, status::services::is_name};
 const MAX_PARTS: usize = 64;
 const MAX_PART_NAME_BYTES: usize = 64;
 
-/// Size in bytes of the pieces in which a part is written and copied.
+/// Size in bytes of the buffer through which a service's part of a backup is written and copied.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Backup with the parts of the services.
@@ -43,19 +43,19 @@ pub struct WithParts {
     pub failures: Vec<String>,
 }
 
-/// Puts backups together in a file of the data directory, one at a time.
+/// Assembles backups in a file of the data directory, one backup at a time.
 pub(super) struct Assembler {
     local: LocalIdentity,
     data_dir: PathBuf,
     file_name: &'static str,
-    /// Permit for the disk space of one backup.
+    /// Single permit that a backup holds while its file takes up disk space.
     permit: Arc<Semaphore>,
 }
 
 impl Assembler {
     pub(super) fn new(local: LocalIdentity, data_dir: PathBuf, file_name: &'static str) -> Self {
-        // Remove the file that a process has left if it ended during a backup. If this fails, the next backup removes
-        // it.
+        // If an earlier process ended during a backup, remove the file that it has left behind. If the removal fails,
+        // the next backup removes the file.
         let leftover = data_dir.join(file_name);
         if rivven_disk::exists(&leftover).unwrap_or(false) {
             drop(rivven_disk::remove(&leftover));
@@ -116,8 +116,8 @@ impl Assembler {
         timeout(within, Box::pin(add)).await.unwrap_or_else(late)
     }
 
-    /// Fetches the parts of an optional service, and writes them to a scratch file. Reading the result no longer runs
-    /// any code of the service.
+    /// Fetches the parts of an optional service, and writes them to a scratch file. The returned attachments read from
+    /// that file, so they run no code of the service.
     async fn stored_parts(
         &self,
         guarded: &Arc<Guarded>,
@@ -246,8 +246,8 @@ impl Write for Budgeted<'_> {
         if Instant::now() > self.deadline {
             return Err(io::Error::other("its `backup_time` is over"));
         }
-        // Allow a third of the free space. The backup's copy of the parts takes another third, and the rest stays free
-        // for the log.
+        // Limit this file to a third of the free space. The copy of the parts in the backup takes another third, and
+        // the last third stays free for the Raft log.
         if rivven_disk::space(self.dir).is_ok_and(|space| space.free.saturating_add(self.written) / 3 < size)
         {
             let dir = self.dir.display();

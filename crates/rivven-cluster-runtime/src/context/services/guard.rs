@@ -1,5 +1,5 @@
-//! [`Guarded`]: calls one service in a way that survives its panics, and times out even if the service blocks its
-//! thread.
+//! [`Guarded`]: wraps one service, and protects the node from it. A panic of the service is caught, and a call times
+//! out even if the service blocks its thread.
 
 use std::{
     any::Any,
@@ -24,17 +24,17 @@ use crate::{
     status::services::{ServiceFinding, ServiceReport, shorten},
 };
 
-/// Age of a report at which a status request starts a new report.
+/// If the service's last report is at least this old, a status request starts a new report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which an unfinished report counts as a failure. Until then, the previous report is used.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Upper limits of a budget.
+/// Upper limits on the `stop_time` and the `backup_time` that a service may ask for.
 const MAX_STOP_TIME: Duration = Duration::from_secs(60);
 const MAX_BACKUP_TIME: Duration = Duration::from_secs(3_600);
 
-/// Maximum size in bytes of the service's own text in a failure or a warning.
+/// Maximum size in bytes of the service's own text in a failure message. A shutdown warning may be twice as long.
 pub(super) const MAX_CAUSE_BYTES: usize = 500;
 
 /// Method of a service. Each method has at most one thread, so a hanging method neither takes more threads nor delays
@@ -60,7 +60,7 @@ impl Method {
     }
 }
 
-/// Report that is truncated to its size limits.
+/// Report of a service, truncated to the size limits for reports.
 #[derive(Clone, Default)]
 pub(super) struct Limited {
     pub(super) report: ServiceReport,
@@ -70,7 +70,7 @@ pub(super) struct Limited {
 #[derive(Default)]
 struct LastReport {
     limited: Limited,
-    /// Time at which the latest call began.
+    /// Time at which the latest call to the service's `report` began.
     began: Option<Instant>,
     is_running: bool,
 }
@@ -115,7 +115,8 @@ impl Guarded {
         }
     }
 
-    /// Latest report, with a finding about the methods that have failed. Does not wait.
+    /// Returns the service's latest report without waiting. If methods of the service have failed, adds a finding about
+    /// these failures.
     pub(super) fn report(self: &Arc<Self>) -> Limited {
         let mut limited = if self.budget.never_blocks {
             self.take_report()
@@ -198,7 +199,7 @@ impl Guarded {
         self.message(method, "failed", cause.to_string())
     }
 
-    /// Calls `report` on this thread.
+    /// Calls the service's `report` on the current thread.
     fn take_report(&self) -> Limited {
         let report = catch_unwind(AssertUnwindSafe(|| self.service.report()));
         let report = report.map_err(|panic| self.panicked(Method::Report, &*panic));
