@@ -1,4 +1,5 @@
-//! [`LinkWatch`]: decides when a node measures its link, and what the result means. Pure.
+//! [`LinkWatch`]: decides when a node measures the bandwidth of its network link, and interprets the result. Does no
+//! I/O.
 
 pub(crate) mod measure;
 mod stalls;
@@ -9,38 +10,44 @@ use tokio::time::Instant;
 
 use crate::{condition::Bandwidth, fitness::limits::FASTER};
 
-/// Traffic in bytes per second below which the link is not the cause of a symptom.
+/// If the node's traffic is below this many bytes per second, delays are not blamed on the link, and the link is not
+/// measured.
 const MIN_TRAFFIC: u64 = 32 << 10;
 
-/// Rate from which a link is not judged, in bytes per second: 128 Mbit/s. Beyond it the measurement shows the processor
-/// as much as the link.
+/// A link that reaches this rate never counts as full or slow. The unit is bytes per second, so the value is 128
+/// Mbit/s. Above this rate, a measurement reflects the speed of the processor as much as that of the link.
 const MAX_RATE: u64 = 16_000_000;
 
-/// Multiple of the traffic up to which a measured link counts as full. A measurement shares the link with the traffic,
-/// which uses only some of the connections and directions.
+/// A link counts as full if its measured rate is at most this multiple of the node's traffic. The margin is needed
+/// because a measurement shares the link with the traffic, and the traffic uses only some of the connections and
+/// directions.
 const FULL: u64 = 3;
 
-/// Pause before the measurement that confirms a low rate, or repeats a failed one. It ends before the next observation.
+/// Pause before a measurement that confirms a low rate or retries a failed measurement. The pause is shorter than the
+/// interval between observations, so the measurement starts at the next observation.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
-/// Number of failed measurements in a row that are repeated after [`CONFIRM_PAUSE`]. The first ones often fail, because a
-/// link that has just become slow loses many packets. The number is limited, because those of a distant node always fail.
+/// Number of consecutive failed measurements that are retried after [`CONFIRM_PAUSE`].
+///
+/// Retries are needed because a link that has just become slow loses many packets, so its first measurements often
+/// fail. The retries are limited because the measurements of a distant node always fail.
 const RETRIES: u32 = 6;
 
 /// Pause between the measurements of a slow link.
 const WATCH_PAUSE: Duration = Duration::from_secs(3);
 
-/// Pauses between other measurements, which double while a symptom lasts.
+/// Minimum and maximum pause between the measurements of a link that is not slow. The pause doubles while the node
+/// keeps seeing delays.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 
-/// Time for which the rate of the others is not measured again.
+/// Time for which the measured rate of the other voters is reused before they are asked to measure again.
 const USUAL_MEMORY: Duration = Duration::from_secs(10);
 
-/// Time for which a slow link counts after it was last full.
+/// A slow link stops counting as slow once it has not been full for this long.
 const MEMORY: Duration = Duration::from_secs(60);
 
-/// State of the measurements of one node.
+/// Tracks the measurements of this node's link, and decides whether the link is slow.
 ///
 /// # Terms
 ///
@@ -51,8 +58,8 @@ const MEMORY: Duration = Duration::from_secs(60);
 ///
 /// # Rule
 ///
-/// A node measures its link after two observations in a row with a symptom and at least [`MIN_TRAFFIC`]. If the link is
-/// full, the node also asks the other voters for the usual rate.
+/// A node measures its link once two observations in a row show both a symptom and traffic of at least
+/// [`MIN_TRAFFIC`]. If the link is full, the node also asks the other voters for the usual rate.
 ///
 /// | Low rates in a row | [`Speed`] | Next measurement |
 /// |---|---|---|
@@ -64,31 +71,36 @@ const MEMORY: Duration = Duration::from_secs(60);
 ///
 /// # Reasons
 ///
-/// Traffic shows only that a link is full, not whether the link of another node would carry more. A measurement shows
-/// that, but takes bandwidth from the traffic, so a healthy node makes none. A slow node loses its leaders and with them
-/// its symptoms, so the finding must outlast the symptoms.
+/// Traffic shows only that a link is full. Only a measurement shows whether the link of another node would carry more.
+/// A measurement takes bandwidth from the traffic, so a healthy node does not measure.
+///
+/// Leaderships are moved away from a slow node, which ends its symptoms although its link is still slow. The link must
+/// therefore keep counting as slow after the symptoms have ended.
 #[derive(Debug)]
 pub(crate) struct LinkWatch {
-    /// Bytes per second that the node sends and receives: a peak that decays, since large messages come in bursts.
+    /// Bytes per second that the node sends and receives. The value is a decaying peak, because large messages come in
+    /// bursts.
     traffic: u64,
     /// Value of `traffic` at the last measurement.
     measured_traffic: u64,
-    /// Number of observations in a row with traffic and a symptom.
+    /// Number of consecutive observations that showed both enough traffic and a symptom: queued packets or late
+    /// requests.
     symptoms: u32,
-    /// Whether the last observation has found a queue.
+    /// Whether the last observation found packets waiting in a queue on the network path.
     has_queue: bool,
     /// Last measurement, if the link was full or its rate was low.
     found: Option<Bandwidth>,
     speed: Speed,
     /// Number of measurements in a row that have failed.
     failures: u32,
-    /// Time of the last measurement that has found the link full.
+    /// Time of the last measurement that found the link full.
     was_full: Instant,
-    /// Usual rate. It is forgotten once the speed is normal, so that a later fault is not judged by an old figure.
+    /// Rate that most voters reach. It is forgotten once this node's speed is normal, so that a later fault is not
+    /// judged by an outdated rate.
     usual: Option<UsualRate>,
     /// Earliest time of the next measurement.
     next: Instant,
-    /// Pause after the next measurement that finds no low rate.
+    /// Pause that will follow the next measurement, unless that measurement finds a low rate.
     pause: Duration,
 }
 
@@ -96,9 +108,9 @@ pub(crate) struct LinkWatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Speed {
     Normal,
-    /// The last rate was low, and awaits a second measurement.
+    /// The last measured rate was much lower than that of most voters. A second measurement has to confirm this.
     Suspect,
-    /// The last two rates were low.
+    /// The last two measured rates were much lower than that of most voters.
     Slow,
 }
 
@@ -126,8 +138,8 @@ impl LinkWatch {
         }
     }
 
-    /// Records the `traffic`, and whether packets wait in a queue or requests are late. Returns whether a measurement is
-    /// due.
+    /// Records one observation: the `traffic` in bytes per second, whether packets wait in a queue, and whether
+    /// requests are late. Returns whether a measurement is due.
     pub(crate) fn observe(&mut self, now: Instant, traffic: u64, has_queue: bool, is_late: bool) -> bool {
         let has_queue_emptied = self.has_queue && !has_queue;
         self.has_queue = has_queue;
@@ -141,13 +153,14 @@ impl LinkWatch {
         if self.speed != Speed::Normal {
             return now >= self.next;
         }
-        // The symptom has ended, so the next one starts from the beginning.
+        // The symptom has ended. Reset the finding and the backoff, so that the next symptom starts afresh.
         if self.symptoms == 0 && now >= self.next {
             self.found = None;
             self.pause = MIN_PAUSE;
             self.failures = 0;
         }
-        // A link that has become slower, or is no longer full, does not wait for the end of a long pause.
+        // Cut a long pause short if the link may have changed. Halved traffic suggests that the link has become slower,
+        // and an emptied queue suggests that it is no longer full.
         if self.traffic < self.measured_traffic / 2 || (has_queue_emptied && self.found.is_some()) {
             self.next = self.next.min(now + MIN_PAUSE);
             self.pause = MIN_PAUSE;
@@ -155,7 +168,8 @@ impl LinkWatch {
         self.symptoms >= 2 && now >= self.next
     }
 
-    /// Rate at which a measurement may end, because it has shown that the link is neither full nor slow.
+    /// Rate at which a measurement may stop early, because reaching this rate proves that the link is neither full nor
+    /// slow.
     pub(crate) fn sufficient_rate(&self) -> u64 {
         match self.speed {
             Speed::Normal => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
@@ -171,7 +185,8 @@ impl LinkWatch {
                 .is_none_or(|usual| now >= usual.measured + USUAL_MEMORY)
     }
 
-    /// Records the rate that most voters reach; `None` if it is unknown, or not much higher.
+    /// Records the rate that most voters reach. `usual` is `None` if that rate is unknown, or not much higher than this
+    /// node's rate.
     pub(crate) fn compared(&mut self, now: Instant, usual: Option<u64>) {
         self.usual = usual.map(|bytes_per_second| UsualRate {
             bytes_per_second,
@@ -179,7 +194,8 @@ impl LinkWatch {
         });
     }
 
-    /// Records a measurement of this node's link; `None` if it has failed. A failed one changes no finding.
+    /// Records the measured rate of this node's link. `own` is `None` if the measurement has failed, which is no
+    /// evidence for or against a slow link.
     pub(crate) fn measured(&mut self, now: Instant, own: Option<u64>) {
         match own {
             Some(own) => {
@@ -199,7 +215,7 @@ impl LinkWatch {
         self.next = now + self.advance_pause();
     }
 
-    /// Returns the pause before the next measurement, and prepares the one after it.
+    /// Returns the pause before the next measurement, and advances the backoff for the following pause.
     fn advance_pause(&mut self) -> Duration {
         if self.speed != Speed::Normal {
             self.pause = MIN_PAUSE;
@@ -222,7 +238,8 @@ impl LinkWatch {
         if is_full {
             self.was_full = now;
         }
-        // Half the factor keeps a finding, so that a link near the threshold does not come and go.
+        // A link that is already slow stays slow at half the factor. This hysteresis keeps a link near the threshold
+        // from switching back and forth.
         let factor = u64::from(match self.speed {
             Speed::Normal | Speed::Suspect => FASTER,
             Speed::Slow => FASTER / 2,
@@ -241,12 +258,13 @@ impl LinkWatch {
         });
     }
 
-    /// Whether the rate `own` is worth a comparison: the link is full, or its last rate was low.
+    /// Whether the rate `own` should be compared with the rates of the other voters. That is the case if the link is
+    /// full, or if its previous rate was low.
     fn may_be_limited(&self, own: u64) -> bool {
         own < MAX_RATE && (self.is_full(own) || self.speed != Speed::Normal)
     }
 
-    /// Last measurement, while the link is full or much slower than those of the others.
+    /// Returns the last measurement while the link is full, or much slower than the links of the other voters.
     pub(crate) fn bandwidth(&self) -> Option<Bandwidth> {
         self.found
             .filter(|found| found.of_others.is_some() || self.is_full(found.own))

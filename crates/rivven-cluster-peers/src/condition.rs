@@ -1,34 +1,40 @@
-//! [`Condition`]: how slow a node finds its own disk, process and link.
+//! [`Condition`]: a node's own measurements of how slow its disk, process and network link are.
 
 use std::{collections::VecDeque, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-/// Interval of the samples.
+/// Interval at which a node samples the delays of its disk and its process.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Number of samples that are kept.
 const SAMPLES: usize = 15;
 
-/// Number of the longest wake-up delays that the mean leaves out, because single pauses are no starvation.
+/// Number of the longest wake-up delays that are left out of the mean, because isolated pauses do not mean that the
+/// process is starved of CPU time.
 const PAUSES: usize = 2;
 
-/// Mean delay of wake-ups from which a process counts as starved. A busy machine delays them by less.
+/// A process counts as starved of CPU time once its timers fire this late on average. On a machine that is merely busy,
+/// the delay is smaller.
 pub(crate) const STARVED: Duration = Duration::from_millis(40);
 
-/// Observations of a node about its own speed. Part of a call of the controller, so its fields are fixed.
+/// Observations of a node about its own speed. The struct is sent in answer to a call from the controller, so its
+/// fields must not change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
     /// Duration of a write to the disk: the lower quartile of the last 3 s.
     pub sync: Duration,
-    /// Mean time by which the process has woken up late, or the stall that has made its link look slow.
+    /// Mean delay with which the timers of the process have fired. If a longer stall of the process has made its link
+    /// look slow, this is the length of that stall instead.
     pub late: Duration,
-    /// Last measurement of the link, while the link is full or much slower than those of the others.
+    /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
+    /// voters.
     pub bandwidth: Option<Bandwidth>,
-    /// Whether writes through the node wait for a second, or are held back.
+    /// Whether writes through the node wait for a second or more, or are held back because links or disks are busy.
     pub are_writes_slow: bool,
-    /// Whether the node has just found, as the controller, that its own link flaps. Its successor has seen none of that.
+    /// Whether the node, while it was the controller, has recently found that its own link keeps failing and returning.
+    /// The next controller has not seen those outages, and learns of them from this flag.
     pub has_flapped: bool,
 }
 
@@ -36,9 +42,9 @@ pub struct Condition {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Bandwidth {
-    /// Rate that the node has measured to all voters together.
+    /// Sum of the rates that the node has measured from itself to the other voters.
     pub own: u64,
-    /// Rate that most voters reach, if it is much higher.
+    /// Rate that most voters reach. Set only if it is much higher than `own`.
     pub of_others: Option<u64>,
 }
 
@@ -62,7 +68,7 @@ pub(crate) struct MeasuredLink {
 pub(crate) struct Sample {
     /// Latency of the disk.
     pub(crate) sync: Duration,
-    /// Time by which this sample is late.
+    /// Delay with which the timer for this sample has fired.
     pub(crate) late: Duration,
     pub(crate) are_writes_slow: bool,
 }
@@ -70,9 +76,9 @@ pub(crate) struct Sample {
 /// Latest samples.
 #[derive(Debug)]
 pub(crate) struct Samples {
-    /// The oldest first.
+    /// All kept samples, the oldest first.
     all: VecDeque<Sample>,
-    /// Latency of the disk while it counts as slow.
+    /// Latency of the disk. Set only while the disk counts as slow.
     pub(crate) slow_disk: Option<Duration>,
 }
 
@@ -86,10 +92,11 @@ impl Default for Samples {
 }
 
 impl Samples {
-    /// Replaces the oldest sample.
+    /// Adds `sample`, and drops the oldest sample.
     ///
-    /// The disk counts as slow once three quarters of the samples reach `slow_sync`, and until three quarters do not. The
-    /// two thresholds differ because a disk that stalls periodically is fast for the writes at the end of each stall.
+    /// The disk starts to count as slow once three quarters of the samples reach `slow_sync`. It stops counting as slow
+    /// once three quarters of the samples are below `slow_sync`. The two conditions differ because a disk that stalls
+    /// periodically still looks fast for the writes at the end of each stall.
     pub(crate) fn push(&mut self, sample: Sample, slow_sync: Duration) {
         self.all.pop_front();
         self.all.push_back(sample);
@@ -118,7 +125,7 @@ impl Samples {
             late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
             bandwidth,
             has_flapped: false,
-            // Most samples of the last second.
+            // Writes count as slow if they were slow in most samples of the last second.
             are_writes_slow: latest.filter(|sample| sample.are_writes_slow).count() > SAMPLES / 6,
         }
     }

@@ -1,8 +1,11 @@
-//! Fitness: whether a node that runs can also serve. It cannot if its disk hangs, or if it cannot renew its lease.
+//! Fitness: whether a running node is also able to serve. A node is *unfit* if its disk hangs, or if it cannot renew
+//! its lease.
 //!
 //! Each node observes itself (`disk`, `renewals`). The controller asks all nodes for their observations, and compares
-//! them (`judge`). It treats an unfit node like a dead one, and hands over Raft leadership if the fault is its own. None
-//! of this needs a disk. A node that serves, but worse than the others, only stops leading (`ranking`).
+//! them (`judge`). The controller treats an unfit node like a dead node. If the fault lies with the controller itself,
+//! it hands over Raft leadership. None of these steps needs a working disk.
+//!
+//! A node that can serve, but performs worse than the others, only loses its leaderships (`ranking`).
 
 pub(crate) mod disk;
 pub(crate) mod judge;

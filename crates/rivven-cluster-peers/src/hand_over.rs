@@ -1,4 +1,5 @@
-//! [`HandOver`]: moves Raft leadership to the voter that suits a [`Reason`] best.
+//! [`HandOver`]: transfers Raft leadership to another voter. The [`Reason`] for the transfer determines which voter is
+//! chosen.
 
 use std::time::Duration;
 
@@ -13,29 +14,33 @@ use crate::{
     peers::Peers,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::fitness::give_way";
 
 /// Interval at which a hand-over checks its connection to the successor.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reason to look for another Raft leader, the most urgent last. A successor is neither drained, unfit nor slow, unless the
-/// reason says so.
+/// Reason to transfer Raft leadership, ordered from least to most urgent. A drained, unfit or slow voter is not chosen
+/// as the new leader, unless the variant says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// An operator asks for it. The voter with most links takes over.
+    /// An operator has requested the transfer. The voter that is connected to the most nodes takes over.
     Requested,
-    /// The leader is drained. Only a voter with as many links takes over, so that no node is cut off.
+    /// The leader is being drained. The new leader must be connected to at least as many nodes as the current leader,
+    /// so that no node is cut off.
     Drained,
-    /// The leader stops. The voter with most links takes over; a drained one if no other does.
+    /// The leader is shutting down. The voter that is connected to the most nodes takes over. If no other voter does, a
+    /// drained voter may take over.
     Stopping,
-    /// Nodes that run cannot renew their leases with the leader. Only a voter with more links takes over.
+    /// Some running nodes cannot renew their leases with the leader. The new leader must be connected to more nodes
+    /// than the current leader.
     LinksCut,
     /// The disk, the process or the link of the leader is clearly worse than those of most voters.
     Slow,
-    /// Round trips from the leader to a quorum are too long for the election timeout. Only a near voter takes over.
+    /// The leader's round trip to a quorum is too long for the election timeout. The new leader must have a short round
+    /// trip to a quorum.
     TooFar,
-    /// The disk of the leader hangs. Even a drained voter is better.
+    /// The leader's disk hangs. Any voter may take over, even a drained voter.
     DiskHung,
 }
 
@@ -47,7 +52,7 @@ pub struct HandOver<'a> {
     reason: Reason,
     /// Voters that are asked to take over, the best first.
     pub successors: Vec<NodeId>,
-    /// Whether some voters could lead, but none of them has good enough links.
+    /// Whether some voters are able to lead, but all of them were ruled out because of their network links.
     pub is_blocked_by_links: bool,
 }
 
@@ -101,7 +106,8 @@ impl Peers {
         }
     }
 
-    /// Error for a transfer to `to`, once this node has no connection to it.
+    /// Waits until this node has no connection to `to`, and then returns the error with which the transfer to `to`
+    /// fails.
     async fn disconnected(&self, to: NodeId) -> rivven_raft::TransferError {
         let begun = Instant::now();
         loop {
@@ -113,7 +119,8 @@ impl Peers {
         }
     }
 
-    /// Whether `voter` would stay the leader: it lives, and is neither drained, unfit nor slow.
+    /// Whether `voter` would keep the leadership if it took over. It must be alive, and must not be drained, unfit or
+    /// slow.
     fn keeps_leadership(&self, voter: NodeId) -> bool {
         let status = self.published.read(|state| Some(state.map().node(voter)?.status));
         self.may_be_alive(voter)
@@ -129,7 +136,8 @@ impl HandOver<'_> {
         let reason = self.reason;
         let mut result = HandedOver::default();
         let node_id = self.peers.context.local.node;
-        // With these reasons clients wait, so a successor that loses its connection is given up at once.
+        // These reasons mean that clients are waiting. So if the connection to a successor is lost, abandon that
+        // transfer at once and try the next successor.
         let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
             if is_urgent {

@@ -1,7 +1,7 @@
-//! Reports about the nodes of a cluster: whether each answers, and whether it can serve.
+//! Reports about the nodes of a cluster: whether each node answers, and whether it can serve.
 //!
-//! Part of `rivven-cluster`. The modules serve the other crates of that family, which require exactly this version, and
-//! may change in any release.
+//! This crate is an internal part of `rivven-cluster`. Its modules may change in any release. They are meant for the
+//! other crates of `rivven-cluster`, which depend on exactly this version.
 
 mod bandwidth;
 pub mod condition;

@@ -1,4 +1,5 @@
-//! Choice of the next Raft leader by its working links. A node that cannot reach the leader serves nothing.
+//! Chooses the next Raft leader by the number of nodes that each candidate is connected to. The number matters because
+//! a node that cannot reach the leader cannot serve.
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
@@ -16,7 +17,7 @@ use crate::{
 };
 
 methods! {
-    /// Request for the number of nodes that are connected with the receiver in both directions, including itself.
+    /// Asks how many nodes are connected with the receiver in both directions. The count includes the receiver itself.
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
     });
 }
 
-/// All `voters`, those with most links first.
+/// Sorts `voters` by the number of nodes that each is connected to, the best connected first.
 pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.len() < 2 {
         return voters;
@@ -47,14 +48,15 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
     ranked(peers, voters, None, |_, _| true).await
 }
 
-/// Voters with more links than this node, the best first. An equal number is not enough, so that leadership does not circle.
+/// Returns the `voters` that are connected to more nodes than this node, the best connected first. An equal number is
+/// not enough, because leadership would then be passed around endlessly.
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
     ranked(peers, voters, Some(local), |links, own| links > own).await
 }
 
-/// Voters with at least as many links as `leader`, the best first. Voters of earlier releases cannot
-/// count their links, and are included.
+/// Returns the `voters` that are connected to at least as many nodes as `leader`, the best connected first. Voters of
+/// earlier releases cannot count their connections, and are always included.
 pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec<NodeId>) -> Vec<NodeId> {
     if voters.is_empty() {
         return voters;
@@ -65,8 +67,8 @@ pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec
     .await
 }
 
-/// Voters that are well within the limit for a round trip to a quorum, the nearest first. If all links are slow there
-/// is none, and leadership stays.
+/// Returns the `voters` whose round trip to a quorum is well within the limit, the shortest round trip first. If all
+/// links are slow, the result is empty, and leadership does not move.
 pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let transport = &peers.context.transport;
     let near_ms = peers.context.config.max_round_trip_ms() * 2 / 3;
@@ -84,7 +86,8 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
     near.into_iter().map(|(_, voter)| voter).collect()
 }
 
-/// Voters that `qualify` by their links and those of `leader`, the best first.
+/// Returns the `voters` that pass `qualify`, the best connected first. `qualify` gets the number of nodes that the
+/// voter is connected to, and the same number for `leader`.
 async fn ranked(
     peers: &Peers,
     voters: Vec<NodeId>,
@@ -95,12 +98,13 @@ async fn ranked(
     let own = async { links_of(peers, leader?).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
-    // A voter that does not answer comes last, even after those whose release cannot count its links.
+    // A voter that does not answer comes last, even after the voters whose release cannot count connections.
     others.sort_unstable_by_key(|&(voter, links)| (links == Some(0), Reverse(links), voter));
     others.into_iter().map(|(voter, _)| voter).collect()
 }
 
-/// Number of links of `node`: 0 if it does not answer, `None` if its release does not count them.
+/// Number of nodes that `node` is connected to. Returns 0 if `node` does not answer, and `None` if its release cannot
+/// count connections.
 async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
     if node == peers.context.local.node {
         return Some(count_links(peers).await);
@@ -122,12 +126,13 @@ async fn count_links(peers: &Peers) -> u64 {
     1 + linked.into_iter().map(u64::from).sum::<u64>()
 }
 
-/// Time for a node to call back. One that needs longer could hardly renew its lease.
+/// Timeout for a node to call back when a connection is checked in both directions. A node that needs longer could
+/// hardly renew its lease.
 fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
 }
 
-/// Processes of the nodes that were not removed.
+/// Returns the registered process of each node that has not been removed.
 pub(crate) fn registered(published: &Published) -> Vec<Start> {
     published.read(|state| {
         let nodes = state

@@ -19,23 +19,25 @@ use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 pub use self::controller::as_controller;
 use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
 
-/// Number of observations in a row that may find the lease lapsed before that is reported. After an outage, the quorum
-/// returns a moment before the lease is renewed.
+/// A lapsed lease is reported only after more than this many consecutive observations have found it lapsed. The delay
+/// avoids a false report after an outage, when the quorum returns a moment before the lease is renewed.
 const LAPSES: u32 = 2;
 
-/// Intervals of the samples of a busy node, in percent of the usual one.
+/// Irregular intervals at which a busy node samples its condition, in percent of the usual interval.
 const BUSY_INTERVALS: [u32; 5] = [60, 120, 80, 110, 70];
 
-/// Time after a write of its log for which a node counts as busy.
+/// A node counts as busy for this long after a write to its Raft log.
 const BUSY_FOR: Duration = Duration::from_secs(2);
 
-/// Answers the calls that check whether this node lives. They must be answered from the first packet on.
+/// Registers the handlers of the calls that check whether this node is alive. They must be registered before the first
+/// packet arrives.
 pub fn serve_pings(router: &Router, founders: &Arc<Founders>) {
     probe::serve(router, founders);
     contacts::serve(router);
 }
 
-/// Probes nodes for the controller, which cannot reach them.
+/// Registers the handler that probes another node on behalf of the controller, when the controller cannot reach that
+/// node itself.
 pub fn serve_probes(router: &Router, transport: &Transport, founders: &Arc<Founders>) {
     probe::serve_others(router, transport, founders);
 }
@@ -47,7 +49,8 @@ pub fn serve(router: &Router, peers: &Arc<Peers>) {
     links::serve(router, peers);
 }
 
-/// Notes the problem `link-too-slow` while this node is a voter that is too far from a quorum. Never returns.
+/// Raises the problem `link-too-slow` while this node is a voter whose round trip to a quorum is too long. Never
+/// returns.
 pub async fn distance(peers: &Peers) {
     distance::watch(&peers.context, &peers.raft.started().await).await;
 }
@@ -88,8 +91,9 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
 async fn sample(peers: &Peers, node: &RaftNode<ClusterState>) {
     for share in BUSY_INTERVALS.into_iter().cycle() {
         let is_busy = node.log_activity().idle_for().is_some_and(|idle| idle < BUSY_FOR);
-        // A CPU quota is periodic too, and could let the process run at exactly the regular ticks. A busy node therefore
-        // samples at irregular times. An idle node shares the ticks of its other timers, to save wake-ups.
+        // A CPU quota throttles the process periodically. With regular sampling, the process might happen to run at
+        // every sample, and the throttling would go unnoticed. A busy node therefore samples at irregular times. An
+        // idle node samples when its other timers fire, to save wake-ups.
         let due = match is_busy {
             true => Instant::now() + SAMPLE_INTERVAL * share / 100,
             false => peers.context.transport.ticks().after(SAMPLE_INTERVAL),

@@ -1,4 +1,5 @@
-//! [`Peers`]: this node's view of every node. The controller acts on it, and the health of the cluster explains it.
+//! [`Peers`]: this node's view of every node. The controller bases its decisions on this view, and the cluster's health
+//! report uses the view to explain them.
 
 mod own;
 
@@ -38,18 +39,18 @@ pub struct Peers {
     pub(crate) renewals: Renewals,
     /// Latest delays of this node's disk, process and writes.
     pub(crate) samples: Mutex<Samples>,
-    /// Last measurement of the link, while the link is full or slow.
+    /// Last measurement of this node's link. Set only while the link is full or slow.
     pub(crate) bandwidth: Mutex<Option<MeasuredLink>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
-    /// Last time at which the controller has suspected this node because of slow writes.
+    /// Last time at which the controller reported that writes are slow, and that this node may be the cause.
     pub(crate) writes_were_slow: Mutex<Option<Instant>>,
-    /// Last time at which this node has found its own link flapping, as the controller.
+    /// Last time at which this node, as the controller, found that its own link keeps failing and returning.
     pub(crate) flapped: Mutex<Option<Instant>>,
     pub(crate) conclusions: watch::Sender<Conclusions>,
 }
 
-/// Conclusions of the controller about the registered nodes. Empty on other nodes.
+/// The controller's assessment of the registered nodes. It is empty on a node that is not the controller.
 #[derive(Debug, Default)]
 pub struct Conclusions {
     pub(crate) reach: BTreeMap<NodeId, Reach>,
@@ -58,7 +59,7 @@ pub struct Conclusions {
 }
 
 impl Peers {
-    /// Creates the view of a node that starts now.
+    /// Creates the initial view for a node that is starting.
     pub fn new(raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) -> Self {
         let simulated = context.machine.as_ref().map(|machine| machine.log.clone());
         Self {
@@ -97,7 +98,8 @@ impl Peers {
         }
     }
 
-    /// Summaries for a health report: of the members that this node calls, and on the controller of all nodes.
+    /// Summaries of peers for a health report. They cover the members that this node calls regularly. On the
+    /// controller, they cover all nodes.
     pub fn summaries(&self) -> BTreeMap<NodeId, PeerSummary> {
         let mut nodes = BTreeSet::from_iter(self.contacts.called());
         nodes.extend(self.conclusions.borrow().ranks.keys());
@@ -112,7 +114,8 @@ impl Peers {
         avoided.map(|(node, _)| *node).collect()
     }
 
-    /// One field of the reports about the members that this node calls, where it has a value.
+    /// Applies `field` to the report of each member that this node calls regularly. Returns the values that are not
+    /// `None`.
     pub fn collect<T>(&self, field: impl Fn(PeerReport) -> Option<T>) -> BTreeMap<NodeId, T> {
         let called = self.contacts.called().into_iter();
         called
@@ -120,7 +123,7 @@ impl Peers {
             .collect()
     }
 
-    /// Receiver that changes with the controller's conclusions in the reports.
+    /// Returns a receiver that is notified whenever the controller's assessment of the nodes changes.
     pub fn subscribe(&self) -> watch::Receiver<Conclusions> {
         self.conclusions.subscribe()
     }
@@ -139,7 +142,8 @@ impl Peers {
         self.report(node).liveness()
     }
 
-    /// Whether the node is alive, or only suspected: most suspicions are refuted within a second.
+    /// Whether `node` is alive or merely suspected by gossip. A suspected node counts too, because most suspicions are
+    /// refuted within a second.
     pub fn may_be_alive(&self, node: NodeId) -> bool {
         matches!(self.liveness_of(node), Liveness::Alive | Liveness::Suspect)
     }
@@ -162,19 +166,19 @@ impl Peers {
         self.contacts.age()
     }
 
-    /// Current Raft leader; during an election the previous one. `None` without a quorum, or while this node does not
-    /// take part in Raft.
+    /// Returns the current Raft leader, or the previous leader while an election runs. Returns `None` if there is no
+    /// quorum, or while this node does not take part in Raft.
     pub fn steady_leader(&self, raft: &RaftStatus) -> Option<NodeId> {
         self.contacts.steady_leader(raft)
     }
 
-    /// Calls each of the other members that is due. Returns `true` if all have answered.
+    /// Calls each other member whose regular check is due. Returns `true` if all called members have answered.
     pub async fn call_members(&self, raft: &RaftStatus) -> bool {
         self.contacts.ask(&self.context.transport, raft).await
     }
 
-    /// Median of the members' clocks, or the range between the two in the middle. `None` unless a majority of the
-    /// voters takes part.
+    /// Median of the members' wall clocks, in milliseconds since 1970. For an even number of clocks, returns the range
+    /// between the two middle values. Returns `None` unless the clocks of a majority of the voters are known.
     pub async fn agreed_ms(&self) -> Option<RangeInclusive<u64>> {
         let status = self.raft.get()?.status();
         self.contacts.agreed_ms(&self.context.transport, &status).await

@@ -1,4 +1,4 @@
-//! [`PeerReport`]: all that a node knows about one other, and the conclusions from it. Pure.
+//! [`PeerReport`]: everything that this node knows about one peer, and the conclusions drawn from that. Does no I/O.
 
 use std::time::Duration;
 
@@ -15,48 +15,50 @@ use crate::{
 
 pub use crate::fitness::ranking::Slowness;
 
-/// Time for gossip to discover the nodes that this one is connected to. The node is not ready earlier, so that a
-/// program that waits for readiness finds the members. After this time gossip counts as blocked, which does not affect
-/// readiness.
+/// Time that gossip gets after startup to discover the nodes that this node is connected to.
+///
+/// While discovery is pending within this time, the node is not ready. A program that waits for readiness therefore
+/// finds the members. If discovery takes longer, gossip counts as blocked, and no longer delays readiness.
 pub const GOSSIP_GRACE: Duration = Duration::from_secs(3);
 
 /// Observations of one peer.
 #[derive(Clone, Debug, Default)]
 pub struct PeerReport {
-    /// State according to gossip, which may be that of an earlier process.
+    /// State of the peer according to gossip. It may still describe an earlier process of the peer.
     pub(crate) gossip: Option<MemberView>,
     /// Whether this node has a connection to the peer.
     pub(crate) is_connected: bool,
     /// Results of the regular calls; `None` if this node does not call the peer.
     pub answers: Option<Answers>,
-    /// Result of the failure detector. Only the controller has one.
+    /// Result of the controller's failure detector for the peer. `None` unless this node is the controller.
     pub(crate) reach: Option<Reach>,
-    /// Comparison of its disk and its lease with those of the others. Only on the controller.
+    /// Whether the peer's disk and lease work, compared with those of the other nodes. Set only on the controller.
     pub(crate) fitness: Option<Judged>,
-    /// Comparison of its speed and its outages with those of the others. Only on the controller.
+    /// Rank of the peer by its speed and its outages, compared with the other nodes. Set only on the controller.
     pub(crate) rank: Rank,
 }
 
-/// Fitness of one process of a node. It says nothing about a later process.
+/// Fitness of one process of a node. After the node restarts, this fitness no longer applies.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Judged {
     pub(crate) start: Start,
     pub(crate) fitness: Fitness,
 }
 
-/// [`PeerReport`] as a part of a health report. Missing fields have their defaults, and unknown ones are ignored.
+/// Form of a [`PeerReport`] that is sent in a health report. When it is deserialized, missing fields get their
+/// defaults, and unknown fields are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerSummary {
     is_connected: bool,
     round_trip_us: Option<u64>,
-    /// Largest UDP payload that is known to pass.
+    /// Largest UDP payload that is known to reach the peer, in bytes.
     packet_bytes: Option<u16>,
     clock_ahead_ms: Option<i64>,
-    /// Conclusions of the controller.
+    /// The controller's assessment of the peer. The same holds for the fields below.
     reach: Option<String>,
     fitness: Option<String>,
-    /// Way in which the controller finds the peer clearly worse than the others.
+    /// Respect in which the controller ranks the peer as clearly worse than the other nodes, if any.
     pub slowness: Option<Slowness>,
     is_avoided: bool,
 }
@@ -92,11 +94,12 @@ impl PeerReport {
         }
     }
 
-    /// Whether neither gossip nor calls reach the peer from a node that has run for `age`.
+    /// Whether neither gossip nor calls reach the peer. `age` is the time since this node has started.
     pub(crate) fn is_gone(&self, age: Duration) -> bool {
         match self.liveness() {
             Liveness::Dead | Liveness::Left => true,
-            // After a restart of the whole cluster, gossip never discovers nodes that did not return.
+            // After a restart of the whole cluster, gossip never discovers the nodes that did not return. So an unknown
+            // peer counts as gone once the grace period is over.
             Liveness::Unknown => age >= GOSSIP_GRACE,
             Liveness::Alive | Liveness::Suspect => self
                 .answers
@@ -105,12 +108,13 @@ impl PeerReport {
         }
     }
 
-    /// Liveness of the registered process `start` for the controller, to which only a node that can serve is alive.
+    /// Liveness of the registered process `start`, as the controller sees it. For the controller, a node is alive only
+    /// if it can also serve.
     ///
-    /// `leads` says whether the node leads partitions. Once `grace_over`, a process that gossip has never seen counts as
-    /// dead.
+    /// `leads` says whether the node leads partitions. If `grace_over` is set, a process that gossip has never seen
+    /// counts as dead.
     pub fn service(&self, start: Start, status: NodeStatus, leads: bool, grace_over: bool) -> Liveness {
-        // Gossip and the judge may still describe an earlier process of the node.
+        // Ignore the gossip state and the fitness if they still describe an earlier process of the node.
         let view = self.gossip.as_ref();
         let view = view.filter(|view| view.instance == start.instance && view.boot_epoch >= start.boot_epoch);
         let judged = self.fitness.filter(|judged| judged.start == start);
@@ -127,11 +131,13 @@ impl PeerReport {
 enum Evidence {
     /// The member is alive, or its state is not certain.
     Here(Liveness),
-    /// The member is believed dead or gone. Counts only if it does not answer the controller either.
+    /// Gossip believes that the member is dead or has left. This counts only if the member does not answer the
+    /// controller either.
     Gone(Liveness),
 }
 
-/// Conclusion about a node that was not checked: gossip decides, except that it gets time to learn of a new node.
+/// Reachability that is assumed for a node that the controller has not checked, which leaves the decision to gossip. A
+/// joining node is assumed to answer, so that gossip has time to learn of it.
 const fn unchecked(status: NodeStatus) -> Reach {
     match status {
         NodeStatus::Joining => Reach::Answers,
@@ -141,8 +147,8 @@ const fn unchecked(status: NodeStatus) -> Reach {
     }
 }
 
-/// Liveness of a node that gossip and the controller's own checks describe. A node that answers is never dead, and one
-/// that is being checked keeps its partitions until the result.
+/// Combines gossip and the controller's own checks into the liveness of a node. A node that answers the controller is
+/// never dead. A node that is still being checked keeps its partitions until the check ends.
 const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
     match (reach, gossip) {
         (Reach::Answers | Reach::Unreachable, Evidence::Here(seen))
@@ -152,24 +158,27 @@ const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
     }
 }
 
-/// Lowers the liveness `seen` by the fitness of the node, so that only a node that can serve counts as alive.
+/// Downgrades the liveness `seen` according to the node's fitness, so that only a node that can serve counts as alive.
 ///
-/// A node that is down must prove that it is fit. So it stays down under a new controller, which knows nothing yet.
+/// A node that is marked as down must prove that it is fit before it counts as alive again. It therefore stays down
+/// under a new controller, which does not know its fitness yet.
 const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bool) -> Liveness {
     match (seen, fitness, status) {
         (Liveness::Dead | Liveness::Left, ..) | (_, Fitness::Fit, _) => seen,
-        // A drained node renews nothing while it restarts.
+        // A drained node does not renew its lease while it restarts, so do not count it as dead.
         (_, Fitness::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
         (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Suspect, NodeStatus::Down) => {
             Liveness::Dead
         }
-        // A node that has just returned gets no leaders yet, but stays in sync where a leader has admitted it.
+        // A node that has just returned is only suspect. It gets no leaderships yet, but remains an in-sync replica of
+        // the partitions whose leaders have admitted it.
         (_, Fitness::Suspect, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Fitness::Unknown, _) => seen,
     }
 }
 
-/// Evidence from the gossip view of a member; `view` excludes news about its earlier starts.
+/// Interprets the gossip state of a member. The caller must pass `None` as `view` if gossip knows only an earlier
+/// process of the member.
 fn evidence(view: Option<&MemberView>, grace_over: bool) -> Evidence {
     let Some(view) = view else {
         return if grace_over {

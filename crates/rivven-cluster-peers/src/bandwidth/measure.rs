@@ -1,4 +1,5 @@
-//! Measures the link of this node with echoes from the voters, when [`LinkWatch`] asks for it.
+//! Measures the bandwidth of this node's link by sending echo calls to the voters, whenever [`LinkWatch`] asks for a
+//! measurement.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,29 +15,32 @@ use tokio::time::Instant;
 use super::{LinkWatch, stalls};
 use crate::{condition::MeasuredLink, distance, peers::Peers};
 
-/// Interval of the observations.
+/// Interval at which the node observes its traffic and its delays, to decide whether to measure its link.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Growth of the round trip to a quorum that shows a queue.
+/// If the round-trip time to a quorum exceeds its remembered minimum by this much, packets count as waiting in a queue.
 const QUEUE: Duration = Duration::from_millis(10);
 
-/// Amount by which the remembered shortest round trip rises with each observation, to follow a new route.
+/// Amount by which the remembered minimum round-trip time rises with each observation. The minimum thus adapts when the
+/// network route becomes longer.
 const DRIFT: Duration = Duration::from_micros(50);
 
 /// Sizes of the first and of the largest burst of echoes, in bytes.
 const MIN_BURST: usize = 4 << 10;
 const MAX_BURST: usize = 1 << 20;
 
-/// Number of calls in a burst, so that both directions work at once.
+/// Number of concurrent calls into which a burst of echoes is split, so that both directions of the link are busy at
+/// once.
 const PIECES: usize = 16;
 
-/// Time limit of the measurement of one link.
+/// Timeout for measuring the rate to one voter.
 const TIME_LIMIT: Duration = Duration::from_millis(1_500);
 
 methods! {
-    /// Call that returns its request. Its traffic class overtakes the entries and proposals that wait for the link.
+    /// Returns its request unchanged. Its traffic class has priority over the log entries and proposals that are
+    /// waiting for the link.
     Echo = 0x0224, "cluster.echo", Control, 65 << 10 => 65 << 10, Bytes => Bytes;
-    /// Request to measure the rate to the voters other than the caller, in bytes per second.
+    /// Asks the receiver to measure its rate to all voters except the caller. The answer is in bytes per second.
     AskBandwidth = 0x0225, "cluster.bandwidth", Control, 0 => 16, () => Option<u64>;
 }
 
@@ -52,7 +56,7 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
     });
 }
 
-/// Keeps the bandwidth in the condition of this node current. Never returns.
+/// Keeps the bandwidth figure in this node's `Condition` up to date. Never returns.
 pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
     let mut watch = LinkWatch::new(Instant::now());
@@ -103,8 +107,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Rate that most voters reach, if it is at least twice `own`. The voters are asked one after the other, so that their
-/// measurements do not disturb each other.
+/// Returns the rate that most voters reach, if that rate is at least twice `own`. The voters are asked one after the
+/// other, so that their measurements do not disturb each other.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
     let status = node.status();
     let mut rates = Vec::new();
@@ -117,7 +121,8 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
             .filter(|voter| *voter != status.node_id)
     };
     for (asked, voter) in others().enumerate() {
-        // Each measurement costs bandwidth, so stop once a majority is found or has become impossible.
+        // Each measurement costs bandwidth. Stop once a majority of the voters has proved fast enough, or once too few
+        // voters are left for such a majority.
         let unasked = others().count() - asked;
         if rates.len() == needed || rates.len() + unasked < needed {
             break;
@@ -128,15 +133,15 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
     rates.iter().copied().min().filter(|_| rates.len() == needed)
 }
 
-/// Rate of this node to all voters except `skipped` at once; `None` if no link can be measured. `shortest` is the
-/// round trip to a quorum without a queue.
+/// Measures the rates from this node to all voters except `skipped` concurrently, and returns their sum. Returns `None`
+/// if no rate can be measured. `shortest` is the round-trip time to a quorum when no packets are queued.
 ///
-/// The measurement ends once the sum reaches the `sufficient` rate. Otherwise the echoes to a voter with a slow link would
-/// fill that link for a long time, and delay the measurement that this voter asks for.
+/// The measurement stops as soon as the sum reaches `sufficient`. Otherwise the echoes to a voter with a slow link
+/// would fill that link for a long time, and would delay the measurement that the slow voter has asked for.
 async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
-    // Heartbeats wait behind a burst, so it must be much shorter than the election timeout.
+    // Raft heartbeats wait behind a burst of echoes, so a burst must take much less time than the election timeout.
     let enough = Duration::from_millis((context.config.election_timeout_ms.start / 6).min(100));
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
@@ -152,8 +157,10 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     sum
 }
 
-/// Sends ever larger bursts to `node`, until one takes about `enough` beyond the round trip. `None` if the node does not
-/// answer, or is so far that a short burst says nothing about the link.
+/// Measures the rate to `node` in bytes per second. Sends ever larger bursts of echoes, until a burst takes about
+/// `enough` longer than an empty round trip.
+///
+/// Returns `None` if the node does not answer, or if it is so far away that a short burst says nothing about the link.
 async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
@@ -170,12 +177,13 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    // On a slow link, even a few senders cause a queue that looks like a long distance. The round trip without a queue
-    // tells the two apart.
+    // On a slow link, even a few senders build up a queue, which lengthens the round trip as a long distance would. So
+    // count the node as too far away only if the round trip without a queue, `shortest`, is long too.
     let path = [round_trip, shortest]
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;
-    // A connection that is still speeding up needs a few round trips for any burst.
+    // A connection that is still ramping up its sending rate needs a few round trips for a burst of any size. So let a
+    // burst last at least three round trips.
     let enough = enough.max(path * 3);
     let mut bytes = MIN_BURST;
     loop {
@@ -188,7 +196,8 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
             Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
             Err(_) => return None,
         }
-        // Each burst delays log entries, so the size grows quickly, but only up to what the last burst predicts.
+        // Each burst delays log entries, so grow the size quickly to need few bursts. Cap it at the size that should
+        // take `enough`, judging by the last burst.
         let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
         bytes = MAX_BURST
             .min(bytes * 4)

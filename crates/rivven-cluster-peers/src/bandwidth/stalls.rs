@@ -1,6 +1,6 @@
-//! Tells a measurement that has waited for the processor from one that has waited for the link.
+//! Detects whether a bandwidth measurement was slowed down by a lack of CPU time rather than by the link.
 //!
-//! A CPU quota that suffices for the usual load still stops the process in the middle of a burst of echoes.
+//! Even a CPU quota that suffices for the usual load can stop the process in the middle of a burst of echoes.
 
 use std::{pin::pin, time::Duration};
 
@@ -8,10 +8,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::condition::STARVED;
 
-/// Interval at which a measurement checks that the process runs.
+/// Interval at which a measurement checks whether the process has stalled.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// Result of `work`, and the longest stall of this process if stalls have taken half of the time; otherwise zero.
+/// Runs `work`, and returns its result along with a stall time. If this process was stalled for at least half of the
+/// run, the stall time is the length of the longest stall. Otherwise it is zero.
 pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let began = Instant::now();
     let mut work = pin!(work);

@@ -1,17 +1,18 @@
-//! [`Clocks`]: the time by the clocks of the other members, so that no single wrong clock decides.
+//! [`Clocks`]: tracks the wall clocks of the other members, so that a single wrong clock cannot determine the time.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-/// Age up to which the reading of a clock counts.
+/// Maximum age at which a reading of another member's clock is still used.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Difference between the progress of the two local clocks from which the wall clock counts as stepped.
+/// The local wall clock counts as having jumped if its elapsed time differs from that of the monotonic clock by this
+/// much or more.
 const MAX_DRIFT: Duration = Duration::from_secs(1);
 
-/// One moment by both local clocks.
+/// One moment, as read from both the monotonic clock and the wall clock of this node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) monotonic: Instant,
@@ -45,8 +46,10 @@ impl Clocks {
         );
     }
 
-    /// Present time by the clock of `node`. `None` if its reading is old, or the local wall clock has stepped or the
-    /// machine was suspended since.
+    /// Estimates the current time on the clock of `node`, in milliseconds since 1970.
+    ///
+    /// Returns `None` if the last reading of that clock is too old. Also returns `None` if, since that reading, the
+    /// local wall clock has jumped or the machine was suspended.
     pub(super) fn of(&self, node: NodeId, now: Now) -> Option<u64> {
         let reading = self.readings.get(&node)?;
         let age = now.monotonic - reading.received.monotonic;
@@ -55,7 +58,8 @@ impl Clocks {
         is_valid.then(|| reading.unix_ms.saturating_add(passed_ms))
     }
 
-    /// Median of the local clock and the valid readings; of an even number, the range between the two in the middle.
+    /// Median of the local clock and of all members' clocks that have a valid reading. For an even number of clocks,
+    /// returns the range between the two middle values.
     pub(super) fn median(&self, now: Now) -> RangeInclusive<u64> {
         let mut times: Vec<u64> = self
             .readings

@@ -1,7 +1,8 @@
-//! [`DiskWatch`]: notices a disk that does not answer, by the age of the call in progress.
+//! [`DiskWatch`]: detects a hung disk by how long the current disk operation has been running.
 //!
-//! The writes are those of the log. While the log is idle, a probe writes instead. A probe that the disk refuses counts
-//! as in progress until one succeeds, so a file system that has turned read-only is treated like one that hangs.
+//! It watches the writes of the Raft log. While the log is idle, it makes a test write, the *probe*, instead. If the
+//! disk refuses a probe, that probe counts as still running until a later probe succeeds. A file system that has turned
+//! read-only is thus treated like a hung disk.
 
 mod probe;
 
@@ -15,8 +16,8 @@ use rivven_raft::{LogActivity, SimulatedDisk};
 use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
-/// Number of samples that are kept. They span twice the limit for one write, so that a disk on which every write is too
-/// slow does not count as recovered between two of them.
+/// Number of latency samples that are kept. The samples span twice the timeout of one write. A disk on which every
+/// write is too slow thus does not count as recovered between two writes.
 const SAMPLES: usize = 16;
 
 /// Observations of the disk of the data directory.
@@ -24,26 +25,26 @@ const SAMPLES: usize = 16;
 pub(crate) struct DiskWatch {
     dir: PathBuf,
     simulated: Option<SimulatedDisk>,
-    /// Start of the probe in progress.
+    /// Time at which the running probe began.
     probing: Mutex<Option<Instant>>,
     probed: Mutex<Option<Probed>>,
     /// Error of the last probe, if the disk has refused it.
     refusal: Mutex<Option<String>>,
-    /// Age of the call in progress at the latest samples.
+    /// For each recent sample, how long the disk operation in progress had been running.
     samples: Mutex<[Duration; SAMPLES]>,
 }
 
-/// Last probe that the disk has not refused.
+/// Timing of the last probe (a test write) that the disk has not refused.
 #[derive(Clone, Copy, Debug)]
 struct Probed {
     ended: Instant,
     took: Duration,
 }
 
-/// Waiting time of the calls to the disk.
+/// Current and recent latency of disk operations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Latency {
-    /// Age of the oldest call in progress.
+    /// Time for which the oldest unfinished disk operation has been running.
     pub(crate) writing: Duration,
     /// Highest value of `writing` in the recent past.
     pub(crate) slowest: Duration,
@@ -61,7 +62,7 @@ impl DiskWatch {
         }
     }
 
-    /// Latency of the calls of the log and of the probe.
+    /// Latency of the disk, taken from both the Raft log's operations and the probe's test writes.
     pub(crate) fn latency(&self, log: &LogActivity) -> Latency {
         let probing = lock(&self.probing).map(|since| since.elapsed());
         let writing = probing.max(log.unanswered_for()).unwrap_or_default();
@@ -70,7 +71,7 @@ impl DiskWatch {
         Latency { writing, slowest }
     }
 
-    /// Duration of the last write, or the age of the one in progress if that is longer.
+    /// Duration of the last write. If a write in progress has already taken longer, returns its duration so far.
     pub(crate) fn last_sync(&self, log: &LogActivity) -> Duration {
         let probed = *lock(&self.probed);
         let is_newer_than_log =
@@ -88,7 +89,7 @@ impl DiskWatch {
         lock(&self.refusal).clone()
     }
 
-    /// Replaces the oldest sample.
+    /// Samples the current latency, and drops the oldest sample.
     pub(crate) fn sample(&self, log: &LogActivity) {
         let writing = self.latency(log).writing;
         let mut samples = lock(&self.samples);

@@ -1,5 +1,5 @@
-//! [`Ranking`]: finds the nodes that serve, but clearly worse than the others. Pure: the time and the reports are
-//! arguments.
+//! [`Ranking`]: finds the nodes that can serve, but perform clearly worse than the others. Does no I/O: the caller
+//! passes in the time and the nodes' reports.
 
 mod history;
 
@@ -16,21 +16,23 @@ use self::history::{DECAY, Gap, History, MIN_CALM, Presence, Returned, SLOW};
 use super::limits::{FASTER, Limits};
 use crate::condition::{Condition, STARVED};
 
-/// Time for which the worst usual delay is remembered. When a fault of all nodes ends, one of them reports that last, and
-/// must not be blamed for it.
+/// Time for which the highest median delay of the voters is remembered. When a fault that affects all nodes ends, one
+/// node is the last to report its recovery. Without this memory, that node would look slower than the others.
 const USUAL_MEMORY: Duration = Duration::from_secs(5);
 
-/// Time within which the outages of several followers count as one of the controller.
+/// If outages of several followers end within this time and are blamed on the controller, they count as a single outage
+/// of the controller.
 const SAME_OUTAGE: Duration = Duration::from_secs(1);
 
-/// Conclusion about one node.
+/// The controller's assessment of the speed and reliability of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rank {
-    /// Present fault.
+    /// Respect in which the node currently performs worse than the others, if any.
     pub(crate) slowness: Option<Slowness>,
-    /// Whether the node should lead nothing. That outlasts the fault by 17 to 33 s.
+    /// Whether leaderships should be kept away from the node. The flag stays set for up to 33 s after the fault has
+    /// ended. If the node was slow, it stays set for at least 17 s.
     pub(crate) is_avoided: bool,
-    /// Whether bulk writers should wait for the node.
+    /// Whether bulk writers should slow down so that this node can keep up.
     pub(crate) sets_pace: bool,
 }
 
@@ -39,18 +41,19 @@ pub(crate) struct Rank {
 pub(crate) struct Seen {
     pub(crate) answers: bool,
     pub(crate) round_trip: Duration,
-    /// Report of the node about its own speed, unless that is old.
+    /// The node's report about its own speed, or `None` if it has sent no recent report.
     pub(crate) condition: Option<Condition>,
 }
 
 impl Seen {
-    /// Shortest gap in its answers that counts as an outage. A distant node answers every check late.
+    /// Minimum time without answers that counts as an outage of this node. The time grows with the round trip, because
+    /// a distant node answers every check late.
     fn shortest_outage(&self, limits: Limits) -> Duration {
         limits.interval() + self.round_trip * 2
     }
 }
 
-/// Ranking of the controller. Starts empty with each term.
+/// The controller's ranking of the nodes by speed and reliability. It starts empty in each Raft term.
 ///
 /// # Terms
 ///
@@ -58,8 +61,9 @@ impl Seen {
 /// - An *outage* is a gap that is longer than one check, and at most [`MAX_OUTAGE`](history::MAX_OUTAGE).
 /// - The *usual* sync time and wake-up delay are the medians of the voters, at their worst within [`USUAL_MEMORY`].
 /// - A disk or process *stands out* if its delay reaches a fixed threshold, and is [`FASTER`] times the usual one.
-/// - A node is *slow* once it has stood out for [`SLOW_AFTER`](history::SLOW_AFTER), or once it reports a link that is much slower than the
-///   others.
+/// - A node is *slow* once it has stood out for [`SLOW_AFTER`](history::SLOW_AFTER), or once it reports a link that
+///   is much slower than the links of the others.
+/// - A node is *avoided* while its score is high. It then leads nothing that another node can lead.
 /// - A node *flaps* if it is avoided, and its outages have not stopped yet.
 ///
 /// # Rule
@@ -68,13 +72,13 @@ impl Seen {
 ///
 /// | Event | Effect on the score |
 /// |---|---|
-/// | an outage ends | adds 1, or [`LONG_WEIGHT`](history::LONG_WEIGHT) after a long one |
+/// | an outage ends | adds 1, or [`LONG_WEIGHT`](history::LONG_WEIGHT) after a long outage |
 /// | the node becomes slow | adds [`SLOW`] |
-/// | the node stays slow | keeps it at [`SLOW`] or more |
-/// | the node reports that it has flapped as the controller | sets it to [`SLOW`], unless the node is avoided already |
+/// | the node stays slow | keeps the score at [`SLOW`] or more |
+/// | a node that is not avoided reports that it has flapped as the controller | sets the score to [`SLOW`] |
 ///
-/// A node is avoided from a score of [`HIGH`](history::HIGH) until the score falls below [`LOW`](history::LOW). An avoided node leads nothing that
-/// another node can lead. At most a minority of the voters is avoided.
+/// A node becomes avoided when its score reaches [`HIGH`](history::HIGH). It stays avoided until the score falls below
+/// [`LOW`](history::LOW). At most half of the voters are avoided.
 ///
 /// # Blame for an outage
 ///
@@ -91,8 +95,8 @@ impl Seen {
 /// # Reasons
 ///
 /// Moving leaders away helps only if another node is better, so every threshold is also relative to the other voters.
-/// The move itself interrupts clients, so a single outage moves nothing, and the distance between [`HIGH`](history::HIGH) and [`LOW`](history::LOW)
-/// keeps leaders from moving back and forth.
+/// A move also interrupts clients, so a single outage moves no leader. For the same reason, the gap between
+/// [`HIGH`](history::HIGH) and [`LOW`](history::LOW) keeps leaders from moving back and forth.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     local: NodeId,
@@ -113,7 +117,8 @@ impl Ranking {
         }
     }
 
-    /// Advances to `now`, and returns the ranks of the nodes in `seen`, which includes the controller.
+    /// Advances the ranking to `now`, and returns the rank of each node in `seen`. `seen` includes the controller
+    /// itself.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
@@ -125,7 +130,8 @@ impl Ranking {
         self.now = now;
         self.nodes.retain(|node, _| seen.contains_key(node));
 
-        // Approximates `exp(-passed / DECAY)`, since observations follow each other far more quickly than `DECAY`.
+        // Approximates `exp(-passed / DECAY)`. This is accurate enough, because the time between observations is far
+        // shorter than `DECAY`.
         let decay = DECAY.div_duration_f64(DECAY + passed);
         for history in self.nodes.values_mut() {
             history.score *= decay;
@@ -151,7 +157,8 @@ impl Ranking {
                 .is_some_and(|gap| gap.length >= seen.shortest_outage(limits));
             let slowness_by = |thresholds| slowness(seen.condition?, usual, thresholds);
             let lasting_slowness = history.observe_speed(now, slowness_by(thresholds));
-            // Bulk writers that wait for a node run at its speed, so they stop waiting well before it counts as slow.
+            // Bulk writers that wait for a node are slowed to its speed. So they stop waiting for the node early, at
+            // half the thresholds at which it counts as slow.
             let is_nearly_slow = slowness_by(thresholds.halved()).is_some();
             let rank = Rank {
                 slowness: lasting_slowness.or(history.flaps(now).then_some(Slowness::Flapping)),
@@ -180,11 +187,12 @@ impl Ranking {
             let is_controller = *node == local;
             let history = self.nodes.entry(*node).or_default();
 
-            // A queue on the controller's link delays its heartbeats, which says nothing about their receivers.
+            // A queue on the controller's own link delays its heartbeats. Missing answers then say nothing about the
+            // other nodes, so their outages are excused.
             let is_excused = match own_link {
                 OwnLink::Free => false,
-                // Keep counting a flapping follower's outages while the others answer in time, since a queue would
-                // delay them too.
+                // Keep counting the outages of a follower that is known to flap, as long as the other followers answer
+                // in time. A queue on the controller's link would delay their answers too.
                 OwnLink::Full => !(at_most_one_follower_has_gap && !is_controller && history.flaps(now)),
                 OwnLink::Slow => true,
             };
@@ -192,7 +200,8 @@ impl Ranking {
                 history.forget_outages(now);
             }
 
-            // A ranking starts empty, so only the previous controller knows of the outages that made it hand over.
+            // A new controller starts with an empty ranking. If the previous controller handed over because its own
+            // link was flapping, only that node knows of those outages, so take them from its report.
             let reports_flapping = seen.condition.is_some_and(|condition| condition.has_flapped);
             if !is_controller && !history.is_high && reports_flapping {
                 history.score = SLOW;
@@ -217,10 +226,12 @@ impl Ranking {
         self.blame(voters, ended_outages);
     }
 
-    /// Adds each outage to the score of its node, or to that of the controller.
+    /// Adds each outage to a score: that of the node which was silent, or that of the controller if it is the likely
+    /// cause.
     fn blame(&mut self, voters: &BTreeSet<NodeId>, ended_outages: Vec<(NodeId, Gap)>) {
         let now = self.now;
-        // If most voters have just had a gap, each at its own time, it is the controller that loses their answers.
+        // If most voters have recently been silent, even at different times, the controller's own link is losing their
+        // answers.
         let most_voters_have_gaps = self.followers_with_gap(voters) > voters.len() / 2;
         for (node, outage) in ended_outages {
             let is_avoided = self.nodes.get(&node).is_some_and(|history| history.is_high);
@@ -241,7 +252,7 @@ impl Ranking {
         }
     }
 
-    /// Number of the other voters that have had a gap within [`MIN_CALM`].
+    /// Number of the other voters for which a period without answers has ended within the last [`MIN_CALM`].
     fn followers_with_gap(&self, voters: &BTreeSet<NodeId>) -> usize {
         let followers = voters.iter().filter(|voter| **voter != self.local);
         let gap_ends = followers.filter_map(|follower| self.nodes.get(follower)?.last_gap);
@@ -249,7 +260,8 @@ impl Ranking {
     }
 }
 
-/// Avoids at most a minority of the voters, since the rest could not take over the work of more.
+/// Ensures that at most half of the voters are avoided as leaders. If more were avoided, the remaining voters could not
+/// take over their work.
 fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>) {
     let avoids_most_voters = |ranks: &BTreeMap<NodeId, Rank>| {
         let avoided = ranks
@@ -257,13 +269,13 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
             .filter(|(node, rank)| rank.is_avoided && voters.contains(node));
         avoided.count() > voters.len() / 2
     };
-    // First release the nodes whose fault has ended.
+    // First stop avoiding the nodes whose fault has already ended.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided &= rank.slowness.is_some();
         }
     }
-    // Most voters have a fault at present, so none of them is worse than the others.
+    // If most voters still have a fault, no voter is worse than the others, so avoid no node.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided = false;
@@ -277,7 +289,7 @@ enum OwnLink {
     Free,
     /// The link is full, and the links of the other voters are not known to be faster.
     Full,
-    /// The link is much slower than those of most voters.
+    /// The link is much slower than the links of most voters.
     Slow,
 }
 
@@ -291,7 +303,8 @@ impl OwnLink {
     }
 }
 
-/// Delay that most voters keep, by their reports. `None` if too few of them have reported.
+/// Median of a delay that the voters report: a majority of the voters stays at or below it. Returns `None` if too few
+/// voters have reported.
 fn median_of_voters(
     voters: &BTreeSet<NodeId>,
     seen: &BTreeMap<NodeId, Seen>,
@@ -303,7 +316,7 @@ fn median_of_voters(
     delays.get(voters.len() / 2).copied()
 }
 
-/// Highest value of a delay, which is kept for [`USUAL_MEMORY`].
+/// Highest recent value of a delay. The value is kept for [`USUAL_MEMORY`], unless a higher value replaces it.
 #[derive(Clone, Copy, Debug)]
 struct RecentWorst {
     delay: Duration,
@@ -318,7 +331,7 @@ impl RecentWorst {
         }
     }
 
-    /// Adds the present `delay`, and returns the worst recent one.
+    /// Records the current `delay`, and returns the highest recent delay.
     fn observe(&mut self, now: Instant, delay: Duration) -> Duration {
         if delay >= self.delay || now > self.at + USUAL_MEMORY {
             *self = Self { delay, at: now };
@@ -327,14 +340,15 @@ impl RecentWorst {
     }
 }
 
-/// Sync time and wake-up delay of most voters. `None` if too few have reported, and then no node stands out.
+/// Median sync time and wake-up delay of the voters, against which each node is compared. A field is `None` if too few
+/// voters have reported. No node counts as slow by that delay then.
 #[derive(Clone, Copy, Debug)]
 struct Usual {
     sync: Option<Duration>,
     late: Option<Duration>,
 }
 
-/// Sync time and wake-up delay below which a node never stands out, however fast the others are.
+/// Sync time and wake-up delay below which a node never counts as slow, however fast the other nodes are.
 #[derive(Clone, Copy, Debug)]
 struct Thresholds {
     sync: Duration,
@@ -350,12 +364,13 @@ impl Thresholds {
     }
 }
 
-/// Way in which a node with this `condition` stands out at the moment.
+/// Returns the respect in which a node with this `condition` is currently much slower than most voters, if any.
 fn slowness(condition: Condition, usual: Usual, thresholds: Thresholds) -> Option<Slowness> {
     let stands_out = |delay: Duration, usual: Option<Duration>, threshold| {
         delay >= threshold && usual.is_some_and(|usual| delay / FASTER >= usual)
     };
-    // The process comes first, because a starved process finds its disk and its link slow too.
+    // Check the process first, because a process that is starved of CPU time also measures its disk and its link as
+    // slow.
     if stands_out(condition.late, usual.late, thresholds.late) {
         Some(Slowness::Process)
     } else if stands_out(condition.sync, usual.sync, thresholds.sync) {

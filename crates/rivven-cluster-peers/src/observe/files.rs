@@ -1,5 +1,5 @@
-//! Notices files of the data directory that are deleted or replaced while the node runs. Writes to an open file still
-//! succeed then.
+//! Detects files of the data directory that are deleted or replaced while the node runs. Writes do not reveal this,
+//! because writes to a file that is already open still succeed.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -7,17 +7,20 @@ use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_disk::File;
 use rivven_transport::TaskGroup;
 
-/// Files with the node's identity, votes and log entries, on which other nodes rely.
+/// Files that hold the node's identity, votes and log entries. Other nodes rely on this node keeping that data.
 const FILES: [&str; 3] = ["identity.json", "log.redb", "log.journal"];
 
-/// Lock file of the data directory. The node never replaces it, so a new file at its path means a replaced directory.
+/// Name of the lock file of the data directory. The node never replaces this file, so a different file at its path
+/// means that the whole directory was replaced.
 const LOCK: &str = "lock";
 
-/// Interval of the checks.
+/// Interval at which the node checks that its files still exist.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Notes [`ProblemKind::FilesMissing`] while a file that has existed is absent at two checks in a row: a log that is
-/// opened again lacks its journal for a moment. `is_open` tells whether Raft has its log open. Never returns.
+/// Raises [`ProblemKind::FilesMissing`] while a file that once existed is absent at two checks in a row. Never returns.
+///
+/// One check is not enough, because the journal file is absent for a moment while the Raft log is reopened. `is_open`
+/// tells whether Raft has its log open.
 pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn() -> bool) {
     let dir = &context.config.data_dir;
     let path = dir.join(LOCK);
@@ -27,7 +30,8 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
             .await
             .unwrap_or_default(),
     );
-    // Files that have existed at any check, and those of them that were absent at the last check.
+    // `seen` lists the files that have existed at any check. `absent` lists the seen files that were missing at the
+    // last check.
     let mut seen: Vec<&str> = Vec::new();
     let mut absent: Vec<&str> = Vec::new();
     loop {
@@ -60,7 +64,8 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
     }
 }
 
-/// Those of [`FILES`] that exist. A file that cannot be checked counts too, since the log reports a failing disk. Blocks.
+/// Returns the names in [`FILES`] whose files exist. A file that cannot be checked counts as existing, because the Raft
+/// log already reports a failing disk. Blocks.
 fn existing(dir: &Path, log_dir: &Path, lock: Option<&File>) -> Vec<&'static str> {
     if lock.is_some_and(|lock| lock.is_replaced_at(&dir.join(LOCK))) {
         return Vec::new();

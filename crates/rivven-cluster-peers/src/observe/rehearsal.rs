@@ -1,4 +1,5 @@
-//! Rehearsals: a node without a lease proves that it could renew one, by catching up with the controller's log.
+//! Rehearsals of lease renewals. A node that has no lease yet shows that it could renew one, by catching up with the
+//! controller's Raft log.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,8 @@ use crate::{
     peers::Peers,
 };
 
-/// Rehearses renewals until the node has a lease. They overlap, so that a slow one delays no other.
+/// Periodically catches up with the controller's log, as a rehearsal of a lease renewal, until the node has a lease.
+/// The rehearsals may overlap, so that a slow rehearsal does not delay the next.
 pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
     let published = &peers.published;

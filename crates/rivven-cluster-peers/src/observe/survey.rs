@@ -1,4 +1,5 @@
-//! Runs the controller's [`Judge`] and [`Ranking`]: asks every node for its report, and publishes the verdicts.
+//! Runs the controller's [`Judge`] and [`Ranking`]: asks every node for its report, and publishes which nodes are unfit
+//! or slow.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,13 +36,14 @@ use crate::{
     reach::Reach,
 };
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
-/// Number of times that the verdicts are updated between two requests to a node, so that an answer takes effect soon.
+/// Number of times that the controller reassesses the nodes between two rounds of requests. Reassessing more often than
+/// asking lets an answer take effect soon.
 const CONCLUSIONS: u32 = 2;
 
-/// Shortest time between two conclusions, which is that of the node's other periodic checks.
+/// Minimum time between two assessments of the nodes. It equals the interval of this node's other periodic checks.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Shortest and longest pause of [`Backoff`].
@@ -49,10 +51,11 @@ const MIN_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_BACKOFF: Duration = Duration::from_secs(480);
 
 methods! {
-    /// Request of an earlier release for the observations of a node about itself.
+    /// Asks a node for its observations about itself. This is the older form of the request, which earlier releases
+    /// use.
     AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
-    /// Request for the observations of a node about itself. The flag tells the node that writes are slow while it is
-    /// behind, so that it measures its link.
+    /// Asks a node for its observations about itself. The request is `true` if writes are slow and the node lags behind
+    /// the Raft log. The node then measures its link, which may be the cause.
     AskCondition = 0x0223, "cluster.condition", Control, 16 => 256, bool => (SelfReport, Condition);
 }
 
@@ -75,10 +78,11 @@ pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
     });
 }
 
-/// Pause between the hand-overs that this node makes because it is slow.
+/// Backoff between the transfers of Raft leadership that this node makes because it is slow.
 ///
-/// If the load makes every leader slow, leadership would circle among the voters. So the pause doubles with each
-/// hand-over, from [`MIN_BACKOFF`] to [`MAX_BACKOFF`], and starts again after a long time without one.
+/// If the load makes every leader slow, leadership would be passed around endlessly. To limit that, the pause doubles
+/// with each transfer, from [`MIN_BACKOFF`] to [`MAX_BACKOFF`]. After a long time without a transfer, the pause returns
+/// to its minimum.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     last: Option<Pause>,
@@ -111,7 +115,7 @@ struct Answer {
     node: NodeId,
     asked: Instant,
     report: SelfReport,
-    /// `None` from a node of an earlier release.
+    /// The node's report about its own speed, or `None` if the node runs an earlier release.
     condition: Option<Condition>,
 }
 
@@ -121,7 +125,7 @@ struct DatedCondition {
     condition: Condition,
 }
 
-/// Reports of the nodes during one term, and the conclusions from them.
+/// Reports of the nodes during one Raft term, and the conclusions drawn from them.
 struct Survey<'a> {
     peers: &'a Peers,
     judge: Judge,
@@ -129,7 +133,8 @@ struct Survey<'a> {
     conditions: BTreeMap<NodeId, DatedCondition>,
 }
 
-/// Keeps the conclusions about all nodes current during one term of this node as the controller. Never returns.
+/// Keeps the assessment of all nodes up to date during one Raft term in which this node is the controller. Never
+/// returns.
 pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
     let raft = &peers.raft;
     let context = &peers.context;
@@ -151,20 +156,21 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
-        // The backoff is for a node that only leading makes slow. One that is slow from the start of its term was slow as
-        // a follower too, and hands over at once.
+        // The backoff is meant for a node that becomes slow only under the load of leading. A node that is slow from
+        // the start of its term was already slow as a follower, so it hands over at once.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();
         }
-        // A more urgent reason replaces the hand-over in progress.
+        // If a more urgent reason arises, abandon the hand-over in progress and start a new hand-over.
         if let Some(reason) = survey.reason_to_give_way(is_slow && may_give_way)
             && (giving_way.is_terminated() || Some(reason) > attempted)
         {
             attempted = Some(reason);
             giving_way.set(give_way(peers, reason, survey.judge.successors()).boxed().fuse());
         }
-        // Requests overlap, so that a lost one hides no later answer. Their time limit bounds their number.
+        // Ask again without waiting for earlier requests, so that a lost request does not hold up later answers. The
+        // timeout bounds the number of requests in flight.
         let others = starts
             .iter()
             .filter(|start| step == 0 && start.node != local && !survey.judge.can_wait(start.node));
@@ -197,7 +203,7 @@ impl Survey<'_> {
         }
     }
 
-    /// Draws and publishes the conclusions. Returns whether this node is clearly worse than the others.
+    /// Assesses all nodes, and publishes the result. Returns whether this node performs clearly worse than the others.
     fn conclude(&mut self, node: &RaftNode<ClusterState>, limits: Limits, starts: &[Start]) -> bool {
         let peers = self.peers;
         let now = Instant::now();
@@ -231,7 +237,8 @@ impl Survey<'_> {
         let fitness = self.judge.verdicts();
         node.pace_by(pace_setters(&fitness, &ranks));
         let own = ranks.get(&local).copied().unwrap_or_default();
-        // The next controller starts with an empty ranking, and learns of this from the node's reports.
+        // Remember that this node's link flaps. The next controller starts with an empty ranking, and learns of the
+        // flapping from this node's reports.
         if own.slowness == Some(Slowness::Flapping) {
             *lock(&peers.flapped) = Some(now);
         }
@@ -269,7 +276,8 @@ fn is_behind(peers: &Peers, node: NodeId) -> bool {
         .is_some_and(|raft| raft.stored_indexes().get(&node).copied() < raft.status().commit_index)
 }
 
-/// Nodes for which bulk writers wait: they have a lease to lose, and are about as fast as the others.
+/// Returns the nodes that bulk writers slow down for. Such a node has a lease that it could lose by falling behind, and
+/// is about as fast as the others.
 fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet<NodeId> {
     let leased = fitness
         .iter()
@@ -280,7 +288,7 @@ fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet
         .collect()
 }
 
-/// Asks `node` for its observations. `None` if it does not answer `within` this time.
+/// Asks `node` for its observations. Returns `None` if the node does not answer before the timeout `within`.
 async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     let transport = &peers.context.transport;
     let asked = Instant::now();
@@ -289,7 +297,7 @@ async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     let is_unknown = |error: &CallError| error.code() == "unknown-method";
     let (report, condition) = match transport.call::<AskCondition>(node, &is_suspect, ctx).await {
         Err(error) if is_unknown(&error) => match transport.call::<AskFitness>(node, &(), ctx).await {
-            // Release 0.1.1 does not observe itself, so an answer is all that can be asked of it.
+            // A node of release 0.1.1 does not observe itself, so it counts as fit if it answers at all.
             Err(error) if is_unknown(&error) => (SelfReport::FIT, None),
             report => (report.ok()?, None),
         },
@@ -303,7 +311,7 @@ async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     })
 }
 
-/// Hands Raft leadership to one of `voters` if that helps. Returns when another attempt is due.
+/// Hands Raft leadership to one of `voters`, if any of them would do better. Then waits until another attempt is due.
 async fn give_way(peers: &Peers, reason: Reason, voters: Vec<NodeId>) {
     let context = &peers.context;
     let published = &peers.published;

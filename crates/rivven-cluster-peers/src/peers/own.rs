@@ -13,17 +13,18 @@ use crate::{
     fitness::{disk::Latency, judge::SelfReport, limits::Limits},
 };
 
-/// Delay between a lapsed lease and its report as a problem. By then the node knows whether a lost quorum is the cause.
+/// Delay before a lapsed lease is reported as a problem. After this delay, the node knows whether a lost quorum is the
+/// cause.
 const PROBLEM_DELAY: Duration = Duration::from_millis(1_500);
 
-/// Waiting time from which a write counts as slow.
+/// A write counts as slow once it has waited this long, in milliseconds.
 const SLOW_WRITE_MS: u64 = 1_000;
 
-/// Time for which the controller's news of slow writes counts.
+/// Time for which this node acts on the controller's notice that writes are slow.
 const SLOW_WRITES_NEWS: Duration = Duration::from_secs(1);
 
-/// Time for which a former controller reports that its link has flapped. It covers an election, and one more outage before
-/// the new controller gets an answer.
+/// Time for which a former controller keeps reporting that its link has flapped. The time must last until the new
+/// controller gets a report, so it covers an election and one more outage.
 const FLAPPING_NEWS: Duration = Duration::from_secs(4);
 
 impl Peers {
@@ -39,19 +40,19 @@ impl Peers {
         }
     }
 
-    /// Latency of the disk, while it is too slow for the timeouts of this node.
+    /// Returns the latency of the disk if the disk is currently too slow for this node's timeouts.
     pub fn slow_disk(&self) -> Option<Duration> {
         lock(&self.samples).slow_disk
     }
 
-    /// Latency from which this node calls its own disk slow. It follows from the node's own election timeout, since the
-    /// replicated lease grows when disks are slow.
+    /// Latency at which this node starts to consider its own disk slow. The threshold is derived from the node's own
+    /// election timeout. The cluster's lease length would not do, because it grows when disks are slow.
     fn slow_sync(&self) -> Duration {
         let lease_ms = self.context.config.election_timeout_ms.end * 5 / 4;
         Limits::new(lease_ms, lease_ms).slow_sync()
     }
 
-    /// Takes a sample, which is `late` by this time.
+    /// Samples this node's condition. `late` is the delay with which the timer for this sample has fired.
     pub(crate) fn sample(&self, node: &RaftNode<ClusterState>, late: Duration) {
         let outcomes = node.outcomes();
         let sample = Sample {
@@ -67,22 +68,23 @@ impl Peers {
         lock(&self.writes_were_slow).is_some_and(|at| at.elapsed() < SLOW_WRITES_NEWS)
     }
 
-    /// Whether the last renewal is older than a lease.
+    /// Whether the last renewal of this node's lease is overdue, which it is after about one lease length.
     pub(crate) fn is_lease_late(&self) -> bool {
         self.renewals.age() > Some(Limits::current(&self.published).recent())
     }
 
-    /// Notes that this node has a lease: from now on only [renewals](Self::renewed) of it count, and no rehearsals.
+    /// Records that this node has a lease. The node stops rehearsing renewals, so from now on only real
+    /// [renewals](Self::renewed) are recorded.
     pub fn begin_lease(&self) {
         self.renewals.begin_lease();
     }
 
-    /// Records a successful renewal of the lease that started at `asked`.
+    /// Records a successful renewal of the lease. `asked` is the time at which the renewal began.
     pub fn renewed(&self, asked: Instant) {
         self.renewals.record(asked);
     }
 
-    /// Report for the controller.
+    /// Builds this node's report for the controller: the latency of its disk, and the age of its last lease renewal.
     pub(crate) fn own_report(&self, node: &RaftNode<ClusterState>) -> SelfReport {
         let Latency { writing, slowest } = self.disk.latency(&node.log_activity());
         SelfReport {
@@ -92,7 +94,7 @@ impl Peers {
         }
     }
 
-    /// Message about the disk, if it hangs or refuses writes, or did so in the last seconds.
+    /// Returns a problem message if the disk hangs or refuses writes, or did so in the last few seconds.
     pub fn hung_disk(&self) -> Option<String> {
         let disk = &self.disk;
         let limit = Limits::current(&self.published).disk;
@@ -115,11 +117,13 @@ impl Peers {
         self.disk.refusal().is_some()
     }
 
-    /// Message about a lease that is not renewed, unless another problem of this node explains it.
+    /// Returns a problem message if this node fails to renew its lease, unless another problem of this node explains
+    /// the failure.
     pub fn lapsed_lease(&self) -> Option<String> {
         let limit = Limits::current(&self.published).renewal;
         let is_lapsed = self.renewals.age().unwrap_or_else(|| self.age()) >= limit + PROBLEM_DELAY;
-        // A node names no leader while it has no quorum, or takes no part.
+        // Report nothing if this node knows no leader. It then has no quorum or takes no part in Raft, which already
+        // explains the lapsed lease.
         let leader = self.raft.get().filter(|_| is_lapsed)?.status().leader?;
         let is_explained = self.hung_disk().is_some() || self.context.abandonment().is_some();
         (!is_explained).then(|| {

@@ -1,4 +1,4 @@
-//! Probe of an idle disk.
+//! The *probe*: a test write that checks the disk while the Raft log is idle.
 
 use std::{io, path::Path, time::Duration};
 
@@ -11,20 +11,21 @@ use tokio::time::{Instant, sleep};
 
 use super::{DiskWatch, Probed};
 
-/// File of the probe. It is deleted as soon as it is open.
+/// Name of the file that the probe writes to. The file is unlinked as soon as it is open.
 const PROBE_FILE: &str = "probe.tmp";
 
-/// Content of the probe. Not zeroes, because some file systems store zeroes as a hole.
+/// Bytes that the probe writes. They are not zeroes, because some file systems store zeroes as a hole.
 const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 
-/// Number of the input/output error on Unix.
+/// Unix error number for an input/output error.
 const EIO: i32 = 5;
 
-/// Number of probes within the time limit for one write.
+/// Number of probes that an idle disk gets within the timeout of one write.
 const PROBES: u32 = 3;
 
 impl DiskWatch {
-    /// Writes to the disk while the log is idle. Never returns. A disk that hangs blocks a single thread.
+    /// Periodically makes a test write to the disk while the Raft log is idle. Never returns. If the disk hangs, only
+    /// one thread is blocked.
     pub(crate) async fn probe(
         &self,
         limit: impl Fn() -> Duration,
@@ -35,7 +36,8 @@ impl DiskWatch {
         loop {
             let interval = limit() / PROBES;
             let idle = node.log_activity().idle_for().filter(|idle| *idle < interval);
-            // Recent writes of the log make a probe needless. Only a probe clears a refusal, though.
+            // Skip the probe if the log has written recently. If the disk refused the last probe, probe anyway, because
+            // only a probe can clear that refusal.
             if let Some(idle) = idle.filter(|_| self.refusal().is_none()) {
                 sleep(interval.saturating_sub(idle)).await;
                 continue;
@@ -50,7 +52,7 @@ impl DiskWatch {
                 match tasks.blocking(move || write(&dir, open)).await {
                     Ok(Ok(written)) => file = Some(written),
                     Ok(Err(failed)) => error = Some(failed),
-                    // The node stops.
+                    // The node is shutting down.
                     Err(_) => {}
                 }
             }
@@ -65,8 +67,9 @@ impl DiskWatch {
 
     /// Records the result of a probe.
     ///
-    /// An error counts as a refusal only if the next write of the log would get it too. The log's files are open and have
-    /// space reserved, so the log needs no free block, no free file descriptor, and no access to the directory.
+    /// An error counts as a refusal by the disk only if the next write of the Raft log would fail in the same way. The
+    /// log's files are open and have space reserved. The log is therefore not affected by a full disk, a lack of file
+    /// descriptors, or an inaccessible directory.
     fn end_probe(&self, failed: Option<Failed>) {
         let refusal = match failed {
             Some(Failed::Open(error) | Failed::Write(error))
@@ -81,7 +84,8 @@ impl DiskWatch {
             Some(Failed::Open(_)) => self.refusal(),
             Some(Failed::Write(_)) | None => None,
         };
-        // A refused probe stays in progress, so that its growing age makes the disk count as hung.
+        // A refused probe keeps counting as in progress. Its duration thus keeps growing, until the disk counts as
+        // hung.
         if refusal.is_none() {
             let since = lock(&self.probing).take();
             *lock(&self.probed) = since.map(|since| Probed {
@@ -100,7 +104,7 @@ enum Failed {
     Write(io::Error),
 }
 
-/// Writes and syncs the probe, and returns its file for the next call. Blocks.
+/// Writes and syncs the probe file, and returns the open file for the next probe. Blocks.
 fn write(dir: &Path, open: Option<File>) -> Result<File, Failed> {
     let create = || {
         let path = dir.join(PROBE_FILE);

@@ -1,5 +1,5 @@
-//! [`History`]: the score of one node, and the outages and slowness that add to it. [`Ranking`](super::Ranking) has the
-//! terms and the rule.
+//! [`History`]: the penalty score of one node, and the outages and slowness that add to the score.
+//! [`Ranking`](super::Ranking) defines the terms and the scoring rules.
 
 use std::time::Duration;
 
@@ -9,45 +9,49 @@ use tokio::time::Instant;
 /// Time in which a score decays to 37 %.
 pub(super) const DECAY: Duration = Duration::from_secs(20);
 
-/// Score from which a node is avoided. An outage adds 1, so four within 12 s reach it.
+/// A node is avoided as a leader once its score reaches this value. Each outage adds 1, so four outages within 12 s
+/// reach it despite the decay.
 pub(super) const HIGH: f64 = 3.0;
 
 /// Score below which an avoided node may lead again.
 pub(super) const LOW: f64 = 1.5;
 
-/// Score that a slow node gains, and keeps while it is slow.
+/// Amount that is added to the score of a node when it becomes slow. While the node stays slow, its score does not fall
+/// below this value.
 pub(super) const SLOW: f64 = 3.5;
 
-/// Highest score, which decays to [`LOW`] in 33 s.
+/// Upper limit of a score. A score at this limit decays to [`LOW`] in 33 s.
 const MAX: f64 = 8.0;
 
-/// Time for which a disk or process must stand out before it counts as slow. When a fault hits all nodes, one of them
-/// reports it first, and must not be blamed for that.
+/// A disk or process counts as slow only after it has been much slower than the others for this long. When a fault hits
+/// all nodes, one node is the first to report it. Without this delay, that node would look slower than the others.
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// Longest outage that counts. A node that is away for longer is down, and the controller delays its return anyway.
+/// Longest outage that adds to the score of a node. A node that is silent for longer counts as down, and the controller
+/// delays the return of such a node anyway.
 pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(8);
 
-/// Length from which an outage adds [`LONG_WEIGHT`], because it costs the node its partitions.
+/// An outage of at least this length adds [`LONG_WEIGHT`] to the score instead of 1, because the node loses its
+/// partitions in such an outage.
 const LONG_OUTAGE: Duration = Duration::from_secs(1);
 pub(super) const LONG_WEIGHT: f64 = 1.5;
 
-/// Shortest time without an outage after which a link counts as no longer flapping. See [`Returned::calm`].
+/// Minimum time that a link must go without an outage before it stops counting as flapping. See [`Returned::calm`].
 pub(super) const MIN_CALM: Duration = Duration::from_secs(3);
 
-/// Way in which a node is clearly worse than most voters.
+/// Respect in which a node performs clearly worse than most voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Slowness {
-    /// Its process gets too little CPU time.
+    /// The node's process gets too little CPU time.
     Process,
-    /// Its disk is slow.
+    /// The node's disk is slow.
     Disk,
-    /// Its link carries little.
+    /// The node's network link has too little bandwidth.
     Bandwidth,
-    /// It is away again and again.
+    /// The node repeatedly stops answering for a short time.
     Flapping,
-    /// A way that a later release knows.
+    /// A kind of slowness that a later release has added.
     #[serde(other)]
     Other,
 }
@@ -57,14 +61,14 @@ pub enum Slowness {
 pub(super) enum Presence {
     Present,
     Away {
-        /// Whether the other end of the link is known to work.
+        /// Whether the silence is blamed on this node, because the other end of the link is known to work.
         is_own_fault: bool,
     },
 }
 
 impl Presence {
-    /// The controller counts as away once no follower answers, and as back once most followers do. A single voter has no
-    /// follower, and is never away.
+    /// Presence of the controller itself. The controller counts as away once no follower answers it, and as present
+    /// again once most followers answer. If the controller is the only voter, it has no followers and is never away.
     pub(super) const fn of_controller(was_away: bool, answering_followers: usize, voters: usize) -> Self {
         let followers = voters.saturating_sub(1);
         let too_few = if was_away { followers / 2 } else { 0 };
@@ -75,7 +79,9 @@ impl Presence {
         }
     }
 
-    /// Another node is at fault if some follower answers meanwhile. A single voter has no follower to compare with.
+    /// Presence of a node other than the controller. A silent node is blamed for its silence if some follower still
+    /// answers the controller. If the controller is the only voter, there is no follower to compare with, and the node
+    /// is always blamed.
     pub(super) const fn of_other(answers: bool, answering_followers: usize, voters: usize) -> Self {
         if answers {
             return Self::Present;
@@ -86,13 +92,13 @@ impl Presence {
     }
 }
 
-/// Time in which a node does not answer.
+/// Period in which a node does not answer the controller.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gap {
     since: Instant,
     /// Time from `since` to the last observation at which the node was away.
     pub(super) length: Duration,
-    /// Whether the node was at fault at every observation.
+    /// Whether the silence was blamed on this node at every observation during the gap.
     pub(super) is_own_fault: bool,
 }
 
@@ -100,12 +106,12 @@ pub(super) struct Gap {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returned {
     pub(super) at: Instant,
-    /// Time for which the link still counts as flapping: twice the pause between its last two outages, within
-    /// [`MIN_CALM`] and [`DECAY`].
+    /// Time after the outage for which the link still counts as flapping. It is twice the time between the last two
+    /// outages, but at least [`MIN_CALM`] and at most [`DECAY`].
     pub(super) calm: Duration,
 }
 
-/// Score of one node, and the events that it depends on.
+/// Penalty score of one node, and the outages and slowness that the score depends on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
     pub(super) score: f64,
@@ -113,17 +119,18 @@ pub(super) struct History {
     pub(super) is_high: bool,
     /// Whether the node was slow at the last observation.
     was_slow: bool,
-    /// Time since which the node stands out.
+    /// Time since which the node has been much slower than the others, without interruption.
     stands_out_since: Option<Instant>,
-    /// Gap that has not ended yet.
+    /// Current period without answers, if the node is silent now.
     pub(super) away: Option<Gap>,
     pub(super) returned: Option<Returned>,
-    /// End of the last gap, even of one that is too short to count as an outage.
+    /// End of the last period without answers, even if that period was too short to count as an outage.
     pub(super) last_gap: Option<Instant>,
 }
 
 impl History {
-    /// Follows the gaps in the answers of the node. Returns one that has just ended, unless the node was down.
+    /// Tracks the periods in which the node does not answer. Returns such a period if it has just ended. A period is
+    /// ignored if it is so short that the round trip explains it, or so long that the node was down.
     pub(super) fn observe_gap(
         &mut self,
         now: Instant,
@@ -142,7 +149,7 @@ impl History {
                 None
             }
             Presence::Present => {
-                // The distance of the node explains a shorter gap.
+                // Ignore a gap shorter than two round trips, because the distance to the node explains it.
                 let counted_lengths = round_trip * 2..=MAX_OUTAGE;
                 let gap = self
                     .away
@@ -169,7 +176,8 @@ impl History {
         };
     }
 
-    /// Excuses the present gap and the recent outages, because the controller's link may have caused them.
+    /// Stops blaming this node for its current silence and its recent outages, because the controller's link may have
+    /// caused them.
     pub(super) fn forget_outages(&mut self, now: Instant) {
         if let Some(gap) = &mut self.away {
             gap.is_own_fault = false;
@@ -178,16 +186,18 @@ impl History {
             .returned
             .take()
             .is_some_and(|returned| now < returned.at + DECAY);
-        // A slow node has its score from its own reports, which no link explains.
+        // Keep the score of a slow node. That score comes from the node's own reports, so the controller's link does
+        // not explain it.
         if had_recent_outage && !self.was_slow {
             self.score = 0.0;
         }
     }
 
-    /// Adds the `present` slowness to the score once it has lasted, and then returns it.
+    /// Updates the score with the node's `present` slowness. The slowness counts only once it has lasted long enough,
+    /// and is returned only then.
     pub(super) fn observe_speed(&mut self, now: Instant, present: Option<Slowness>) -> Option<Slowness> {
         self.stands_out_since = present.map(|_| self.stands_out_since.unwrap_or(now));
-        // A slow link counts at once, because the node has measured it twice before it reports it.
+        // A slow link counts at once, because the node has already measured the link twice before reporting it.
         let is_slow = present == Some(Slowness::Bandwidth)
             || self
                 .stands_out_since
@@ -205,13 +215,14 @@ impl History {
         present.filter(|_| is_slow)
     }
 
-    /// Whether the score is high, and the link has not been calm since its last outage.
+    /// Whether the node's link counts as flapping: the score is high, and the last outage is still recent.
     pub(super) fn flaps(&self, now: Instant) -> bool {
         let calm_until = match self.away {
             None => now,
-            // The present gap has ended the calm, however long it takes to be counted.
+            // The time without outages ended when the current gap began, although that gap is not counted as an outage
+            // yet.
             Some(gap) if gap.length <= MIN_CALM => gap.since,
-            // The node is simply down.
+            // The node has been silent for so long that it is down rather than flapping.
             Some(_) => return false,
         };
         self.is_high
