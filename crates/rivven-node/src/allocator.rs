@@ -1,7 +1,8 @@
-//! Allocator of the static program: each thread keeps some freed blocks, in front of musl's `malloc`.
+//! Allocator of the statically linked program: a per-thread cache of freed blocks in front of musl's `malloc`.
 //!
-//! musl has one lock for all threads, and unmaps pages as soon as they are free. It still owns every block, so memory
-//! returns to the system as before, except for [`MAX_BYTES`] in each thread.
+//! The cache exists because musl has one lock for all threads, and unmaps pages as soon as they are free. Every block
+//! still comes from musl. Freed memory therefore returns to the system as it would without the cache, except for up to
+//! [`MAX_BYTES`] per thread.
 #![expect(unsafe_code, reason = "an allocator hands out raw memory")]
 
 use std::{
@@ -15,20 +16,23 @@ use std::{
 /// Alignment of `malloc`, and the step between the sizes of small blocks.
 const UNIT: usize = 16;
 
-/// Bytes of each slot that musl uses itself. Sizes that leave room for them waste nothing.
+/// Bytes that musl uses for itself in each allocation slot. The small size classes are smaller than a slot by this
+/// much, so that they waste no space.
 const HEADER: usize = 4;
 
-/// Number of small sizes, which reach 16 KiB.
+/// Number of small size classes. They cover blocks of up to 16 KiB.
 const SMALL: usize = 1_024;
 
-/// Step between larger sizes, and their number, which reach 256 KiB. Blocks beyond that are not kept.
+/// Step between the large size classes (`PAGE`), and the number of those classes (`LARGE`). They cover blocks of up to
+/// 256 KiB. Larger blocks are not cached.
 const PAGE: usize = 4_096;
 const LARGE: usize = 64;
 
-/// Most blocks of one size that a thread keeps.
+/// Maximum number of free blocks of one size class that a thread caches.
 const MAX_BLOCKS: u32 = 512;
 
-/// Most bytes that a thread keeps. Beyond that it frees all, and so also the sizes that it no longer needs.
+/// Maximum number of bytes that a thread caches. When the cache would exceed this limit, the thread frees all cached
+/// blocks. That also releases the blocks of sizes that the thread no longer uses.
 const MAX_BYTES: usize = 2 << 20;
 
 // SAFETY: These are the signatures in `stdlib.h` and `pthread.h` on Linux.
@@ -40,7 +44,7 @@ unsafe extern "C" {
 }
 
 thread_local! {
-    // Without a destructor, because registering one may allocate.
+    // The cache has no destructor, because registering a thread-local destructor may allocate.
     static CACHE: Cache = const {
         Cache {
             lists: [const { Cell::new((ptr::null_mut(), 0)) }; SMALL + LARGE + 1],
@@ -50,12 +54,12 @@ thread_local! {
     };
 }
 
-/// Size to which requests are rounded up.
+/// Size class: one of the block sizes to which allocation requests are rounded up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Class(usize);
 
 impl Class {
-    /// `None` for blocks that are not kept.
+    /// Size class for an allocation. `None` if the block is too large or too strictly aligned to be cached.
     const fn of(size: usize, align: usize) -> Option<Self> {
         if align > UNIT || size > LARGE * PAGE {
             None
@@ -77,10 +81,12 @@ impl Class {
 
 /// Free blocks of one thread.
 struct Cache {
-    /// First block and number of blocks of each class. A block begins with the address of the next.
+    /// Linked list of free blocks for each size class, as its first block and its length. Each block begins with the
+    /// address of the next block.
     lists: [Cell<(*mut u8, u32)>; SMALL + LARGE + 1],
     bytes: Cell<usize>,
-    /// Whether the end of the thread will free the blocks; `None` before the first one.
+    /// Whether the cache may keep blocks, which requires a handler that frees them when the thread exits. `None` until
+    /// the thread first tries to cache a block.
     is_open: Cell<Option<bool>>,
 }
 
@@ -95,14 +101,14 @@ impl Cache {
         Some(block)
     }
 
-    /// Keeps `block`, or frees it.
+    /// Puts `block` into the cache, or frees it if the cache cannot take it.
     ///
     /// # Safety
-    /// It is from `malloc`, has the size of `class`, and is no longer used.
+    /// `block` must come from `malloc`, have the size of `class`, and no longer be in use.
     unsafe fn keep(&self, class: Class, block: *mut u8) {
         let list = self.lists.get(class.0).filter(|list| list.get().1 < MAX_BLOCKS);
         let Some(list) = list.filter(|_| self.is_open.get().unwrap_or_else(|| self.open())) else {
-            // SAFETY: See above.
+            // SAFETY: The caller guarantees that the block is from `malloc`, and no longer in use.
             return unsafe { free(block) };
         };
         if self.bytes.get() + class.bytes() > MAX_BYTES {
@@ -125,12 +131,12 @@ impl Cache {
         }
     }
 
-    /// Has the end of this thread clear the cache. Returns whether it will.
+    /// Registers a handler that clears the cache when this thread exits. Returns whether the registration succeeded.
     #[cold]
     fn open(&self) -> bool {
         extern "C" fn close(_: *mut c_void) {
             CACHE.with(|cache| {
-                // Later destructors of the thread may still free blocks.
+                // Close the cache, because destructors that run later in this thread may still free blocks.
                 cache.is_open.set(Some(false));
                 cache.clear();
             });
@@ -159,7 +165,7 @@ unsafe impl GlobalAlloc for ThreadCached {
             Some(class) => CACHE
                 .with(|cache| cache.take(class))
                 .unwrap_or_else(|| malloc(class.bytes())),
-            // SAFETY: The contract is that of the caller.
+            // SAFETY: `System.alloc` has the same contract as this method, and the caller upholds it.
             None => unsafe { System.alloc(layout) },
         }
     }
@@ -175,9 +181,11 @@ unsafe impl GlobalAlloc for ThreadCached {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The contract is that of the caller, and a block that is not null has the size of `layout`.
+        // SAFETY: The caller upholds the contract of `GlobalAlloc`, and a block that is not null has the size of
+        // `layout`.
         unsafe {
-            // Fresh pages need no writing, and take no memory until they are used.
+            // Leave uncached blocks to the system. It does not have to zero fresh pages, and they take no memory until
+            // they are used.
             if Class::of(layout.size(), layout.align()).is_none() {
                 return System.alloc_zeroed(layout);
             }
@@ -190,7 +198,8 @@ unsafe impl GlobalAlloc for ThreadCached {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: The caller vouches for the block and the new size. Both blocks hold the smaller size.
+        // SAFETY: The caller guarantees that the block and the new size are valid. The copy has the smaller of the two
+        // sizes, so it fits both blocks.
         unsafe {
             match (
                 Class::of(layout.size(), layout.align()),

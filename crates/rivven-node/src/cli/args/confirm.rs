@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-/// Whether the user has given `word`: as the `flag` `--confirm`, or else on a terminal after the `question`.
+/// Whether the user has confirmed by giving `word`. `flag` is the value of `--confirm`, and decides if it is present.
+/// Otherwise, if standard input is a terminal, prints `question` and reads the answer.
 pub(crate) fn is_confirmed(word: &str, flag: Option<&str>, question: &str) -> io::Result<bool> {
     if flag.is_some() || !io::stdin().is_terminal() {
         return Ok(flag == Some(word));
@@ -13,10 +14,12 @@ pub(crate) fn is_confirmed(word: &str, flag: Option<&str>, question: &str) -> io
     Ok(line.trim_end_matches(['\n', '\r']) == word)
 }
 
-/// Whether a person has typed this command, so that one which scripts run without a flag may ask.
+/// Whether a person has typed this command in an interactive shell. A command uses this to ask a person for
+/// confirmation, while scripts can still run it without a flag.
 ///
-/// A script that was started at a terminal has that terminal too. But only an interactive shell makes each command the
-/// leader of a process group.
+/// Checking for a terminal is not enough, because a script that was started at a terminal inherits that terminal. So
+/// this also checks that the process leads its process group, which only an interactive shell arranges for each
+/// command.
 pub(crate) fn is_typed() -> bool {
     #[cfg(unix)]
     if rustix::process::getpgrp() != rustix::process::getpid() {

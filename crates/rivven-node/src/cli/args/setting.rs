@@ -1,6 +1,6 @@
 //! Value of `--set`.
 
-/// Parses `KEY=VALUE`, or `KEY=` to remove a setting. In `KEY = VALUE`, the spaces belong to neither.
+/// Parses `KEY=VALUE`, or `KEY=` to remove a setting. In the form `KEY = VALUE`, the spaces around `=` are ignored.
 pub(crate) fn setting(text: &str) -> Result<(String, Option<String>), String> {
     let (key, value) = text
         .split_once('=')

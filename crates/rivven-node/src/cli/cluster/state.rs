@@ -14,7 +14,7 @@ use crate::{
     client::ClientError,
 };
 
-/// Longest JSON from standard input, in bytes.
+/// Maximum size of the JSON that is read from standard input, in bytes.
 const MAX_INPUT: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
@@ -144,13 +144,14 @@ fn propose(
     })
 }
 
-/// Whether only a repeat can tell if the command was applied. One whose answer is lost was.
+/// Whether `error` leaves it unknown if the command was applied, so that only a retry can tell. The error `answer-lost`
+/// does not count, because it means that the command was applied.
 fn needs_repeat(error: &ClientError) -> bool {
     let is_applied = matches!(error, ClientError::Refused { body, .. } if body.code == "answer-lost");
     error.may_have_happened() && !is_applied
 }
 
-/// The argument, or standard input for `-`.
+/// Returns `argument` itself, or the content of standard input if `argument` is `-`.
 fn json_of(argument: String) -> Result<String, Failure> {
     match argument.as_str() {
         "-" => read_text(std::io::stdin(), MAX_INPUT).map_err(|error| {

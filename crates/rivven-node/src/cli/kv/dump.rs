@@ -1,5 +1,5 @@
-//! Text formats of keys: the JSON lines of `kv export`, and the output of `etcdctl get -w json` and `consul kv export`.
-//! Pure.
+//! Text formats of key dumps: the JSON lines of `kv export`, and the output of `etcdctl get -w json` and
+//! `consul kv export`. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 /// Prefix of the cluster's own keys. They contain ids and revisions, which mean something else in another cluster.
 pub(super) const OWN_KEYS: &str = "rivven/";
 
-/// Line of `kv export`. Unknown fields are refused, because other programs write base64 into `value`.
+/// Line of `kv export`. Unknown fields are refused, because they indicate the output of another program, whose `value`
+/// may be base64 instead of plain text.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Line {
@@ -71,7 +72,7 @@ pub(super) struct Dump {
     pub(super) keys: BTreeMap<String, Bytes>,
     /// Number of keys that are skipped because they had a lease. After an import, nobody would renew or delete them.
     pub(super) leased: u64,
-    /// Number of keys whose Consul flags are dropped.
+    /// Number of keys that had Consul flags. The import drops those flags.
     pub(super) flagged: u64,
 }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::cli::{failure::Failure, output::Output, runtime::block_on};
 
-/// Most keys of one read.
+/// Maximum number of keys that one read fetches.
 const PAGE_KEYS: usize = 1_000;
 
 #[derive(Debug, Args)]

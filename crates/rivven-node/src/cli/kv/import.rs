@@ -19,10 +19,10 @@ use crate::cli::{
     typed::read_text,
 };
 
-/// Largest input. All of it is checked in memory before the first key is written.
+/// Maximum size of the input. The whole input is checked in memory before the first key is written.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// Most reads or writes in flight.
+/// Maximum number of reads or writes in flight.
 const AT_ONCE: usize = 32;
 
 #[derive(Debug, Args)]
@@ -147,8 +147,8 @@ async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure
     Ok(changes)
 }
 
-/// Writes each key only if it is unchanged since the comparison. So a repeated import continues, and no concurrent
-/// write is lost.
+/// Writes each key only if it has not changed since it was compared with the input, so that no concurrent write is
+/// lost. An interrupted import can be repeated, and then writes the remaining keys.
 async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<(), Failure> {
     let mut different = changes.iter().filter(|change| change.replaces.is_some());
     if let (Existing::Fail, Some(first)) = (existing, different.next()) {

@@ -13,7 +13,7 @@ pub(crate) fn printable(text: &str) -> String {
     printable_except(text, &[])
 }
 
-/// Like [`printable`], but keeps lines and tabs.
+/// Like [`printable`], but keeps line breaks and tabs.
 pub(crate) fn printable_lines(text: &str) -> String {
     printable_except(text, &["\n", "\r\n", "\t"])
 }

@@ -1,4 +1,4 @@
-//! Bytes, rates and times of plans and of their progress.
+//! Formats the sizes, rates and durations of rebalance plans and of their progress.
 
 use comfy_table::Table;
 use rivven_cluster::partition::{NodeProgress, PlanSizes};
@@ -44,7 +44,7 @@ pub(crate) fn cost(sizes: &PlanSizes) -> String {
     }
 }
 
-/// Nodes that wait for copies; `None` if there are none.
+/// Table of the nodes that still wait for replicas to be copied to them; `None` if there are no such nodes.
 pub(crate) fn copies(nodes: &[NodeProgress]) -> Option<Table> {
     let mut table = table([
         "COPIES TO NODE",

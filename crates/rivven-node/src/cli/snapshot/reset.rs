@@ -14,14 +14,14 @@ use crate::cli::{
     output::Output,
 };
 
-/// Name prefix of the directory to which a reset moves the node's history.
+/// Name prefix of the directory into which a reset moves the node's identity, Raft log and states.
 const FORMER: &str = "former-";
 
-/// Files and directories that tie a data directory to its history. Each entry also covers names that add a dot and a
-/// suffix to it.
+/// Files and directories that a reset moves aside, in this order. They tie a data directory to the history of its
+/// cluster. An entry `NAME` also covers every `NAME.SUFFIX`.
 ///
-/// The identity moves first, and the founding and the log move last. A node refuses to start with a log or a founding
-/// but no identity, so it cannot start after an interrupted reset.
+/// The identity moves first, and the founding file and the log move last. An interrupted reset therefore leaves a log
+/// or a founding file without an identity, and a node refuses to start from such a directory.
 const HISTORY: [&str; 18] = [
     "identity.json",
     "identity.copy",
@@ -68,15 +68,16 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
         return Err(refused(NodeDirError::Empty { path }));
     }
     let _root_files = super::owner::become_owner(data_dir)?;
-    // The identity may be damaged, so the directory is locked without opening it as a node does.
+    // Take the lock file directly. A node takes it by opening the data directory, but that would fail if the identity
+    // is damaged.
     let lock = disk::File::update(&data_dir.join("lock"), 0o600).map_err(failed)?;
     match lock.try_lock(false) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(refused(NodeDirError::Locked { path })),
         Err(TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // Release the ballast, because the new directory needs a free block. The node restores its ballast when there is
-    // room.
+    // Delete the ballast file, which only reserves disk space, because creating the new directory needs a free block.
+    // The node creates the ballast again when there is room.
     disk::Ballast::of(data_dir).release(0);
     let former = data_dir.join(format!("{FORMER}{}", unix_ms()));
     move_all(&names, data_dir, &former).map_err(failed)?;
@@ -97,7 +98,7 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
     Ok(())
 }
 
-/// The entries of `names` that belong to the history, in the order in which they are moved.
+/// Returns the entries of `names` that a reset moves aside, in the order in which they are moved.
 fn history_among(names: &[String]) -> Vec<String> {
     let forms_of = |known: &'static str| {
         names.iter().filter(move |name| {

@@ -1,4 +1,4 @@
-//! Node and consistency of the backup that `snapshot save` asks for.
+//! Options of `snapshot save` that choose the node to ask, and the consistency of the backup.
 
 use std::time::Duration;
 

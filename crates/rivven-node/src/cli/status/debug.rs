@@ -19,7 +19,7 @@ use crate::cli::{
     output::Output,
 };
 
-/// File extensions that promise a compression, which the archive does not have.
+/// Extensions of compressed files. They are refused as names of the archive, which is not compressed.
 const COMPRESSED: [&str; 6] = ["gz", "tgz", "bz2", "xz", "zst", "zip"];
 
 /// Exit codes: 0 if an archive was written, even with parts missing; 1 if no node answers or the file cannot be
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &DebugArgs, out: &mut Output) -> Result<(), Failure> {
     let bytes = archive::pack(&name, &contents.files, now_s).map_err(|error| not_written(&file, &error))?;
     if is_piped {
         out.value(&bytes);
-        // The archive has the same list.
+        // A write error can be ignored, because the archive also contains the list of missing parts.
         let _ = write!(io::stderr(), "{}", contents.missing_text());
         return Ok(());
     }
@@ -78,11 +78,12 @@ fn check_target(file: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Name of the archive and of its top folder. The id comes from the network, so it must not add a path separator.
+/// Name of the archive and of its top folder. `cluster_id` comes from the network, so it is filtered to keep path
+/// separators out of the name.
 fn archive_name(cluster_id: &str, now_s: u64) -> String {
     let is_plain = |char: &char| char.is_ascii_alphanumeric() || *char == '-';
     let cluster: String = cluster_id.chars().filter(is_plain).collect();
-    // tar takes a name with a colon for a file on another host.
+    // Remove the colons, because tar treats a name with a colon as a file on another host.
     let time = date_text(now_s).replace(['-', ':'], "");
     format!("rivven-debug-{cluster}-{time}")
 }

@@ -13,10 +13,10 @@ use crate::cli::output::{
     table,
 };
 
-/// Most topics or groups that are shown without `-o wide`. Those with the most lag come first.
+/// Maximum number of topics, and of groups, that are shown without `-o wide`. The rows with the most lag come first.
 const MAX_ROWS: usize = 10;
 
-/// Tables that have rows.
+/// Returns the tables of copies, stores, topics and groups. Empty tables are left out.
 pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item = Table> {
     let stores = health.nodes.iter().filter_map(|node| {
         let store = node.store.as_ref()?;
@@ -58,7 +58,8 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
     tables.into_iter().flatten()
 }
 
-/// Only leaders count records, so a partition without one must not look empty.
+/// Formats the record count of a topic. Only leaders count records, so the count is incomplete if a partition has no
+/// leader. The text then says so, to keep that partition from looking empty.
 fn records(topic: &TopicStatus) -> String {
     match topic.counted_partitions {
         Some(0) => "unknown".to_owned(),
@@ -67,7 +68,8 @@ fn records(topic: &TopicStatus) -> String {
     }
 }
 
-/// The first `most` groups, those with members first, and then the sums of the others.
+/// Returns a row for each of the first `most` groups, with the groups that have members first. Up to two further rows
+/// sum up the remaining groups with and without members.
 fn group_rows(groups: &[GroupStatus], most: usize) -> Vec<[String; 3]> {
     let mut groups: Vec<_> = groups.iter().collect();
     groups.sort_by_key(|group| Reverse((group.summed_groups.is_none(), group.members > 0, group.lag)));

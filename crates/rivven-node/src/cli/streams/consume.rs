@@ -28,10 +28,12 @@ use crate::{
     signal::Stop,
 };
 
-/// Interval at which a member with `--exit` compares the offsets of its group with the ends.
+/// Interval at which `consume --group --exit` checks whether the group's offsets have reached the ends of the
+/// partitions.
 const END_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Lowest number that may be meant as a time: the seconds from 1970 to 2001.
+/// An offset in `--until` of at least this value may be a timestamp that lacks its `@`. The value is the number of
+/// seconds from 1970 to 2001.
 const LOWEST_TIME: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Args)]
@@ -94,7 +96,7 @@ enum Policy {
     Latest,
 }
 
-/// Partition, with its topic and its offsets at the start of the command.
+/// Partition to read, with the name of its topic and the offset at which reading ends.
 struct Source {
     topic: String,
     log: PartitionLog,
@@ -103,7 +105,7 @@ struct Source {
 
 type Sources = BTreeMap<(TopicId, u32), Source>;
 
-/// Prints records until there are enough, or nobody reads them.
+/// Prints records until `--count` is reached, or the output is closed.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
     out: &'a mut Output,
@@ -140,7 +142,8 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     })
 }
 
-/// Shows what a consumer only logs: that it has skipped records, or could not leave its group.
+/// Prints the consumer's log warnings to standard error. The consumer reports some events only there, such as skipping
+/// records or failing to leave its group.
 fn print_warnings() {
     let logger = tracing_subscriber::fmt()
         .with_env_filter("off,rivven_consumer=warn")
@@ -153,7 +156,8 @@ fn print_warnings() {
     let _ = logger.try_init();
 }
 
-/// A time without its `@` would count as an offset beyond all ends, so every record would be printed.
+/// Refuses an `--until` offset that looks like a timestamp without its `@`. Such an offset lies beyond the end of every
+/// partition, so every record would be printed.
 fn refuse_time_as_offset(until: Option<Place>, sources: &Sources) -> Result<(), Failure> {
     let highest_end = sources.values().map(|source| source.end).max();
     match until.zip(highest_end) {
@@ -190,7 +194,8 @@ async fn partitions<'a>(
     Ok(logs)
 }
 
-/// Partitions to read. With `--exit`, those whose end is unknown are left out, and the failure names the first.
+/// Returns the partitions to read. With `--exit`, partitions whose end offset cannot be determined are left out, and
+/// the returned failure names the first of them.
 async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option<Failure>), LogError> {
     let timeout = args.connection.timeout;
     let began = Instant::now();
@@ -199,7 +204,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
         if !args.exit {
             return Ok(u64::MAX);
         }
-        // Any number of partitions without a leader wait for one together.
+        // Once half of the timeout has passed, fail at once for a partition without a leader. Otherwise the waits for
+        // many such partitions would add up.
         if began.elapsed() > timeout / 2 {
             client.leader_of(topic, log.partition()).await?;
         }
@@ -207,7 +213,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
             return Ok(until.offset_in(log).await?.min(log.offsets().await?.end));
         }
         match log.offsets().await {
-            // Committed records can be read, and the read after them fails.
+            // The leader has too few in-sync replicas to know the end, so read without an end. The committed records
+            // can still be read, and the first read beyond them fails.
             Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
             offsets => offsets.map(|offsets| offsets.end),
         }
@@ -231,7 +238,7 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
     Ok((sources, unavailable))
 }
 
-/// Partitions that the topics of `sources` get from now on, each with its first offset.
+/// Stream of the partitions that are added to the topics of `sources` from now on, each with its first offset.
 fn added_partitions<'a>(
     client: &'a Client,
     args: &ConsumeArgs,
@@ -269,7 +276,7 @@ async fn await_partition(
     number: u32,
 ) -> Result<(Source, u64), LogError> {
     let mut leaders = client.watch_assignments(topic).await?;
-    // The watch ends only with the client.
+    // `changed` returns `None` only when the client shuts down.
     while leaders.current().partition_count() <= number as usize && leaders.changed().await.is_some() {}
     let log = logs.partition(topic, number).await?;
     let start = StartAt::Earliest.offset_in(&log).await?;
@@ -304,7 +311,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
             (Err(error), _) => failure = failure.or(give_up(&mut sources, key, error)),
         }
     }
-    // Without `--exit`, a failure that waited for the other partitions would never show.
+    // Without `--exit`, stop at the first failure. The other partitions never end, so a failure that is reported after
+    // them would never be shown.
     while !sources.is_empty() && (printer.args.exit || failure.is_none()) {
         let read = tokio::select! {
             biased;
@@ -341,7 +349,7 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
     failure.map_or(Ok(()), Err)
 }
 
-/// Removes a partition that cannot be read, and names it.
+/// Removes a partition that cannot be read from `sources`. Returns a failure that names the partition.
 fn give_up(sources: &mut Sources, key: (TopicId, u32), error: LogError) -> Option<Failure> {
     let topic = sources.remove(&key)?.topic;
     Some(Failure::from(error).after(&format!("cannot read {topic}/{}: ", key.1)))
@@ -363,7 +371,8 @@ async fn in_group(
             biased;
             _ = stop.requested() => break Ok(()),
             _ = checks.tick(), if args.exit => {
-                // A lost partition only shows in the offsets.
+                // Ignore a commit error, such as a lost partition. The stored offsets alone decide whether the group
+                // has reached the end.
                 let _ = consumer.commit().await;
                 let offsets = group.offsets().await.map_err(ConsumeError::from)?;
                 let offset = |(topic, number)| offsets.get(&PartitionId::of(topic, number)).map(|offset| offset.position);
@@ -373,7 +382,7 @@ async fn in_group(
             }
             message = consumer.next() => match message {
                 Ok(message) if printer.print(&message.topic, message.partition, &message.record) => {}
-                // The last record has reached nobody, so it must not be committed.
+                // The output is closed, so nobody has received the last record. Leave without committing it.
                 Ok(_) if printer.out.is_lost() => return Ok(consumer.leave().await?),
                 ended => break ended.map(drop),
             },
@@ -401,7 +410,7 @@ fn options(args: &ConsumeArgs) -> Result<ConsumerOptions, Failure> {
 }
 
 impl Printer<'_> {
-    /// Returns whether a further record is wanted.
+    /// Prints one record. Returns whether more records should be printed.
     fn print(&mut self, topic: &str, partition: u32, record: &Record) -> bool {
         if self.out.is_json() {
             let mut body = RecordBody::new(partition, record);
@@ -417,7 +426,7 @@ impl Printer<'_> {
             let key = key.unwrap_or_default();
             let value = &record.value[..];
             match self.out.is_terminal() {
-                // Records must not move the cursor.
+                // Escape control characters, so that a record cannot control the terminal.
                 true => {
                     let [key, value] = [key, value].map(|bytes| printable(&String::from_utf8_lossy(bytes)));
                     self.out.line(format_args!("{key}{separator}{value}"));

@@ -1,4 +1,5 @@
-//! [`Place`]: a point in a partition as users write it, and the errors of records.
+//! [`Place`]: a position in a partition as users write it on the command line. Also converts the errors of reading and
+//! writing records into command failures.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use rivven_log::{LogError, PartitionLog};
 
 use crate::cli::{args::duration, failure::Failure};
 
-/// Number of partitions that a command asks at a time.
+/// Number of partitions to which a command sends requests at the same time.
 pub(super) const AT_ONCE: usize = 64;
 
 /// Point in a partition.

@@ -21,11 +21,11 @@ use crate::cli::{
     runtime::block_on,
 };
 
-/// Most records, and most of their bytes, that are not acknowledged yet.
+/// Limits on the number and the total size of the records that are sent but not yet acknowledged.
 const MAX_IN_FLIGHT: usize = 8_192;
 const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 
-/// With `-o json`, prints the place of each record once it is stored.
+/// Runs `produce`. With `-o json`, prints the partition and offset of each record once it is stored.
 pub(crate) fn run(args: &ProduceArgs, out: &mut Output) -> Result<(), Failure> {
     args.check_files()?;
     let stored = block_on(async {
@@ -53,7 +53,8 @@ pub(crate) fn run(args: &ProduceArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Keeps many records in flight, and returns the number of those stored.
+/// Appends the records of the input, with many of them in flight at a time. Returns the number of records that were
+/// stored.
 async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> Result<u64, Failure> {
     let mut lines = args.texts()?;
     let mut run = Run {
@@ -62,7 +63,7 @@ async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> R
         ..Run::default()
     };
     let mut is_open = true;
-    // After a failure, the records in flight are still counted.
+    // After a failure, keep waiting for the records in flight, so that their results are counted.
     while is_open && run.failed.is_none() || !run.in_flight.is_empty() {
         let has_room = run.in_flight.len() < MAX_IN_FLIGHT && run.bytes_in_flight < MAX_BYTES_IN_FLIGHT;
         let takes_lines = is_open && run.failed.is_none() && has_room;
@@ -86,9 +87,9 @@ async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> R
 /// Progress of the command.
 #[derive(Default)]
 struct Run {
-    /// Number of the last line, empty ones included.
+    /// Number of the last line that was read, counting empty lines.
     line: u64,
-    /// Point after the last record that was read.
+    /// Position in the input after the last record that was read.
     point: Point,
     in_flight: VecDeque<Sent>,
     bytes_in_flight: usize,
@@ -96,7 +97,7 @@ struct Run {
     stored: u64,
     /// Number of records whose outcome is unknown.
     unknown: u64,
-    /// Failure of the earliest line.
+    /// Failure of the earliest input line that has failed.
     failed: Option<Failed>,
 }
 
@@ -167,7 +168,7 @@ impl Run {
         Ok(())
     }
 
-    /// Counts a result. They arrive in the order of the lines.
+    /// Counts the result of one append. Results arrive in the order of the input lines.
     fn handle_receipt(&mut self, sent: &Sent, result: Result<Appended, LogError>) {
         self.bytes_in_flight -= sent.bytes;
         let follows_failure = self.failed.as_ref().is_some_and(|failed| failed.line < sent.line);
@@ -191,7 +192,7 @@ impl Run {
         }
     }
 
-    /// Number of the stored records, or the failure with the way to resume.
+    /// Returns the number of stored records. If a line has failed, returns an error that tells the user how to resume.
     fn finish(mut self, args: &ProduceArgs) -> Result<u64, Failure> {
         let Some(Failed {
             line,

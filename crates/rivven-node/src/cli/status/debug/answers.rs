@@ -10,7 +10,7 @@ use rivven_cluster::monitoring::DebugInfo;
 
 use crate::client::{AdminClient, ClientError};
 
-/// Time limit of the requests, which run in parallel. The doctor is the slowest, with up to 6 s.
+/// Timeout of the requests, which run in parallel. The `doctor` request is the slowest, and takes up to 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers of the asked node.
@@ -32,7 +32,8 @@ pub(super) struct Answers {
 impl Answers {
     /// Sends all requests. Fails only if no node answers, or if the caller lacks the permission.
     pub(super) async fn collect(client: &mut AdminClient) -> Result<Self, ClientError> {
-        // The first request chooses the node for all others. A node answers it without its peers.
+        // The first request selects the node to which all other requests go. A node can answer this request without
+        // reaching its peers.
         let status = client.status().await?;
         let parallel = || client.renew(REQUEST_TIMEOUT);
         let (health, doctor, membership, gossip, registrations, features, settings, nodes) = tokio::join!(
@@ -59,7 +60,8 @@ impl Answers {
     }
 }
 
-/// Makes a missing permission an error of the whole command.
+/// Returns a missing permission as the outer error, which fails the whole command. Any other result is passed on as the
+/// inner result.
 fn permitted<T>(answer: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
     match answer {
         Err(
@@ -72,7 +74,8 @@ fn permitted<T>(answer: Result<T, ClientError>) -> Result<Result<T, ClientError>
     }
 }
 
-/// Keeps the settings that the cluster defines. Those of an application (`x-…`) can hold anything.
+/// Keeps only the settings that the cluster defines. The settings of an application (`x-…`) are removed, because they
+/// could contain anything, including secrets.
 fn without_application_settings(mut body: SettingsBody) -> SettingsBody {
     body.settings.retain(|_, setting| setting.values.is_some());
     body

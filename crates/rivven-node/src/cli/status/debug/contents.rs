@@ -15,7 +15,7 @@ use crate::{
 /// Contents of an archive.
 #[derive(Default)]
 pub(super) struct Contents {
-    /// Path below the top folder, and text.
+    /// Each file as its path below the top folder, and its text.
     pub(super) files: Vec<(String, String)>,
     pub(super) missing: Vec<Missing>,
 }

@@ -13,7 +13,7 @@ use crate::{
     client::percent_encoded,
 };
 
-/// Most group names that one message lists.
+/// Maximum number of group names that one message lists.
 const MAX_NAMES: usize = 10;
 
 #[derive(Debug, Args)]
@@ -100,7 +100,7 @@ impl DeleteArgs {
         Ok(outcome)
     }
 
-    /// Parameters that select the groups of the command line.
+    /// Query parameters that select the groups which the command line asks for, by name, by prefix or with `--all`.
     fn choices(&self) -> Vec<String> {
         let mut choices: Vec<_> = self.names.iter().map(|name| parameter("name", name)).collect();
         choices.extend(self.prefix.iter().map(|prefix| parameter("prefix", prefix)));
@@ -110,7 +110,8 @@ impl DeleteArgs {
         choices
     }
 
-    /// Sends a request for each page of each choice.
+    /// Requests the deletion of the groups that `choices` select, or only a plan if `is_plan` is set. Sends one request
+    /// for each page of groups.
     fn request(&self, choices: Vec<String>, is_plan: bool) -> Result<Outcome, Failure> {
         let topic: String = self.topic.iter().map(|topic| parameter("topic", topic)).collect();
         let mut outcome = Outcome::default();
@@ -120,7 +121,7 @@ impl DeleteArgs {
                 while let Some(start) = next {
                     let query = format!("plan={is_plan}{choice}{topic}{start}");
                     let page = match client.call(endpoints::DELETE_GROUPS.query(query)).await {
-                        // The group has gone since the plan.
+                        // The group has disappeared since the plan was made, so there is nothing to delete.
                         Err(error) if !is_plan && error.code() == "unknown-group" => break,
                         page => page?,
                     };

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::cli::{failure::Failure, kv::connection::ConnectArgs};
 
-/// Most lines that are read ahead.
+/// Maximum number of input lines that are read ahead.
 const MAX_LINES: usize = 64;
 
 /// Receives the lines, delimited parts or files of the input. No item follows an error.
@@ -92,7 +92,7 @@ impl ProduceArgs {
         content.is_empty() && self.files.is_empty()
     }
 
-    /// Names the input item number `line`, counted from 1, for messages.
+    /// Describes item number `line` of the input (counted from 1) for a message, as a file, a record or a line.
     pub(super) fn place_of(&self, line: u64) -> String {
         let file = usize::try_from(line - 1)
             .ok()
@@ -104,7 +104,8 @@ impl ProduceArgs {
         }
     }
 
-    /// Fingerprint of all options that affect which record a line becomes, and its partition.
+    /// Fingerprint of all options that determine the record that is made from an input line, or the partition of that
+    /// record.
     pub(super) fn fingerprint(&self) -> String {
         serde_json::json!([
             self.topic,
@@ -117,7 +118,7 @@ impl ProduceArgs {
         .to_string()
     }
 
-    /// Record of a text, and its partition if the user has chosen one.
+    /// Converts one item of the input to a record. Also returns the record's partition, if the user has chosen one.
     pub(super) fn record_of(&self, mut line: Bytes) -> Result<(Option<u32>, NewRecord), String> {
         let (partition, mut record) = if self.json {
             let json = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&line);

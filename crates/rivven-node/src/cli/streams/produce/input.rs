@@ -11,14 +11,15 @@ use bytes::Bytes;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use rivven_log::MAX_RECORD_BYTES;
 
-/// Longest line. JSON needs up to six bytes to encode one byte of a record.
+/// Maximum length of an input line. It exceeds the limit of a record, because JSON needs up to six bytes to encode one
+/// byte.
 const MAX_LINE_BYTES: usize = 7 * MAX_RECORD_BYTES;
 
 /// Byte-order marks of UTF-8 and UTF-16.
 const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
 
-/// Checks that [`read_file`] can read `path`. Does not open a pipe, because closing it again would terminate its
-/// writer.
+/// Checks that [`read_file`] can read `path`. If `path` is a pipe, it is not opened, because closing the pipe after the
+/// check would terminate the process that writes to it.
 pub(super) fn check_file(path: &Path) -> io::Result<()> {
     let advised = |error: io::Error| io::Error::other(format!("{error}; name files that you can read"));
     match path.metadata().map_err(advised)? {
@@ -29,7 +30,7 @@ pub(super) fn check_file(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Content of a file that is one record.
+/// Reads a whole file as the content of one record.
 pub(super) fn read_file(path: &Path) -> io::Result<Bytes> {
     let mut content = Vec::new();
     match File::open(path)?
@@ -150,7 +151,8 @@ fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>
     })))
 }
 
-/// Whether `head` begins with four Latin characters in UTF-16, and contains a line end.
+/// Whether `head` looks like UTF-16 without a byte-order mark: decoded as UTF-16, it begins with four Latin characters
+/// and contains a line end.
 fn is_unmarked_utf16(head: &[u8]) -> bool {
     let (units, _) = head.as_chunks::<2>();
     [u16::from_le_bytes, u16::from_be_bytes]

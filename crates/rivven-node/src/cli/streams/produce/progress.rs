@@ -15,12 +15,13 @@ use serde::{Deserialize, Serialize};
 use super::resume::Point;
 use crate::cli::failure::Failure;
 
-/// Largest file. A topic has up to 16,384 partitions, and each takes up to 110 bytes.
+/// Maximum size of the progress file. A topic has up to 16,384 partitions, and each takes up to 110 bytes in the file.
 const MAX_BYTES: u64 = 2 << 20;
 
 const MODE: u32 = 0o644;
 
-/// Last round of an import. All records before it are stored.
+/// State of the last round of an import. A round is a range of input records that is sent as one batch per partition.
+/// All records before this round are stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) topic_id: TopicId,
@@ -28,7 +29,7 @@ pub(super) struct Progress {
     pub(super) partitions: u32,
     pub(super) start: Point,
     pub(super) end: Point,
-    /// Batches of the round that are not known to be stored, by partition.
+    /// For each partition whose batch of this round is not known to be stored: the sequence number of that batch.
     pub(super) pending: BTreeMap<u32, Sequence>,
     /// For each pending batch that may already be stored: the time when it was first sent, in milliseconds since 1970.
     #[serde(default)]
@@ -49,7 +50,8 @@ pub(super) struct ProgressFile {
 }
 
 impl ProgressFile {
-    /// Locks the progress file. A concurrent run would store the same records again under other sequence numbers.
+    /// Locks the progress file against a concurrent run, which would store the same records again under other sequence
+    /// numbers.
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
         // Refuse devices and links, because a write would replace them with a regular file.
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {

@@ -1,4 +1,5 @@
-//! [`Resume`]: the records of an input that are stored, in a form that fits on a command line. Pure.
+//! [`Resume`]: describes which records of an input are already stored, as a token that fits on a command line. Does no
+//! I/O.
 //!
 //! Partitions succeed and fail independently, so some records after the first failed record may be stored.
 
@@ -15,8 +16,8 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Beginning of an input. The checksum includes `topic`, so that a token cannot be used with another topic, which
-    /// lacks the records.
+    /// Position at the beginning of an input. The checksum includes `topic`, so that a resume token is refused for
+    /// another topic, in which the earlier records were never stored.
     pub(super) fn first(topic: &str) -> Self {
         Self {
             records: 0,
@@ -32,12 +33,12 @@ impl Point {
     }
 }
 
-/// Stored part of an input.
+/// Describes which records of an input are already stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Resume {
     /// Point before the first record that is not stored.
     pub(super) gap: Point,
-    /// Indexes of the later records that are stored.
+    /// Indexes of the records after `gap` that are already stored.
     pub(super) later: BTreeSet<u64>,
 }
 
@@ -51,7 +52,7 @@ impl Resume {
         point.records == self.gap.records && point != self.gap
     }
 
-    /// Notes that all records before `gap` are stored.
+    /// Records the fact that all input before `gap` is stored.
     pub(super) fn advance(&mut self, gap: Point) {
         if gap.records > self.gap.records {
             self.later = self.later.split_off(&gap.records);
@@ -60,10 +61,13 @@ impl Resume {
     }
 }
 
-/// Formats the token: the number of records before the gap, a dot, and three fields in base64.
+/// Formats the resume token: the number of records before the *gap* (the first record that is not stored), a dot, and
+/// three fields in base64. The fields are:
 ///
-/// The fields are the checksum of those records, a bit for each record from the gap on, and a checksum of the first two
-/// fields. Without that last checksum, a partly copied token would store records twice.
+/// - the checksum of the records before the gap;
+/// - one bit for each record from the gap on, which is set if the record is stored;
+/// - a checksum of the first two fields. Without it, a truncated token would be accepted, and records would be stored
+///   twice.
 impl fmt::Display for Resume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = self.gap.checksum.to_le_bytes().to_vec();

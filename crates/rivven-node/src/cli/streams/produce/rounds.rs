@@ -1,4 +1,4 @@
-//! `produce --progress`: an import that stores each record once, however often it is interrupted.
+//! `produce --progress`: an import that stores each record exactly once, even if it is interrupted and repeated.
 //!
 //! The input is sent in *rounds*, with one numbered batch for each partition. Before a round is sent, its bounds and
 //! sequence numbers are written to the progress file. The round's batches depend only on that file and the input. So
@@ -27,7 +27,7 @@ use crate::cli::{
     output::{Output, counted},
 };
 
-/// Time for which a round collects further records after its first record.
+/// Time for which a round (one batch per partition) waits for more records after its first record, before it is sent.
 const LINGER: Duration = Duration::from_millis(50);
 
 /// Within a round, records without a key move on to the next partition after this many bytes.
@@ -38,7 +38,7 @@ const RECORD_OVERHEAD: usize = 24;
 /// Most bytes that a header takes in a batch, in addition to its name and value.
 const HEADER_OVERHEAD: usize = 6;
 
-/// Runs the import. Returns the number of records that the partitions have confirmed to this run.
+/// Runs the import. Returns the number of records that were acknowledged during this run.
 pub(super) async fn produce(
     producer: &Producer,
     args: &ProduceArgs,
@@ -76,18 +76,19 @@ struct Import<'a> {
     out: &'a mut Output,
     file: ProgressFile,
     texts: Texts,
-    /// Text for which the last round had no room.
+    /// Input item that did not fit into the previous round, and begins the next round.
     put_back: Option<Bytes>,
     /// Number of the last line that was read, counting empty lines.
     line: u64,
-    /// Point after the last record that is in a round.
+    /// Position in the input after the last record that was added to a round.
     point: Point,
-    /// Number of the next batch of each partition.
+    /// Sequence number for the next batch of each partition.
     sequences: BTreeMap<u32, Sequence>,
     stored: u64,
 }
 
-/// Records that together fit one batch, or a single record.
+/// Records that are sent together, as one batch per partition. Their total size fits into a single batch, unless the
+/// round has only one record.
 struct Round {
     progress: Progress,
     first_line: u64,
@@ -98,7 +99,8 @@ struct Round {
 }
 
 impl Import<'_> {
-    /// Reads the input up to the end of the last round of an earlier run, and completes that round.
+    /// Continues an interrupted import. Reads the input up to the end of the round that `progress` describes, and sends
+    /// the pending batches of that round again.
     async fn resume(&mut self, progress: Progress) -> Result<(), Failure> {
         let Progress {
             topic_id, start, end, ..
@@ -173,7 +175,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Notes a new round in the file, and sends it.
+    /// Writes a new round to the progress file, and sends its batches.
     async fn store(&mut self, mut round: Round) -> Result<(), Failure> {
         for partition in round.batches.keys() {
             let sequence = self.sequences.remove(partition).map_or_else(new_producer, Ok)?;
@@ -196,7 +198,8 @@ impl Import<'_> {
         self.require_stored(&round, errors)
     }
 
-    /// Sends the pending batches, notes the attempt and its results in the file, and returns the errors.
+    /// Sends the pending batches of `round`, and returns the errors by partition. Updates the progress file both before
+    /// and after the attempt.
     async fn send(&mut self, round: &mut Round) -> Result<BTreeMap<u32, LogError>, Failure> {
         let earlier_ms = round.progress.first_sent_ms.clone();
         for partition in round.progress.pending.keys() {
@@ -213,8 +216,8 @@ impl Import<'_> {
             .first_sent_ms
             .retain(|partition, _| errors.contains_key(partition));
         for (partition, error) in &errors {
-            // The batch is certainly not stored. Give it a new producer id, because the partition may forget the old
-            // id.
+            // The batch is certainly not stored, so it can safely get a new producer id. The partition might forget the
+            // old id before the next attempt.
             if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
                 progress.pending.insert(*partition, new_producer()?);
                 progress.first_sent_ms.remove(partition);
@@ -270,7 +273,7 @@ impl Import<'_> {
         errors
     }
 
-    /// Next text that makes a record. Cancel safe.
+    /// Returns the next input item, skipping empty lines. Cancel safe.
     async fn next_text(&mut self) -> Result<Option<Bytes>, Failure> {
         if let Some(text) = self.put_back.take() {
             return Ok(Some(text));
@@ -355,8 +358,8 @@ const fn is_forgotten(error: &LogError) -> bool {
     )
 }
 
-/// Sequence of a new producer with a random id. The id is never 0, and never in the range of client handles. A
-/// partition forgets a handle after two days, even if it still has the handle's records.
+/// Sequence of a new producer with a random id. The id is never 0. It also avoids the range of ids that client handles
+/// use, because a partition forgets such an id after two days, even if it still has that producer's records.
 fn new_producer() -> io::Result<Sequence> {
     let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
     Ok(Sequence {

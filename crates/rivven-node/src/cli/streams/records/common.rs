@@ -97,7 +97,7 @@ impl Session {
     }
 }
 
-/// Runs `work`, and shows its progress on standard error. `verb` says what was done to the records.
+/// Runs `work`, and shows its progress on standard error. Each progress line begins with `verb`, such as "saved".
 pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) -> (T, Progress) {
     let progress = Progress::default();
     let shown = progress.clone();
@@ -111,7 +111,7 @@ pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) ->
         };
         let line_end = if is_terminal { '\r' } else { '\n' };
         let mut width = 0;
-        // Progress is only a courtesy, so errors are ignored.
+        // The progress display is not essential, so write errors are ignored.
         while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
             let done = shown.records();
             let all = shown.expected_records();
@@ -137,7 +137,7 @@ pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) ->
     (result, progress)
 }
 
-/// Prints a line to standard error, apart from the command's result.
+/// Prints a line to standard error, which keeps it separate from the command's result.
 pub(super) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(text));
 }
@@ -151,7 +151,7 @@ pub(super) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Resu
     Err(Failure::runtime(last.code(), format!("{last}. {advice}")))
 }
 
-/// Topic in a result.
+/// Row for one topic in the output of a backup command.
 #[derive(Serialize)]
 pub(super) struct TopicRow {
     pub(super) name: String,

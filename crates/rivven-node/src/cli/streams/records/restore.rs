@@ -109,8 +109,8 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if an earlier backup has records that the chosen backup lacks, as happens when the chosen backup was taken
-/// after an accident. Fails if the chosen backup has no records of that topic at all.
+/// Warns if an earlier backup has records of a topic that the chosen backup lacks. This happens when the chosen backup
+/// was taken after the records were lost. Fails instead if the chosen backup has no records of that topic at all.
 fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
     let earlier = archive.earlier_records();
     for topic in archive.topics() {
@@ -132,7 +132,8 @@ fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Finds damage before anything is created. A pipe can be read only once, so it is verified while it is restored.
+/// Checks the backup for damage before any topic is created. A pipe is the exception: it can be read only once, so it
+/// is verified during the restore.
 fn verify(
     archive: &mut Archive,
     args: &RestoreArgs,
@@ -199,7 +200,8 @@ async fn restore(
     Ok(())
 }
 
-/// Failure of a restore that has begun, with advice that fits the present state of its topics.
+/// Builds the failure for an interrupted restore. Its advice depends on whether another run has finished the topics
+/// meanwhile.
 async fn interrupted(session: &mut Session, targets: &[RestoreTarget], error: &ArchiveError) -> Failure {
     let existing = session.topics().await.unwrap_or_default();
     let is_finished = |target: &RestoreTarget| {

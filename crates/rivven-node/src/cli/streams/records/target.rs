@@ -1,7 +1,8 @@
 //! [`Target`]: the topic into which a saved topic is restored.
 //!
 //! A topic is closed to clients while it has [`RESTORING_SETTING`]. The setting's value identifies the backup, so that
-//! only the same restore can continue the topic: `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
+//! an interrupted restore can be continued only from the same backup. The value has the form
+//! `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -20,8 +21,8 @@ use crate::{
 /// Level of the feature `rivven` that a restore needs.
 const LEVEL: u32 = 8;
 
-/// Setting that a restore removes, because it refers to damaged files of the saved cluster. The backup has placeholders
-/// for the lost records.
+/// Topic setting that a restore removes, because it refers to damaged files of the cluster that was backed up. The
+/// backup itself has placeholders for the records that were lost in those files.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Debug, Args)]
@@ -50,7 +51,7 @@ pub(super) struct Target {
     step: Step,
 }
 
-/// Change that closes the topic to clients.
+/// Step that prepares a topic for the restore. It creates or changes the topic, so that the topic is closed to clients.
 enum Step {
     Create(NewTopicBody),
     Change {
@@ -60,13 +61,14 @@ enum Step {
     },
 }
 
-/// Decides on the targets of one restore. It changes nothing.
+/// Decides into which topics a backup is restored, and with which settings. Changes nothing in the cluster.
 pub(super) struct Planner<'a> {
     path: &'a Path,
     args: &'a TargetArgs,
     until_ms: Option<u64>,
     existing: BTreeMap<String, TopicInfo>,
-    /// Whether this cluster is the saved cluster, or was restored from it. If so, equal topic ids mean the same topic.
+    /// Whether this cluster is the cluster that was backed up, or was restored from that cluster. If so, equal topic
+    /// ids mean the same topic.
     is_same_history: bool,
 }
 
@@ -240,8 +242,8 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
     Failure::runtime("topic-exists", message)
 }
 
-/// Parses the setting `value` of an unfinished restore, and returns its number of partitions with saved epochs. Fails
-/// if that restore used another `backup`.
+/// Parses `value`, the setting that an unfinished restore has left on the topic. Returns the number of partitions whose
+/// records keep the leader epochs from the backup. Fails if the unfinished restore did not use `backup`.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
@@ -276,7 +278,8 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     Err(Failure::runtime("topic-exists", message))
 }
 
-/// Number of partitions, from 0 on, whose leaders will have a later epoch than all their saved records.
+/// Counts the partitions, from partition 0 up to the first exception, whose leader will have a higher epoch than all
+/// the partition's records in the backup.
 fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     let later = partitions
         .iter()
@@ -287,8 +290,9 @@ fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     later.last().map_or(0, |(partition, _)| partition.partition + 1)
 }
 
-/// Chooses a running replica of an empty partition: its leader, or else the first replica that answers, because the
-/// first replica is the preferred leader. Fails if any replica has records.
+/// Chooses a running replica of an empty partition. If the partition has a leader, that leader is chosen. Otherwise the
+/// first replica in the list that answers is chosen, because the list begins with the preferred leader. Fails if any
+/// replica has records.
 async fn empty_replica(session: &mut Session, partition: &PartitionBody) -> Result<NodeId, Failure> {
     let topic = &partition.topic;
     let number = partition.partition;
