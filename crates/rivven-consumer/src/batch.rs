@@ -1,4 +1,4 @@
-//! [`BatchConsumer`]: joins the claims of a worker with the reads of a [`Reader`].
+//! [`BatchConsumer`]: gets partitions assigned through a group worker, and reads their records with a [`Reader`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,7 +24,7 @@ use crate::{
     starts::Starts,
 };
 
-/// Shortest interval of commits.
+/// Lower limit of the commit interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Capacity of the queue of notices for the consumer. A claim's task waits while the queue is full.
@@ -44,7 +44,8 @@ pub enum Event {
     /// Once all its records are acknowledged or dropped, a later call of `next` commits the partition and hands it
     /// over. After 30 s the partition moves anyway.
     Revoked(Partition),
-    /// Another member may have the partition already, because the session has ended. Acknowledgements have no effect.
+    /// The consumer's session has ended, so another member may own the partition already. Acknowledging its records no
+    /// longer has an effect.
     Lost(Partition),
 }
 
@@ -59,7 +60,7 @@ pub struct BatchConsumer {
     starts: Starts,
     reader: Reader,
     owned: BTreeMap<Key, Owned>,
-    /// Records of the partition `fetched_from` that are not delivered yet.
+    /// Records that were fetched from the partition `fetched_from`, but not yet delivered to the program.
     fetched: VecDeque<Record>,
     fetched_from: Key,
     /// Error that occurred while a batch was gathered. It is returned after that batch.
@@ -69,7 +70,7 @@ pub struct BatchConsumer {
     failures: mpsc::Receiver<GroupError>,
     notify: mpsc::Sender<Notice>,
     notices: mpsc::Receiver<Notice>,
-    /// Partitions to [review](Self::review).
+    /// Queue of the partitions to [review](Self::review), because they may be ready for their next phase.
     wake: mpsc::UnboundedSender<Key>,
     woken: mpsc::UnboundedReceiver<Key>,
     tasks: Tasks,
@@ -78,7 +79,7 @@ pub struct BatchConsumer {
 #[derive(Debug)]
 struct Owned {
     claim: Arc<Claim>,
-    /// `None` until the offset is read.
+    /// Handle of the partition; `None` until its start offset has been read.
     partition: Option<Partition>,
     phase: Phase,
     is_paused: bool,
@@ -112,11 +113,12 @@ impl BatchConsumer {
     /// Joins `group` for all partitions of `topics`, including partitions that are added later. `cluster` is a
     /// `&Client` or a `&Cluster`.
     ///
-    /// A restricted client needs to write the keys `rivven/groups/GROUP/`, and to read `rivven/topics/TOPIC/`.
+    /// A restricted client needs permission to write the keys below `rivven/groups/GROUP/`, and to read the keys below
+    /// `rivven/topics/TOPIC/`.
     ///
     /// # Errors
-    /// As [`Group::join`]. With a start other than the earliest record, also if the topics cannot
-    /// be looked up, or [their partitions](Group::begin) cannot be stored.
+    /// The errors of [`Group::join`]. If `options.start` is not the earliest record, the call also fails if the topics
+    /// cannot be looked up, or if [their partitions](Group::begin) cannot be stored.
     pub async fn join<C: Copy + Into<LogClient> + Into<Groups>>(
         cluster: C,
         group: &str,
@@ -134,7 +136,8 @@ impl BatchConsumer {
         topics: Vec<String>,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        // Look up the topics before joining. The wait for a missing topic can be longer than claims may stay untaken.
+        // Look up the topics before joining. The lookup of a missing topic can take long, and a member that has joined
+        // loses its claims if it does not take them in time.
         let mut starts = Starts::now(&logs, &topics, options.start).await?;
         let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
         let worker = match &options.name {
@@ -247,10 +250,12 @@ impl BatchConsumer {
             .collect()
     }
 
-    /// Waits until the offsets after the acknowledged records are stored. A commit of unknown outcome is repeated.
+    /// Commits the offsets after the acknowledged records, and waits until they are stored. A commit whose outcome is
+    /// unknown is retried.
     ///
     /// # Errors
-    /// [`GroupError::Fenced`] if a partition was lost, whose next owner repeats records; any other after 30 s.
+    /// [`GroupError::Fenced`] if the consumer has lost a partition; the next owner of that partition then repeats
+    /// records. Any other error is returned only after 30 s of retries.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
         let (done, result) = oneshot::channel();
         self.send_commit(Some(done));
@@ -344,8 +349,9 @@ impl BatchConsumer {
         }
     }
 
-    /// Advances a partition to its next phase, if its window of unacknowledged records allows that. Otherwise sets the
-    /// window size at which a delivery wakes the consumer.
+    /// Moves a partition to its next phase, for example to resume reading or to hand it over. If too many of its
+    /// records are still unacknowledged for that, arranges that the consumer is woken once enough of them are
+    /// acknowledged.
     fn review(&mut self, key: Key) {
         let Some(owned) = self.owned.get_mut(&key) else {
             return;
@@ -399,7 +405,8 @@ impl BatchConsumer {
     }
 
     fn send_commit(&mut self, done: Option<oneshot::Sender<Result<(), GroupError>>>) {
-        // Drop revoked partitions whose time has run out. No notice announces that.
+        // Drop the revoked partitions whose deadline for the hand-over has passed. This must be polled here, because no
+        // notice is sent at the deadline.
         self.owned
             .retain(|_, owned| owned.phase != Phase::Revoking || owned.claim.check().is_ok());
         let mut offsets = Vec::new();
@@ -498,7 +505,7 @@ impl BatchConsumer {
         Ok(event)
     }
 
-    /// Handles the result of a read. After an error, the reader has already dropped the partition.
+    /// Handles the result of a read. If the result is an error, the reader has already stopped reading that partition.
     fn handle_read(&mut self, key: Key, read: Result<Fetched, LogError>) -> Result<(), ConsumeError> {
         let cause = match read {
             Ok(fetched) => {
@@ -523,8 +530,8 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         let mut progress = handle.progress();
-        // After a rewind, the error concerns a position beyond the cursor. Skipping ahead would lose the rewound
-        // records.
+        // Skip ahead only if no dropped delivery has moved the cursor back. Otherwise the error is about a position
+        // beyond the cursor, and skipping would lose the records that must be delivered again.
         if !progress.is_rewound {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");
@@ -538,7 +545,8 @@ impl BatchConsumer {
 }
 
 impl Owned {
-    /// Takes the offset to commit, if it has changed.
+    /// Returns the offset to commit, and marks it as queued for a commit. Returns `None` if the offset has not changed
+    /// since the last commit.
     fn uncommitted(&mut self) -> Option<(Arc<Claim>, Position)> {
         let position = self.partition.as_ref()?.progress().window.processed();
         (self.committed.replace(position) != Some(position)).then(|| (Arc::clone(&self.claim), position))

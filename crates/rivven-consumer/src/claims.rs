@@ -1,4 +1,5 @@
-//! Task that runs for each claim: it finds the start position, and then waits for the revocation.
+//! Task that runs for each claim (a partition assigned to this consumer). It finds the position at which to start
+//! reading, and then waits until the claim is revoked.
 
 use std::{sync::Arc, time::Duration};
 

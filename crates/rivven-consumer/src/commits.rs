@@ -12,7 +12,7 @@ use tokio::{
 /// Pause before a commit is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Time of failures after which the consumer is told. The commit is still repeated.
+/// If commits keep failing for this long, the error is reported to the consumer. The retries continue nevertheless.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(30);
 
 /// Offsets to store. Each claim is held until its last offset is stored, because dropping a claim lets the next owner
@@ -26,7 +26,8 @@ pub(crate) struct Commit {
 
 type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Position)>;
 
-/// Runs until the consumer is dropped. Each attempt drains `commits`, which keeps that queue short.
+/// Stores the offsets from `commits` until the consumer is dropped. Each attempt takes all queued commits, which keeps
+/// the queue short.
 pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: mpsc::Sender<GroupError>) {
     let mut offsets = Offsets::new();
     let mut waiting = Vec::new();

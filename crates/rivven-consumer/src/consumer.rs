@@ -9,7 +9,7 @@ use rivven_log::{LogClient, Record};
 
 use crate::{BatchConsumer, ConsumeError, ConsumerOptions, Event, delivery::Ticket};
 
-/// Record, and its partition.
+/// A record, together with the partition that it comes from.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Message {
@@ -32,7 +32,7 @@ pub struct Message {
 #[derive(Debug)]
 pub struct Consumer {
     inner: BatchConsumer,
-    /// Record that was returned last, until it is processed.
+    /// Ticket of the record that was returned last. It is kept until that record counts as processed.
     returned: Option<Ticket>,
 }
 
@@ -84,7 +84,8 @@ impl Consumer {
     /// repeated.
     ///
     /// # Errors
-    /// [`GroupError::Fenced`] if a partition was lost, whose next owner repeats records; any other after 30 s.
+    /// [`GroupError::Fenced`] if the consumer has lost a partition; the next owner of that partition then repeats
+    /// records. Any other error is returned only after 30 s of retries.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
         self.mark_processed();
         self.inner.commit().await

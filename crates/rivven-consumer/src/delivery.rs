@@ -34,7 +34,7 @@ pub(crate) struct Progress {
     /// Whether a dropped delivery has moved the cursor back. The records that were already fetched must then be
     /// discarded.
     pub(crate) is_rewound: bool,
-    /// Size to which the window must shrink before the consumer is woken.
+    /// If set, the consumer is woken as soon as the window of unacknowledged records has shrunk to this size.
     pub(crate) awaited_size: Option<usize>,
 }
 
@@ -108,8 +108,9 @@ impl Eq for Partition {}
 
 /// Record that the program has to [acknowledge](Self::ack), in any order and from any task.
 ///
-/// If a delivery is dropped without an acknowledgement, as after an error or a panic, the consumer waits a second and
-/// reads the partition again from this record on. So a program that handles one batch at a time never sees a gap.
+/// A delivery may be dropped without an acknowledgement, for example after an error or a panic. The consumer then waits
+/// a second, and reads the partition again from this record on. A program that handles one batch at a time therefore
+/// never sees a gap in the records.
 #[derive(Debug)]
 #[must_use = "a record that is not acknowledged is delivered again"]
 pub struct Delivery {
@@ -140,7 +141,8 @@ impl Delivery {
     }
 }
 
-/// Place of a delivery in its window.
+/// Identifies a delivery in the window of its partition. Dropping the ticket without an acknowledgement makes the
+/// consumer deliver the record again.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     partition: Partition,
@@ -169,7 +171,7 @@ impl Drop for Ticket {
             .take_if(|awaited| size <= *awaited)
             .is_some();
         if ends_wait || progress.is_rewound != was_rewound {
-            // The consumer may be gone.
+            // The send fails only if the consumer has been dropped, which can be ignored.
             let _ = self.partition.0.wake.send(self.partition.key());
         }
     }

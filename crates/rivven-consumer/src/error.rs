@@ -11,7 +11,8 @@ pub enum ConsumeError {
     /// The consumer cannot join, has stopped for good, or has failed to commit for 30 s.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// A partition cannot be read. The consumer goes on with the others, and tries this one again after a second.
+    /// A partition cannot be read. The consumer continues with the other partitions, and retries this partition after a
+    /// second.
     #[error("cannot read {topic}/{partition}: {cause}")]
     Partition {
         /// Name of the topic.

@@ -12,19 +12,19 @@ pub struct ConsumerOptions {
     /// Where to start in a partition for which the group has no offset. Default: [`StartAt::Earliest`]. A partition
     /// that was created after the group began is always read from its beginning.
     pub start: StartAt,
-    /// Reaction to an offset that the log no longer has. Default: [`OutOfRange::Fail`].
+    /// What to do if the log no longer contains the offset to read. Default: [`OutOfRange::Fail`].
     pub out_of_range: OutOfRange,
     /// Interval of the commits, which bounds the work that is repeated after a crash. Default: 1 s; at least 10 ms.
     pub commit_interval: Duration,
-    /// Time without a call of [`Consumer::next`](crate::Consumer::next) after which the partitions move to other
-    /// members. They also move if a partition's oldest record stays unacknowledged for this long. Default: five
-    /// minutes. Range: 0.5 s to one hour.
+    /// If the program does not call [`Consumer::next`](crate::Consumer::next) for this long, its partitions move to
+    /// other members. The partitions also move if the oldest record of one partition stays unacknowledged for this
+    /// long. Default: five minutes. Range: 0.5 s to one hour.
     pub progress_timeout: Duration,
     /// Stable member name. A named consumer that restarts within its session keeps its partitions. Default: none.
     pub name: Option<String>,
-    /// Most records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers, counted from the oldest
-    /// unacknowledged record. At this limit, delivery pauses until the count has fallen to half. Default: 10,000.
-    /// Choose a value above the number of records that you buffer.
+    /// Maximum number of records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers, counted from
+    /// the oldest unacknowledged record. At this limit, delivery pauses until the count has fallen to half. Default:
+    /// 10,000. Choose a value above the number of records that you buffer.
     pub max_unacknowledged: usize,
 }
 
@@ -77,7 +77,7 @@ impl StartAt {
     }
 }
 
-/// Reaction to records that were deleted before they were read, and to a log that has lost its end.
+/// What a consumer does if records were deleted before it read them, or if the log was truncated before its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OutOfRange {
@@ -85,13 +85,13 @@ pub enum OutOfRange {
     Fail,
     /// Logs a warning, and continues with the oldest record that may not have been read.
     Earliest,
-    /// Logs a warning, and continues at the end of the log. After a truncation, continues with the first record of a
-    /// later leader.
+    /// Logs a warning, and continues at the end of the log. If the log was truncated, continues instead with the first
+    /// record that a later leader has written.
     Latest,
 }
 
 impl OutOfRange {
-    /// Position at which to continue after `error`, if this policy has one.
+    /// Position at which to continue reading after `error`. `None` if this policy does not skip such an error.
     pub(crate) const fn position_after(self, error: &LogError) -> Option<Position> {
         let offset = match (self, error) {
             (Self::Fail, _) => return None,

@@ -14,13 +14,13 @@ const AT_ONCE: usize = 64;
 
 /// Start position from the options, and the partitions to which it applies.
 ///
-/// It applies only to partitions that existed when the group began. Any other partition is read from its beginning,
-/// because all its records are younger than the group.
+/// The start position applies only to partitions that existed when the group began. A partition that was created later
+/// is read from its beginning, because all its records are younger than the group.
 #[derive(Debug)]
 pub(crate) struct Starts {
     start: StartAt,
-    /// Last partition of each topic when the group began, or `None` if the topic did not exist. The map is empty for
-    /// [`StartAt::Earliest`], which needs no stored key.
+    /// Last partition of each topic when the group began, or `None` if the topic did not exist. For
+    /// [`StartAt::Earliest`] the map is empty, because all partitions are then read from their beginning anyway.
     last_partitions: BTreeMap<String, Option<PartitionId>>,
 }
 
@@ -40,7 +40,8 @@ impl Starts {
         })
     }
 
-    /// Stores the last partitions for `group`. If an earlier member has already stored them, adopts its values.
+    /// Stores in `group` which partitions each topic has now. If an earlier member has already stored this, adopts the
+    /// stored values instead.
     pub(crate) async fn agree_with(&mut self, group: &Group) -> Result<(), GroupError> {
         let mut agreements = Vec::new();
         for (topic, last) in &mut self.last_partitions {

@@ -1,4 +1,4 @@
-//! [`Window`]: tracks the delivered records of one partition, and the offset that may be committed. Pure.
+//! [`Window`]: tracks the delivered records of one partition, and the offset that may be committed. Does no I/O.
 
 use std::collections::VecDeque;
 
@@ -6,13 +6,14 @@ use rivven_cluster::Position;
 
 /// Delivered records, beginning with the oldest unacknowledged record.
 ///
-/// A record can be delivered again, after a seek or a rewind. So each delivery has its own *serial*, and a late
-/// acknowledgement or drop of an earlier delivery has no effect.
+/// After a seek or a rewind, the same record can be delivered again. Each delivery therefore gets its own *serial*
+/// number. This ensures that a late acknowledgement or drop of the earlier delivery has no effect.
 #[derive(Debug)]
 pub(crate) struct Window {
     /// Position before which all records are acknowledged.
     processed: Position,
-    /// One slot for each delivery, in ascending order of serials. The first slot is never acknowledged.
+    /// One slot for each delivery, in ascending order of serials. The first slot is always unacknowledged, because
+    /// acknowledged slots are removed from the front.
     slots: VecDeque<Slot>,
     last_serial: u64,
 }
@@ -33,7 +34,7 @@ impl Window {
         }
     }
 
-    /// Adds the record before the position `after`, and returns the serial of its delivery.
+    /// Adds a delivery, and returns its serial number. `after` is the position directly after the delivered record.
     pub(crate) fn deliver(&mut self, after: Position) -> u64 {
         self.last_serial += 1;
         self.slots.push_back(Slot {

@@ -1,4 +1,5 @@
-//! Relative time for the exhaustive check, in which `now` is constant and the deadlines move.
+//! Simulates the passing of time for the exhaustive test of all states. In that test `now` is constant, and the
+//! deadlines move back instead.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::Coordinator;
 impl Coordinator {
     /// Moves all deadlines back, as if `elapsed` had passed.
     ///
-    /// Deadlines that are over or unused become `now`, so that states which behave alike are equal.
+    /// Deadlines that have passed or are unused are set to `now`, so that two states with the same behaviour compare as
+    /// equal.
     pub(crate) fn rewind(&mut self, now: Instant, elapsed: Duration) {
         let rewound = |deadline: Instant| (deadline - elapsed).max(now);
         self.next_expiry = self.next_expiry.map(rewound);

@@ -1,10 +1,10 @@
-//! [`Usage`]: the bytes that the members of a group count against the quotas of their clients.
+//! [`Usage`]: counts, for each client, the bytes of its quota that its group members use.
 
 use std::collections::BTreeMap;
 
 use crate::record::{Record, quota_bytes};
 
-/// Bytes by client.
+/// Quota bytes that group members use, by the name of their client.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Usage(BTreeMap<String, u64>);

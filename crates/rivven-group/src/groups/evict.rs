@@ -13,23 +13,24 @@ use crate::{
     wire::Step,
 };
 
-/// Longest wait for an evicted member to leave. It exceeds the default session of the profile `lan`.
+/// Maximum time to wait for an evicted member to leave. It exceeds the default session timeout of the profile `lan`.
 const WAIT: Duration = Duration::from_secs(7);
 
-/// Interval at which the eviction is repeated during the wait. Evictions are not stored, so a new coordinator would not
-/// know of it.
+/// Interval at which the eviction request is repeated while waiting for the member to leave. The repeats are needed
+/// because evictions are not stored, so a new coordinator would not know of the first request.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 impl Group {
-    /// Stops the member `name` with [`GroupError::Evicted`] at its next heartbeat. Its partitions move once it has given
-    /// them up, or its session has ended. A process that starts again can join again.
+    /// Stops the member `name` with [`GroupError::Evicted`] at its next heartbeat. The member's partitions move once it
+    /// has released them, or once its session has ended. The evicted process can join again after a restart.
     ///
     /// Returns whether the member has left within 7 s. Fails with [`GroupError::UnknownMember`] if there is no such
     /// member, and with [`GroupError::NoCoordinator`] if the coordinator runs a release up to 0.1.3.
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;
-        // A share that waits for a successor has no process, so any id will do.
+        // A member has no id while its partitions are kept for the next process that joins under its name. Any id will
+        // do then, so use the name.
         let member = MemberId::named(name, evicted.as_deref().unwrap_or(name));
         while Instant::now() < deadline {
             Box::pin(self.step(&member, Step::Evict)).await?;

@@ -1,4 +1,4 @@
-//! [`GroupScan`]: reads many groups with one call for each page of their keys.
+//! [`GroupScan`]: reads many groups from the key-value store, with one call per page of keys.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use crate::{
     types::{PartitionId, Sources},
 };
 
-/// Most keys of one read.
+/// Maximum number of keys that one read fetches.
 const PAGE_KEYS: usize = 256;
 
 /// Scan of groups in key order, from [`Groups::scan`](crate::Groups::scan). The groups are read at different moments.
@@ -39,20 +39,21 @@ pub struct GroupInfo {
     pub has_shards: bool,
     /// Committed positions.
     pub offsets: BTreeMap<PartitionId, u64>,
-    /// Error about the first member or offset that cannot be decoded. The other fields leave out undecodable entries.
+    /// Decoding error of the first member or offset entry that is unreadable. The other fields leave out unreadable
+    /// entries.
     pub unreadable: Option<GroupError>,
-    /// Topics that the group has [begun](crate::Group::begin).
+    /// Topics that the group has [begun](crate::Group::begin) to read.
     pub(crate) begun: Vec<String>,
-    /// Revision of the key `active`; 0 without members.
+    /// Revision of the group's key `active`, which exists only while the group has members; 0 if that key is absent.
     pub(crate) active_revision: u64,
-    /// Highest revision of the group's keys, not counting the idle mark. 0 if the group has no other key.
+    /// Highest revision of the group's keys, not counting the key `idle`. 0 if the group has no other key.
     pub(crate) last_revision: u64,
     /// Highest number of commits to any one partition.
     pub(crate) commits: u64,
     pub(crate) idle: Option<IdleMark>,
 }
 
-/// Content of the key `idle`.
+/// Content of a group's key `idle`, which records since when the group has been unused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleMark {
     /// Time since which the group is idle, or `None` if the mark cannot be decoded.
@@ -74,7 +75,7 @@ impl GroupScan {
 
     /// Skips all groups up to and including `group`, for example to continue an earlier scan.
     pub fn skip_past(&mut self, group: &str) {
-        // `0` is the character after `/`.
+        // `0` is the character after `/`, so `next` sorts directly after all keys of `group`.
         let next = format!("{GROUPS}{group}0");
         self.current
             .take_if(|current| format!("{GROUPS}{}/", current.name) < next);
@@ -110,8 +111,8 @@ impl GroupScan {
 
     pub(crate) async fn next_key(&mut self) -> Result<Option<(String, KvEntry)>, GroupError> {
         if let Some(rest) = self.rest.as_ref().filter(|_| self.page.is_empty()) {
-            // A local read never yields, so yield here. The coordinator's singleton must be able to renew its lease
-            // during a scan.
+            // Yield explicitly, because a local read never yields. Otherwise a long scan could keep the coordinator
+            // from renewing its singleton lease.
             tokio::task::yield_now().await;
             let page = self.kv.page(rest, None, PAGE_KEYS, self.consistency).await?;
             let last = page.entries.last().filter(|_| page.more);

@@ -1,16 +1,17 @@
 //! Deletes the keys of groups that are no longer needed. Runs on the node of the coordinator.
 //!
-//! | Keys | Deleted |
+//! | Keys of a group | When they are deleted |
 //! |---|---|
-//! | offsets in a topic | once two scans have not found its id, which is never used again |
-//! | the beginning of a topic | once no topic has had its name for [`NAME_HOLD`], unless a member subscribes to it |
-//! | all of a group | once it has been idle for `group-retention-time` |
+//! | its offsets in a topic | once two scans have not found the topic's id; topic ids are never reused |
+//! | its note that it began a topic | once no topic has had that name for [`NAME_HOLD`], unless a member subscribes |
+//! | all its keys | once the group has been idle for `group-retention-time` |
 //!
-//! Keys have no timestamps, so a scan gives each group without members an *idle mark* that stores the cluster time. A
-//! joining member or a reset deletes the mark, and any later write to the group invalidates it.
+//! Keys have no timestamps. To measure the idle time, a scan gives each group without members an *idle mark*: a key
+//! that stores the current cluster time. The mark is deleted when a member joins or the offsets are reset. Any other
+//! later write to the group invalidates the mark.
 //!
-//! Marks exist only while `group-retention-time` is set. So after an operator sets it, that much time passes before the
-//! first group is deleted.
+//! Marks exist only while `group-retention-time` is set. The idle time of all groups therefore starts when an operator
+//! sets it, and a full retention time passes before the first group is deleted.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -33,14 +34,15 @@ use crate::{
 
 const SETTING: &str = "group-retention-time";
 
-/// Time for which a group remembers a missing topic. If a topic of that name is created meanwhile, the group reads it
-/// from its beginning.
+/// Time for which a group remembers that it began to read a topic that no longer exists. If a topic of that name is
+/// created within this time, the group reads the new topic from its beginning.
 const NAME_HOLD: Duration = Duration::from_secs(3_600);
 
-/// Most groups that are cleaned at a time, so that the cleanup does not crowd out other writes to the Raft log.
+/// Maximum number of groups that are cleaned at a time, so that the cleanup does not crowd out other writes to the Raft
+/// log.
 const MAX_WRITES: usize = 32;
 
-/// Runs until it is dropped.
+/// Scans the groups periodically, and deletes their obsolete keys. Runs until the future is dropped.
 pub(super) async fn run(service: &Service, partitions: &PartitionManager) -> Infallible {
     let mut missing = MissingTopics::default();
     let mut took = Duration::ZERO;
@@ -53,7 +55,7 @@ pub(super) async fn run(service: &Service, partitions: &PartitionManager) -> Inf
     }
 }
 
-/// Scans all groups once. Returns the time that it has spent on reading.
+/// Scans and cleans all groups once. Returns the time spent on reading, without the waits for writes.
 async fn clean_all(
     service: &Service,
     partitions: &PartitionManager,
@@ -70,13 +72,14 @@ async fn clean_all(
     let began = Instant::now();
     missing.begin_scan();
     while let Some(group) = scan.next().await? {
-        // Read the map after the keys, so that it has every topic of those keys that still exists.
+        // Read the partition map after the group's keys. With an older map, a newly created topic that the keys refer
+        // to would look deleted.
         let map = partitions.assignments();
         let expiry = match (retention_ms(&map), &time_ms) {
             (None, _) => group.idle.map(|_| Expiry::Unmark),
             (Some(retention_ms), Some(time_ms)) => {
-                // Date a new mark as late as possible, because the group may have had a member since the clocks were
-                // read.
+                // Give a new idle mark the latest time that it can be now, because the group may still have had a
+                // member after the cluster time was read.
                 let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let latest_ms = time_ms.end().saturating_add(elapsed_ms);
                 Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
@@ -103,7 +106,8 @@ fn retention_ms(map: &PartitionMap) -> Option<u64> {
     map.settings().quantity(SETTING).filter(|ms| *ms != u64::MAX)
 }
 
-/// Writes the changes of one group, unless it was used since the scan.
+/// Deletes the `obsolete` keys of one group, and applies its `expiry` step. Writes nothing more if the group has been
+/// used since it was scanned.
 async fn clean(
     kv: &Kv,
     group: GroupInfo,
@@ -117,8 +121,8 @@ async fn clean(
         None => {}
         Some(Expiry::Mark { since_ms }) => writes.push(vec![KvOp::put(idle_key(name), encode(&since_ms))]),
         Some(Expiry::Unmark) => writes.push(vec![KvOp::delete(idle_key(name))]),
-        // Delete the offsets first, and the idle mark last. The offsets may need several commands, and each command
-        // requires the mark.
+        // Delete the offsets first, and the idle mark last. Deleting the offsets may take several commands, and each
+        // command succeeds only while the mark exists.
         Some(Expiry::Delete) => {
             writes = vec![
                 vec![delete_prefix(offsets_prefix(name))],
@@ -152,7 +156,7 @@ fn delete_prefix(prefix: String) -> KvOp {
     KvOp::DeleteRange { range }
 }
 
-/// Next step of a group towards its expiry.
+/// Next step in expiring an idle group: mark it as idle, remove that mark, or delete the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expiry {
     Mark { since_ms: u64 },
@@ -161,8 +165,8 @@ enum Expiry {
 }
 
 impl Expiry {
-    /// Longest time by which an idle mark may lie in the future. A mark that is further ahead was set by wrong clocks
-    /// and would never expire, so it is replaced.
+    /// Maximum time by which the timestamp of a group's idle mark may lie in the future. A mark that is further ahead
+    /// was written with wrong clocks and would never expire, so it is replaced.
     const MAX_AHEAD_MS: u64 = 60_000;
 
     /// Next step for `group` at the time `now_ms`. Idle marks from before `limit_ms` have expired.
@@ -203,7 +207,8 @@ impl MissingTopics {
         self.in_last_scan = std::mem::take(&mut self.in_this_scan);
     }
 
-    /// Deletions of the keys of `group` whose topics have been missing for long enough. The scan began at `now`.
+    /// Returns the operations that delete those keys of `group` whose topics have been missing for long enough. `now`
+    /// is the time at which the scan began.
     fn obsolete_keys(&mut self, now: Instant, group: &GroupInfo, map: &PartitionMap) -> Vec<KvOp> {
         let mut deletions = Vec::new();
         for id in group.topics_with_offsets() {
@@ -220,7 +225,7 @@ impl MissingTopics {
         deletions
     }
 
-    /// Notes that `topic` is missing, and returns for how long it has been missing.
+    /// Records that `topic` is missing in this scan. Returns the time since the first scan that found it missing.
     fn note(&mut self, now: Instant, topic: TopicRef) -> Duration {
         let since = self.in_last_scan.get(&topic).copied().unwrap_or(now);
         self.in_this_scan.insert(topic, since);

@@ -21,13 +21,15 @@ use self::rows::{Row, Rows};
 use super::state::{IDLE, LAG, SUMMED_LAG, Service, pause_after_scan};
 use crate::{error::GroupError, groups::scan::GroupScan, lock, types::PartitionId};
 
-/// Time after which a group with members is reported as stalled, if records are waiting and its offset has not moved.
+/// A group with members is reported as stalled if one of its offsets has not moved for this long while records are
+/// waiting.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 
 /// Group, topic and partition.
 type Key = (String, TopicId, u32);
 
-/// Offsets of active groups that are not at the end of their partition, each with the time of its last change.
+/// Committed offsets that lag behind the end of their partition, each with the time of its last change. Covers only
+/// groups with members.
 #[derive(Default)]
 struct Waiting(BTreeMap<Key, (u64, Instant)>);
 
@@ -55,8 +57,8 @@ impl Waiting {
     }
 }
 
-/// Cluster service that returns the last report on the groups. It needs no hooks for backups or shutdown, because the
-/// groups are stored in keys and their coordinator is a singleton.
+/// Cluster service that returns the last report on the groups. It needs no hook for backups, because the groups are
+/// stored in the cluster's keys. It needs no hook for shutdown, because their coordinator runs as a singleton.
 #[derive(Default)]
 struct Figures(Mutex<ServiceReport>);
 
@@ -76,7 +78,7 @@ impl services::Service for Figures {
     }
 }
 
-/// Runs until the node stops.
+/// Periodically updates the status report and the metrics of the groups. Runs until the node stops.
 pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
     let figures = Arc::new(Figures::default());
     let added = service
@@ -148,7 +150,7 @@ fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
 #[derive(Default)]
 struct Lags {
     rows: Rows,
-    /// Offsets of groups with members that are not at the end of their partition.
+    /// Committed offsets that lag behind the end of their partition. Covers only groups with members.
     behind: Vec<(Key, u64)>,
 }
 
@@ -195,7 +197,8 @@ async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, 
     Ok(lags)
 }
 
-/// Message about a member that leaves its claims untaken. Only the coordinator's node can return such a message.
+/// Returns a warning if a member does not take the claims (partitions) that are assigned to it. Always `None` on a node
+/// that does not run the coordinator.
 fn untaken_claims(service: &Service) -> Option<String> {
     let active = lock(&service.active).clone()?;
     let state = lock(&active.state);

@@ -1,10 +1,11 @@
-//! [`Rows`]: chooses the groups that get their own status row and metric series. Pure.
+//! [`Rows`]: chooses the groups that get their own status row and metric series. Does no I/O.
 //!
 //! Every group with members gets a row. A group without members is either a finished job or a crashed service, and only
-//! a crashed service needs an alert. A crashed service has usually committed recently, or often, so such groups get
-//! rows too. The remaining groups share one summed row.
+//! a crashed service needs an alert. A crashed service has usually committed recently, or often. So the groups with the
+//! most recent writes or the most commits get rows too. The remaining groups share one summed row.
 //!
-//! All nodes rank the groups by the same keys. So they choose the same groups, and their parts of a group's lag add up.
+//! Each node reports only a part of a group's lag. All nodes rank the groups by the same criteria, so they choose the
+//! same groups, and the parts add up to the whole lag.
 
 use std::cmp::Reverse;
 
@@ -12,13 +13,13 @@ use rivven_cluster::GroupStatus;
 
 use crate::groups::scan::GroupInfo;
 
-/// Number of groups without members that get a row because they were written most recently.
+/// Among the groups without members, this many get their own status row for having the most recent writes.
 const MOST_RECENT: usize = 100;
 
-/// Number of further groups without members that get a row because they have the most commits.
+/// Among the remaining groups without members, this many get their own status row for having the most commits.
 const MOST_COMMITS: usize = 50;
 
-/// Name of the row that sums all remaining groups. It is not a valid group name.
+/// Name of the row that sums up all groups without a row of their own. No group can have this name.
 const SUM_NAME: &str = "(others without members)";
 
 /// Rows of one scan. Memory use does not grow with the number of groups without members.
@@ -61,7 +62,8 @@ impl Rows {
         self.idle.len() as u64 + self.summed_groups
     }
 
-    /// Returns the rows of single groups, the most urgent first, and the summed row if any groups remain.
+    /// Returns the rows of individual groups, the most urgent first. Also returns one row that sums up all other
+    /// groups, if there are any.
     pub(super) fn finish(mut self) -> (Vec<Row>, Option<GroupStatus>) {
         self.sum_surplus();
         let mut named = self.live;

@@ -1,4 +1,5 @@
-//! Relative time for the exhaustive check, in which `now` is constant and the deadlines move.
+//! Simulates the passing of time for the exhaustive test of all states. In that test `now` is constant, and the
+//! deadlines move back instead.
 
 use std::{
     hash::{Hash, Hasher},
@@ -12,8 +13,9 @@ use super::{Phase, WorkerState};
 impl WorkerState {
     /// Moves all deadlines back, as if `elapsed` had passed. The program must have taken all offered claims.
     ///
-    /// Deadlines that are over become `now`, so that states which behave alike are equal. For the same reason, a
-    /// request grows no older than one `session`: by then its answer extends nothing.
+    /// Deadlines that have passed are set to `now`, so that two states with the same behaviour compare as equal. For
+    /// the same reason, the age of the request in flight is capped at `session`. The answer to an older request could
+    /// not extend the session anyway.
     pub(crate) fn rewind(&mut self, now: Instant, elapsed: Duration, session: Duration) {
         assert!(self.offers.is_empty() && self.progress.is_empty());
         let rewound = |deadline: Instant| (deadline - elapsed).max(now);
@@ -30,7 +32,7 @@ impl WorkerState {
     }
 }
 
-/// Leaves out the fields that are constant, and those that only inform the program.
+/// The hash leaves out the fields that are constant, and the fields that only provide information to the program.
 impl Hash for WorkerState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Self {
