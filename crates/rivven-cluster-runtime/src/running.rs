@@ -7,20 +7,20 @@ use tokio::sync::watch;
 pub struct Running(watch::Sender<usize>);
 
 impl Running {
-    /// Counts an operation until the result is dropped.
+    /// Counts one operation as running until the returned guard is dropped.
     pub fn begin(&self) -> Operation<'_> {
         self.0.send_modify(|count| *count += 1);
         Operation(self)
     }
 
-    /// Waits until there are none.
+    /// Waits until no operation is running.
     pub async fn ended(&self) {
-        // The sender lives as long as this borrow.
+        // The wait cannot fail, because `self` keeps the sender alive.
         let _ = self.0.subscribe().wait_for(|count| *count == 0).await;
     }
 }
 
-/// One counted operation.
+/// Guard that counts one operation as running until it is dropped.
 #[derive(Debug)]
 pub struct Operation<'a>(&'a Running);
 

@@ -1,7 +1,8 @@
 //! Replicated state of a cluster, and the commands that change it.
 //!
-//! Part of `rivven-cluster`, which re-exports the items at the top level. The modules serve the other crates of that
-//! family, which require exactly this version, and may change in any release.
+//! This crate is part of `rivven-cluster`, which re-exports its items at the top level. The modules are meant for the
+//! other crates of `rivven-cluster`, and may change in any release. Those crates therefore require exactly this
+//! version.
 
 pub mod api_tokens;
 pub mod certificates;

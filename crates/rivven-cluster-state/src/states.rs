@@ -1,6 +1,8 @@
-//! [`StateList`]: the states of `rivven-state` that a cluster has, and what all their replicas must agree on.
+//! [`StateList`]: lists the replicated states (`rivven-state`) of a cluster, with the facts on which all replicas of a
+//! state must agree.
 //!
-//! It is kept outside the groups of these states, so that an operator can change it while one of them has stopped.
+//! Each state has its own Raft group. The list is stored outside those groups, so that an operator can change it even
+//! while a state's group has stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,48 +12,54 @@ use serde::{Deserialize, Serialize};
 /// Number of slots for the Raft groups of states on a transport.
 const SLOTS: u16 = 224;
 
-/// Maximum number of skipped commands that a state remembers; the oldest are dropped. A replica that still needs one of
-/// these fails at it, and is refilled.
+/// Maximum number of skipped commands that are remembered for a state. Beyond this limit, the oldest are forgotten. A
+/// replica that has yet to pass a forgotten command fails at that command, and then gets a copy of the state from
+/// another node.
 const MAX_SKIPPED: usize = 1_024;
 
-/// One state.
+/// Entry of one replicated state in the cluster's list of states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRecord {
-    /// Id in the data of the state, which tells it from that of another state or cluster. A restore keeps it.
+    /// Id that is also stored in the state's data, to distinguish that data from the data of another state or cluster.
+    /// A restore from a backup keeps the id.
     pub id: u64,
-    /// Number of the Raft group; higher for each new one.
+    /// Number of the state's current Raft group. Each new group gets a higher number.
     pub generation: u64,
-    /// Slot of that group on the transport.
+    /// Slot that the state's Raft group uses on the transport.
     pub slot: u16,
-    /// Node that begins the group; `None` after a restore.
+    /// Node that creates the state's Raft group; `None` after a restore from a backup.
     pub founder: Option<(NodeId, InstanceId)>,
-    /// Whether a majority of the voters has joined the group. Until then it takes no commands, and may be replaced.
+    /// Whether a majority of the voters has joined the state's Raft group. Until then the group accepts no commands,
+    /// and may be replaced by a new group.
     pub is_founded: bool,
-    /// Whether any group has taken commands, so that a new one must begin with their effects.
+    /// Whether any Raft group of this state has accepted commands. If so, a new group must start from the existing
+    /// data.
     pub has_data: bool,
     /// Version that every replica can read.
     pub version: u32,
-    /// Lowest index of further commands.
+    /// Lowest index that a new command may get.
     pub first_index: u64,
     /// Indexes of the commands that no replica applies.
     pub skipped: BTreeSet<u64>,
-    /// Index that the group has reached at least. A group that ends before it runs on old copies.
+    /// Command index that the state's Raft group is known to have reached. If the group's log ends before this index,
+    /// its nodes run on outdated copies of their data.
     pub reached: u64,
 }
 
 /// Change of one state. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateChange {
-    /// Begins a group, unless one is founded.
+    /// Starts a new Raft group for the state. Refused if the current group is already founded, which means that a
+    /// majority has joined it.
     Claim {
-        /// Generation that it replaces; 0 for a new state.
+        /// Generation of the group that the new group replaces; 0 for a new state.
         after: u64,
-        /// Node that begins it.
+        /// Node that creates the new group.
         founder: (NodeId, InstanceId),
-        /// Version of that node.
+        /// Version of the state in the founder's program.
         version: u32,
     },
-    /// Lets the group of this generation take commands.
+    /// Marks the Raft group of this generation as founded, which lets it accept commands.
     Found(u64),
     /// Raises the version.
     Upgrade(u32),
@@ -59,15 +67,15 @@ pub enum StateChange {
     Skip(u64),
     /// Forgets the state.
     Delete,
-    /// Records that the group of a generation has reached an index.
+    /// Records that the Raft group of a generation (first field) has reached a command index (second field).
     Reach(u64, u64),
 }
 
 impl StateChange {
-    /// Level of the feature `rivven` that changes of the list need.
+    /// Level of the feature `rivven` that the cluster needs before the list of states can be changed.
     pub const LEVEL: u32 = 7;
 
-    /// Maximum number of states of a cluster. A claim beyond it is refused.
+    /// Maximum number of states in a cluster. A `Claim` for a further state is refused.
     pub const MAX_STATES: usize = 32;
 }
 
@@ -76,7 +84,7 @@ impl StateChange {
 pub struct StateList {
     /// The states.
     pub records: BTreeMap<String, StateRecord>,
-    /// Number of groups that were begun.
+    /// Number of Raft groups that have been started, for all states together.
     generations: u64,
 }
 
@@ -85,7 +93,7 @@ impl StateList {
         self.generations == 0
     }
 
-    /// Returns `false` if the change does not fit the state as it is.
+    /// Applies `change` to the state `name`. Returns `false` if the change is not valid for the state's current record.
     pub(crate) fn apply(&mut self, name: &str, change: StateChange) -> bool {
         match (change, self.records.get_mut(name)) {
             (
@@ -131,7 +139,8 @@ impl StateList {
         {
             return false;
         }
-        // Slots are used in turn, so late messages of a replaced group reach no other.
+        // Assign the slots round-robin. A slot is then not reused soon, so delayed messages of a replaced group do not
+        // reach another group.
         let slot = loop {
             self.generations += 1;
             let slot = u16::try_from(self.generations % u64::from(SLOTS)).unwrap_or_default();
@@ -149,14 +158,16 @@ impl StateList {
         true
     }
 
-    /// Lets the indexes of commands continue above all that the abandoned history may have used.
+    /// After a recovery of the cluster, makes the command indexes of each state continue above every index that may
+    /// have been used before the recovery.
     pub(crate) fn refounded(&mut self, continue_at: impl Fn(u64) -> u64) {
         for record in self.records.values_mut() {
             (record.first_index, record.reached) = (continue_at(record.first_index.max(record.reached)), 0);
         }
     }
 
-    /// Gives up all groups, whose logs a backup does not have.
+    /// After a restore, marks the Raft groups of all states as not founded, because a backup does not contain their
+    /// logs.
     pub(crate) fn restored(&mut self) {
         for record in self.records.values_mut() {
             (record.founder, record.is_founded) = (None, false);

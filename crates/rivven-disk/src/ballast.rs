@@ -1,4 +1,4 @@
-//! [`Ballast`]: space that is held back until a disk is full.
+//! [`Ballast`]: a file that reserves disk space, so that the space can be released when the disk is full.
 
 use std::{
     fs, io,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::{File, is_simulated, remove, space};
 
-/// Free space from which a disk needs no ballast.
+/// If a disk has at least this much free space, the ballast file is neither created nor grown.
 const AMPLE_BYTES: u64 = 16 << 30;
 
 /// File `ballast` in a directory. It has no content, and reserves disk space that other programs cannot take.
@@ -30,7 +30,7 @@ impl Ballast {
     /// Grows the file to `bytes`, provided that at least `bytes` remain free afterwards.
     ///
     /// # Errors
-    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. The file keeps its size.
+    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. After an error, the file has its previous size.
     pub fn hold(&self, bytes: u64) -> io::Result<()> {
         let held = self.held();
         if held >= bytes {
@@ -49,7 +49,8 @@ impl Ballast {
         self.held() > kept && self.shrink_to(kept).is_ok()
     }
 
-    /// Disk space that the file really holds. A sparse copy of the file has its length, but not its space.
+    /// Disk space that is really allocated to the file. This can be less than the file's length, for example if the
+    /// file was copied as a sparse file.
     #[must_use]
     pub fn held(&self) -> u64 {
         if is_simulated(&self.dir) {

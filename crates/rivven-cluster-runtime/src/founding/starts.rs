@@ -1,8 +1,11 @@
-//! [`Starts`]: recognises that the data directory is an old copy, from the starts that the cluster has registered.
+//! [`Starts`]: detects that the data directory is an *old copy*: a copy that was made before a later start of the node.
+//! Such a copy has forgotten votes and acknowledged entries.
 //!
-//! Before a start registers in the partition map, the directory records its boot epoch. So the cluster never knows a
-//! higher one, unless this is a copy from before that start. Such a copy has forgotten votes and acknowledged entries.
-//! It never registers, so further starts do not hide it.
+//! Each start of a node has a higher number, the boot epoch. The node writes that epoch to its data directory first,
+//! and only then registers it in the partition map. If the cluster knows a higher epoch than the directory has
+//! recorded, the directory must therefore be an old copy.
+//!
+//! An old copy never registers. Its recorded epoch therefore stays too low, however often the node is restarted.
 
 use std::{
     io,
@@ -25,7 +28,8 @@ const FILE: &str = "starts";
 /// Length of the file in bytes: three numbers and a SHA-256.
 const FILE_BYTES: u64 = 3 * 8 + 32;
 
-/// Parts of the error of a handshake with a lower boot epoch than before, of which the transport has only the text.
+/// Parts of the error text with which a handshake fails if a node presents a lower boot epoch than before. The
+/// transport reports this failure only as text.
 const ROLLED_BACK: &str = "its disk was rolled back";
 const BY_PEER: &str = "refused this node";
 
@@ -36,13 +40,16 @@ struct Record {
     written_by: u64,
     /// Highest boot epoch that this copy of the directory may have registered.
     registered: u64,
-    /// Higher boot epoch that the cluster has registered; 0 if none is known.
+    /// Boot epoch that proves this directory to be an old copy: the cluster has registered it, and it exceeds
+    /// `registered`. 0 if no such epoch is known.
     superseded_by: u64,
 }
 
 impl Record {
-    /// Record of start `epoch`. Earlier releases register without the file, so it counts only if the previous start
-    /// wrote it.
+    /// Creates the record for the start with the boot epoch `epoch`.
+    ///
+    /// The record `found` in the file is used only if the directly preceding start wrote it. Otherwise an earlier
+    /// release may have run in between, and earlier releases register without updating the file.
     fn of_start(epoch: u64, found: Option<Self>) -> Self {
         let previous = epoch.saturating_sub(1);
         let found = found.filter(|found| found.written_by == previous);
@@ -61,7 +68,7 @@ impl Record {
         [numbers.as_flattened(), &digest.finish()].concat()
     }
 
-    /// `None` for a damaged file, and for that of another directory.
+    /// Decodes the file. Returns `None` if the file is damaged, or belongs to another data directory.
     fn decode(bytes: &[u8], instance: InstanceId) -> Option<Self> {
         let (written_by, rest) = bytes.split_first_chunk()?;
         let (registered, rest) = rest.split_first_chunk()?;
@@ -74,7 +81,8 @@ impl Record {
     }
 }
 
-/// Starts of this data directory that the cluster may know.
+/// Tracks the highest boot epoch (start number) that this data directory may have registered with the cluster. Uses it
+/// to detect that the directory is an outdated copy.
 #[derive(Debug)]
 pub struct Starts {
     dir: PathBuf,
@@ -86,11 +94,11 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// Reads the record in `dir`, and continues it for this start. Blocks.
+    /// Reads the record of the previous start from `dir`, and writes the record for this start. Blocks on disk I/O.
     pub fn open(dir: &Path, local: LocalIdentity, tasks: TaskGroup) -> Arc<Self> {
         let bytes = rivven_disk::read(&dir.join(FILE), FILE_BYTES).unwrap_or_default();
         let record = Record::of_start(local.boot_epoch.0, Record::decode(&bytes, local.instance));
-        // After a failure the next start finds no record of this one, and suspects nothing.
+        // A write error can be ignored. The next start then finds no record of this start, and trusts the directory.
         drop(rivven_disk::replace(
             &dir.join(FILE),
             &record.encode(local.instance),
@@ -105,7 +113,9 @@ impl Starts {
         })
     }
 
-    /// Compares with the start of this node that a member has stored. Returns whether the directory is an old copy.
+    /// Checks whether the data directory is an outdated copy, and returns `true` if so. `stored` is the start of this
+    /// node that a member has in its partition map. The directory is outdated if that start is later than any start
+    /// that the directory has registered.
     pub(crate) fn compare(self: &Arc<Self>, stored: Option<(InstanceId, BootEpoch)>) -> bool {
         let mut record = lock(&self.record);
         if let Some((instance, BootEpoch(epoch))) = stored
@@ -131,7 +141,8 @@ impl Starts {
         is_stored && !self.is_old_copy()
     }
 
-    /// Durably records that this start may register. Returns `false` if it must not.
+    /// Durably records that this start of the node may register in the partition map. Returns `false` if the node must
+    /// not register, because its data directory is an old copy or the write has failed.
     pub(crate) async fn record(self: &Arc<Self>) -> bool {
         {
             let mut record = lock(&self.record);
@@ -143,12 +154,14 @@ impl Starts {
         self.store().await
     }
 
-    /// Whether the directory was recognised as an old copy, in this start or an earlier one.
+    /// Whether the data directory was found to be an outdated copy, since this start of the node or during an earlier
+    /// run.
     pub fn is_old_copy(&self) -> bool {
         lock(&self.record).superseded_by > 0
     }
 
-    /// Cause and remedy for an old copy, as the rest of a sentence about the node.
+    /// If the data directory is an old copy, returns a text with the cause and the remedy. The text continues a
+    /// sentence that begins with the name of the node.
     pub(crate) fn cause(&self) -> Option<String> {
         let known = Some(lock(&self.record).superseded_by).filter(|known| *known > 0)?;
         Some(format!(
@@ -158,7 +171,7 @@ impl Starts {
         ))
     }
 
-    /// Remedy for an old copy of the data directory of `node`.
+    /// Text that tells the operator what to do if `node` runs on an outdated copy of its data directory.
     pub fn remedy(node: NodeId) -> String {
         format!(
             "start it with the newest copy, and restart the other nodes one by one if they refuse that; or stop \
@@ -167,12 +180,14 @@ impl Starts {
         )
     }
 
-    /// Whether a connection has failed with `cause` because the peer has known a later start of this node.
+    /// Whether the connection error `cause` says that the peer has refused this node, because the peer has already seen
+    /// this node with a higher boot epoch.
     pub(crate) fn is_refused_by_peer(cause: &str) -> bool {
         cause.contains(ROLLED_BACK) && cause.contains(BY_PEER)
     }
 
-    /// Whether a connection has failed with `cause` because this node has known a later start of the peer.
+    /// Whether the connection error `cause` says that this node has refused the peer, because this node has already
+    /// seen the peer with a higher boot epoch.
     pub fn refuses_peer(cause: &str) -> bool {
         cause.contains(ROLLED_BACK) && !cause.contains(BY_PEER)
     }
@@ -182,7 +197,8 @@ impl Starts {
         Some(Problem::new(ProblemKind::Superseded, message))
     }
 
-    /// Writes the record. Returns whether the file no longer has an earlier one.
+    /// Writes the record to its file. Returns `true` if no outdated record remains on disk, because the file was either
+    /// written or removed.
     async fn store(self: &Arc<Self>) -> bool {
         let this = Arc::clone(self);
         let write = move || {
@@ -190,7 +206,8 @@ impl Starts {
             let record = *lock(&this.record);
             let written =
                 rivven_disk::replace(&this.dir.join(FILE), &record.encode(this.local.instance), 0o600);
-            // On a full disk the node does without the file: an outdated one would accuse the next start.
+            // If the write fails, as on a full disk, remove the file. With an outdated file, the next start would
+            // mistake the directory for an old copy.
             let is_done = written.is_ok() || (record.superseded_by == 0 && reset(&this.dir).is_ok());
             if is_done {
                 *stored = record;

@@ -1,7 +1,12 @@
-//! [`PeerCheck`]: lets calls pass only between nodes of one founding, and none from or to an old copy.
+//! [`PeerCheck`]: allows calls only between nodes that have the same *founding*, that is, whose histories go back to
+//! the same creation of a cluster. It also refuses calls from or to a node that runs on an outdated copy of its data
+//! directory.
 //!
-//! A running node never changes a founding that it has accepted. So two nodes greet each other once per start, before
-//! their first other call, and later calls cost a look-up. Both ends check, so one of them may run an earlier release.
+//! Two nodes tell each other their foundings in a *greeting*, before their first other call. A running node never
+//! changes a founding that it has accepted. The result of the greeting therefore holds until one of the nodes restarts,
+//! and later calls only look it up.
+//!
+//! Both the caller and the callee check, so the check still works if one of them runs an earlier release.
 
 use std::{
     collections::BTreeMap,
@@ -32,8 +37,8 @@ use crate::{
     raft_handle::RaftHandle,
 };
 
-/// Methods that pass between any two nodes: they change no history, and serve to find and report a difference, or to
-/// get a certificate.
+/// Methods that are allowed between any two nodes, even nodes of separately founded clusters. These methods change no
+/// replicated data. They serve to detect and report a mismatch between the nodes, or to get a certificate.
 const UNCHECKED: [&str; 11] = [
     "cluster.greet",
     "cluster.introduce",
@@ -48,49 +53,58 @@ const UNCHECKED: [&str; 11] = [
     "renew",
 ];
 
-/// Interval at which this cluster is compared with those of rivals.
+/// Interval at which this cluster is compared with each rival: a separately founded cluster whose node has met this
+/// node.
 const RIVAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time limit for the calls to a rival, and for the read that precedes the registration.
+/// Timeout of the calls that compare this cluster with a rival (a separately founded cluster). Also the timeout of the
+/// linearizable read before this node registers in the partition map.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 methods! {
     /// Call that exchanges [`Greeting`]s. Nodes of earlier releases know only [`Introduce`].
     Greet = 0x0240, "cluster.greet", Control, MAX_MESSAGE => MAX_MESSAGE, Greeting => Greeting;
-    /// Call that makes the leader refuse programs, because a member has met a rival. The text compares the two.
+    /// Call that tells the leader to refuse the requests of programs, because this cluster must give way to a
+    /// separately founded cluster that a member has met. The argument is a text that compares the two clusters.
     GiveWay = 0x0241, "cluster.give-way", Control, 4 << 10 => 0, String => ();
 }
 
-/// Founding of a node, and what it has stored about the node that it greets.
+/// Message that two nodes exchange before their first other call. It says to which founding (creation of a cluster) the
+/// sender belongs, and which start of the receiver is registered in the sender's partition map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Greeting {
     instance: InstanceId,
     boot_epoch: BootEpoch,
     view: View,
-    /// Whether Raft has started, so that the other fields come from the stored state.
+    /// Whether Raft has started on the sender. Only then do the other fields come from the sender's stored state.
     is_started: bool,
-    /// Registered start of the greeted node.
+    /// Instance and boot epoch of the receiver, as registered in the sender's partition map.
     registered: Option<(InstanceId, BootEpoch)>,
-    /// Only in the answer to a rival.
+    /// Figures by which two clusters are compared. Set only in the answer to a node of another founding.
     summary: Option<Summary>,
 }
 
-/// Check of the founding of every node that this one calls or answers.
+/// Checks that every node that this node calls or answers has the same founding, that is, belongs to the same cluster
+/// history.
 #[derive(Debug)]
 pub struct PeerCheck {
     founders: Arc<Founders>,
     starts: Arc<Starts>,
-    /// Weak, like the next two, since the node owns the router that holds this check.
+    /// This reference and the next two are weak to avoid a cycle: the node owns the router, and the router holds this
+    /// check.
     raft: OnceLock<Weak<RaftHandle>>,
     context: OnceLock<Weak<Context>>,
     published: OnceLock<Weak<Published>>,
-    /// Founding of the latest greeted start of each node with a certificate.
+    /// Results of the greetings with nodes that have a certificate: for each node, the process that was greeted last,
+    /// and its founding.
     greeted: Mutex<BTreeMap<NodeId, (PeerIdentity, FoundingId)>>,
 }
 
 impl PeerCheck {
-    /// Creates the check, and answers greetings. Must precede the start of the transport: a node that does not know the
-    /// call is taken for one of an earlier release.
+    /// Creates the check, and registers the handlers that answer greetings.
+    ///
+    /// Call this before the transport starts. Otherwise a peer could find the greeting method unknown, and conclude
+    /// that this node runs an earlier release.
     pub fn serve(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts>) -> Arc<Self> {
         let check = Arc::new(Self {
             founders: Arc::clone(founders),
@@ -125,14 +139,15 @@ impl PeerCheck {
         });
     }
 
-    /// Sets the node whose state the greetings describe.
+    /// Gives the check access to the state of this node, from which it fills in its greetings.
     pub fn describe(&self, raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) {
         let _ = self.context.set(Arc::downgrade(context));
         let _ = self.published.set(Arc::downgrade(published));
         let _ = self.raft.set(Arc::downgrade(raft));
     }
 
-    /// Compares this cluster with that of every running rival. Never returns.
+    /// Periodically compares this cluster with each running rival, which is a separately founded cluster that this node
+    /// has met. Never returns.
     pub async fn follow_rivals(self: Arc<Self>, transport: Transport) {
         loop {
             let rivals = self.founders.rivals();
@@ -156,7 +171,8 @@ impl PeerCheck {
             summary: self.summary(),
         };
         let comparison = self.founders.compare_histories(mine, node, theirs)?;
-        // The rival may reach no other member, and only the leader can refuse all writes.
+        // Tell the leader, because only the leader can refuse all writes, and this node may be the only member that the
+        // rival cluster reaches.
         let leader = raft.get()?.status().leader?;
         transport
             .call::<GiveWay>(leader, &comparison, CallCtx::timeout(TIMEOUT))
@@ -168,7 +184,8 @@ impl PeerCheck {
         let status = upgrade(&self.raft)?.get()?.status();
         Some(Summary {
             members: (status.voters.len() + status.learners.len()) as u64,
-            // After a start, a node names the leader of its stored vote before it has heard of it.
+            // After a restart, Raft reports the leader from its stored vote, even before that leader has been heard. So
+            // count another node as leader only once this start is recorded, which needs a linearizable read.
             has_leader: status
                 .leader
                 .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
@@ -188,7 +205,8 @@ impl PeerCheck {
         })
     }
 
-    /// Founding of this node, if a call of `method` with `peer` must be checked against it.
+    /// Returns the founding id of this node, which `peer` must share for a call of `method`. Returns `None` if the call
+    /// needs no check.
     fn founding_for(&self, peer: NodeId, method: &str) -> Option<FoundingId> {
         if peer == self.founders.local.node || UNCHECKED.contains(&method) {
             return None;
@@ -202,7 +220,8 @@ impl PeerCheck {
         (identity == peer).then_some(*founding)
     }
 
-    /// Decides about a call with `peer`, which has no founding if `theirs` is `None`.
+    /// Decides whether a call between this node and `peer` is allowed. `mine` and `theirs` are the founding ids of the
+    /// two nodes; `theirs` is `None` if the peer has no founding yet.
     fn judge(&self, mine: FoundingId, peer: NodeId, theirs: Option<FoundingId>) -> Result<(), Rejection> {
         let me = self.founders.local.node;
         if let Some(cause) = self.starts.cause() {
@@ -260,7 +279,8 @@ impl PeerCheck {
         deadline: Instant,
     ) -> PeerVerdict<CallError> {
         let mine = self.founding_for(to, method)?;
-        // The next connection may lead to another process.
+        // Use the result of an earlier greeting only while the connection is up. After a reconnect, another process may
+        // answer under the same node id.
         let connected = transport
             .peer(to)
             .filter(|_| transport.status(to) == PeerStatus::Up);
@@ -279,7 +299,8 @@ impl PeerCheck {
         Some(verdict.boxed())
     }
 
-    /// Asks `node` for its history; `None` if it has none yet.
+    /// Exchanges greetings with `node`, and returns which cluster history it belongs to. Returns `None` if `node` has
+    /// not accepted a founding yet.
     async fn greet(
         &self,
         transport: &Transport,
@@ -327,7 +348,7 @@ impl PeerCheck {
         }
     }
 
-    /// Records a greeting. Returns the founding that it names.
+    /// Processes the greeting of `peer`. Returns the id of the peer's founding, if the peer has accepted one.
     fn learn(&self, peer: PeerIdentity, theirs: &Greeting) -> Option<FoundingId> {
         let mine = self.founders.view();
         if let (View::Accepted(mine), View::Accepted(founding)) = (&mine, &theirs.view) {
@@ -337,7 +358,8 @@ impl PeerCheck {
                 context.swim.ignore(peer.node, peer.instance);
             }
         }
-        // Last, because it makes the node review whether it serves.
+        // This step comes after the checks above, because it makes this node decide again whether it may serve
+        // requests.
         self.founders.compare(&mine, peer.node, &theirs.view);
         let View::Accepted(founding) = &theirs.view else {
             return None;
@@ -349,7 +371,7 @@ impl PeerCheck {
     }
 }
 
-/// Greets a node of an earlier release, with which there is a connection.
+/// Greets a connected node that runs an earlier release, using the older `Introduce` call.
 async fn introduce(
     transport: &Transport,
     node: NodeId,
@@ -358,7 +380,7 @@ async fn introduce(
 ) -> Result<Greeting, CallError> {
     let before = transport.peer(node);
     let view = match transport.call::<Introduce>(node, mine, ctx).await {
-        // A program with the certificate of a node, but without a data directory.
+        // The peer is a program that has the certificate of a node, but no data directory.
         Err(error) if error.code() == "unknown-method" => View::Looking,
         answer => answer?,
     };
@@ -383,7 +405,10 @@ fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEp
     })
 }
 
-/// Whether this start may register in the partition map: it has caught up, and knows every start that is registered.
+/// Whether this node may register its current start in the partition map.
+///
+/// The node first catches up with a linearizable read, so that it knows every registered start. It must not register if
+/// those starts show that its data directory is an outdated copy.
 pub async fn may_register(raft: &RaftHandle, context: &Context, published: &Published) -> bool {
     let starts = &context.starts;
     if starts.is_recorded() {

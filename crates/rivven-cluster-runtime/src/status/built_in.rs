@@ -9,11 +9,13 @@ use super::{
     streams::{GroupStatus, StoreStatus, TopicStatus},
 };
 
-/// Most rows of each kind in the report of a node.
+/// Maximum number of rows of each kind (states, topics, groups) in the report of a node.
 const MAX_ROWS: usize = 200;
 
-/// Rows of `rivven-state`, `rivven-log` and `rivven-group` on one node, or of services like them. A node keeps the 200
-/// topics and groups with the most lag, and groups with members before those without.
+/// Status rows that `rivven-state`, `rivven-log`, `rivven-group` or similar services report on one node.
+///
+/// A node keeps at most 200 topics and 200 groups, and prefers those with the most lag. Groups with members take
+/// precedence over groups without members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -29,8 +31,8 @@ pub struct BuiltInRows {
 }
 
 impl BuiltInRows {
-    /// Adds the rows of another service. Rows of states are accepted only if `is_required` is set, because the checks
-    /// before a change of a state rely on them.
+    /// Adds the rows of another service. Its rows about states are accepted only if `is_required` is set for that
+    /// service, because the safety checks that precede a change of a state rely on those rows.
     pub(crate) fn merge(&mut self, other: Self, is_required: bool) {
         if is_required {
             self.states.extend(other.states);

@@ -18,7 +18,7 @@ const MAX_CHECKS: usize = 8;
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 const MAX_CODE_BYTES: usize = 64;
 
-/// Bytes that a cell or a row takes besides its text.
+/// Bytes that each cell and each row count against the size limit of a report, in addition to their text.
 const CELL_OVERHEAD: usize = 3;
 
 /// Condition of a service on one node.
@@ -49,7 +49,7 @@ impl ServiceReport {
         }
     }
 
-    /// Applies the limits. Returns the number of rows that it has dropped.
+    /// Truncates the report to its size limits. Returns the number of rows that were dropped.
     pub(crate) fn limit(&mut self) -> u64 {
         self.columns.truncate(MAX_COLUMNS);
         self.columns.iter_mut().for_each(limit_cell);
@@ -83,18 +83,20 @@ impl ServiceReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceFinding {
-    /// Stable code in kebab case. For a code of the [catalogue](ProblemKind), the catalogue decides the state.
+    /// Stable code in kebab case. If the catalogue of problems (`ProblemKind`) lists this code, the health state from
+    /// the catalogue applies instead of `state`.
     pub code: &'static str,
     /// Health state of the cluster while the problem lasts. Use `Healthy` for a mere note.
     pub state: HealthState,
     /// Cause and remedy, with `; ` between them.
     pub message: String,
-    /// The problem in a few words. Default: the cause in the message, or the title in the catalogue.
+    /// Short title of the problem. Default: the part of `message` that names the cause, or the title in the catalogue
+    /// of problems.
     pub title: Option<String>,
     /// Command that resolves the problem. Default: the command in the catalogue, or a command that shows the status.
     pub command: Option<String>,
-    /// Up to 8 steps of the remedy, as data. In a report, they apply to the reporting node. Default: the actions in the
-    /// catalogue.
+    /// Up to 8 steps of the remedy, in machine-readable form. If the finding is part of a node's report, the steps
+    /// apply to that node. Default: the actions in the catalogue of problems.
     pub actions: Vec<Action>,
     /// Nodes that the problem concerns. Used only by [`Service::judge`](crate::Service::judge); a finding in a report
     /// always concerns the reporting node.
@@ -105,7 +107,7 @@ pub struct ServiceFinding {
 }
 
 impl ServiceFinding {
-    /// Finding with a code of the service.
+    /// Creates a finding with a code that the service defines itself.
     pub fn new(code: &'static str, state: HealthState, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -119,7 +121,7 @@ impl ServiceFinding {
         }
     }
 
-    /// Finding that the catalogue lists.
+    /// Creates a finding of a kind from the catalogue of problems, with the code and health state of that kind.
     pub fn of(kind: ProblemKind, message: impl Into<String>) -> Self {
         Self::new(kind.code(), kind.state(), message)
     }
@@ -174,11 +176,11 @@ pub struct ServiceStatus {
     pub columns: Vec<String>,
     /// Rows, with a cell for each column.
     pub rows: Vec<Vec<String>>,
-    /// Number of further rows, for which the report had no room.
+    /// Number of rows that were left out because of the size limit of the report.
     pub omitted_rows: u64,
 }
 
-/// Whether `name` has 1 to `most` lower-case letters, digits and `signs`.
+/// Whether `name` is 1 to `most` bytes long, and consists only of lower-case letters, digits and the bytes in `signs`.
 pub(crate) fn is_name(name: &str, most: usize, signs: &[u8]) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || signs.contains(&byte);
     (1..=most).contains(&name.len()) && name.bytes().all(is_plain)
@@ -196,7 +198,8 @@ pub(crate) fn shorten(text: &mut String, most: usize) {
     }
 }
 
-/// Makes `cell` one short line that a terminal does not interpret.
+/// Shortens `cell` and replaces its control characters with spaces, so that it is one line that is safe to print to a
+/// terminal.
 fn limit_cell(cell: &mut String) {
     shorten(cell, MAX_CELL_BYTES);
     if cell.contains(char::is_control) {

@@ -16,12 +16,13 @@ pub enum StateCondition {
     Founding,
     /// The replica receives its data from another node.
     Refilling,
-    /// A method of the state has failed, the program is too old for it, or its files are old copies.
+    /// The replica has stopped: a method of the state has failed, this node's program is too old for the state, or the
+    /// replica's files are outdated copies.
     Stopped,
     /// The program of this node does not run the state.
     Missing,
-    /// The replica starts, joins its group, has no leader, or applies commands late. Also a condition of a later
-    /// release.
+    /// The replica is starting, is joining its Raft group, has no leader, or lags in applying commands. An unknown
+    /// condition that a later release reports is also decoded as this variant.
     #[default]
     #[serde(other)]
     Behind,
@@ -51,31 +52,35 @@ pub struct StateStatus {
     pub name: String,
     /// Condition of the replica.
     pub condition: StateCondition,
-    /// Cause and remedy, unless the replica serves.
+    /// Why the replica does not serve, and the remedy. `None` while the replica serves.
     pub cause: Option<String>,
-    /// Whether the replica lets its node be ready.
+    /// Whether the replica passes the readiness check of its node.
     pub is_ready: bool,
-    /// Index of the last command that it has applied.
+    /// Index of the last command that the replica has applied.
     pub index: u64,
     /// Number of commands that wait to be applied here.
     pub waiting: u64,
-    /// Index of the command that it fails to apply.
+    /// Index of the command that the replica has failed to apply, if any.
     pub failed_index: Option<u64>,
-    /// Highest command that this node may have acknowledged. It exceeds `index` while the replica replays its log. `None`
-    /// if it may be any: the node has reached no leader since a crash, lacks the state, or runs release 0.1.3.
+    /// Highest index of a command that this node may have acknowledged. It exceeds `index` while the replica replays
+    /// its log.
+    ///
+    /// `None` if no upper bound is known. That is the case if the node has reached no leader since a crash, lacks the
+    /// state, or runs release 0.1.3.
     pub may_have_acknowledged: Option<u64>,
     /// Leader of the state's Raft group, if this node knows one.
     pub leader: Option<NodeId>,
-    /// Voters of that group; empty while this node takes no part in it.
+    /// Voters of the state's Raft group; empty while this node takes no part in that group.
     pub voters: BTreeSet<NodeId>,
     /// Version of the state in the program of this node.
     pub version: u32,
-    /// Version that every replica can read, and that commands may have.
+    /// Version of the state that every replica can read. Commands may use this version.
     pub cluster_version: u32,
-    /// Result of the last comparison with the other replicas, unless all were equal.
+    /// Difference that the last comparison with the other replicas has found; `None` if all replicas were equal.
     pub difference: Option<String>,
-    /// Reason why its last image could not be written, for its own disk, another node, a backup or a comparison.
+    /// Reason why the replica could not write its last image (the serialised content of the state). Images are written
+    /// for the local disk, for another node, for a backup or for a comparison.
     pub image_failure: Option<String>,
-    /// Directory with data that a refill has replaced.
+    /// Directory that holds the replica's former data, after that data was replaced with a copy from another node.
     pub set_aside: Option<String>,
 }

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 pub struct StoreStatus {
     /// Size of all replicas.
     pub bytes: u64,
-    /// Free space of its disk; `None` if the store or the platform does not tell it.
+    /// Free space on the store's disk; `None` if the store or the platform does not report it.
     pub free_bytes: Option<u64>,
-    /// Size of its disk; `None` likewise.
+    /// Size of the store's disk; `None` if the store or the platform does not report it.
     pub disk_bytes: Option<u64>,
-    /// Size that all replicas may have, by the limit of the store and its disk; `None` if unknown.
+    /// Maximum size of all replicas together, given the store's limit and its disk; `None` if unknown.
     pub capacity_bytes: Option<u64>,
 }
 
@@ -28,14 +28,15 @@ pub struct TopicStatus {
     pub records: u64,
     /// Size of all replicas.
     pub bytes: u64,
-    /// Records that the slowest running follower of each partition lacks, summed up.
+    /// Replication lag in records: the sum, over all partitions, of the records that the slowest running follower
+    /// lacks.
     pub lag: u64,
-    /// Time of the last backup of its records, in seconds since 1970-01-01 UTC; `None` if it has none.
+    /// Time of the last backup of the topic's records, in seconds since 1970-01-01 UTC; `None` if there is no backup.
     pub backup_taken_s: Option<u64>,
-    /// Number of partitions of the topic; 0 from a release up to 0.1.3.
+    /// Number of partitions of the topic. Nodes of release 0.1.3 or earlier report 0.
     pub partitions: u32,
-    /// Number of partitions that `records` fully includes: those whose leader knows their end. `None` if such a release
-    /// has a part in it.
+    /// Number of partitions whose records are fully counted in `records`, because their leader knows the end of the
+    /// log. `None` if a node of release 0.1.3 or earlier has contributed to these figures.
     pub counted_partitions: Option<u32>,
 }
 
@@ -48,9 +49,10 @@ pub struct GroupStatus {
     pub name: String,
     /// Number of members.
     pub members: u64,
-    /// Records after its committed offsets. A node counts the partitions that it leads.
+    /// Number of records after the group's committed offsets. A node counts only the partitions that it leads.
     pub lag: u64,
-    /// Set in the one row that sums the groups without members which have no row of their own: their number.
+    /// Number of groups that this row sums up; `None` for the row of a single group. One summary row covers all groups
+    /// that have neither members nor a row of their own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summed_groups: Option<u64>,
 }

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Space and file descriptors that [simulated disks](crate::SimulatedFiles) share, like the directories of one process
-/// on one file system. Both are unlimited at first. Clones are the same volume.
+/// on one file system. Space and descriptors are unlimited at first. Clones refer to the same volume.
 ///
 /// ```
 /// use rivven_disk::{SimulatedFiles, SimulatedVolume, is_full, replace, space};

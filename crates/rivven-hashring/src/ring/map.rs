@@ -7,8 +7,8 @@ use crate::{Position, RingError, RingNode};
 
 /// Ring in which each node has a value, such as its address or a connection to it.
 ///
-/// Only the names, weights and zones of the nodes decide where a key belongs. So a node can change its value, and no key
-/// moves.
+/// Only the names, weights and zones of the nodes decide where a key belongs. Changing the value of a node therefore
+/// moves no key.
 #[derive(Clone, Debug)]
 pub struct RingMap<V> {
     ring: Ring,

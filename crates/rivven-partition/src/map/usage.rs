@@ -7,18 +7,19 @@ use rivven_types::NodeId;
 
 use crate::{PartitionMap, TopicId};
 
-/// A plan relieves a full node down to this percentage of its capacity.
+/// A rebalance plan moves replicas off a full node until the node uses at most this percentage of its capacity.
 pub(crate) const RELIEVED_PERCENT: u64 = 80;
 
-/// A plan fills a node up to this percentage of its capacity. New partitions and rebuilds avoid fuller nodes.
+/// A rebalance plan fills a node up to this percentage of its capacity. New partitions and rebuilt replicas avoid nodes
+/// that are fuller than this.
 pub(crate) const FILL_PERCENT: u64 = 85;
 
-/// Percentage of its capacity from which a node is nearly full. A planned move is dropped if the data has since grown
-/// enough to reach this limit.
+/// A node counts as nearly full if it uses more than this percentage of its capacity. A planned move is dropped if the
+/// data has grown so much since the plan that the receiving node would reach this limit.
 pub(crate) const NEARLY_FULL_PERCENT: u64 = 90;
 
-/// A rebuild fills a node up to this percentage if no other node has room, because a missing replica is the greater
-/// risk.
+/// If no other node has room for a rebuilt replica, a node may be filled up to this percentage of its capacity. A
+/// missing replica is a greater risk than a nearly full node.
 pub(crate) const LAST_RESORT_PERCENT: u64 = 95;
 
 /// Size and traffic of one replica.
@@ -46,7 +47,7 @@ impl ReplicaLoad {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StorageLimits {
-    /// Size that all replicas together may have, including the present ones.
+    /// Maximum size of all replicas on the node together, including the replicas that it already has.
     pub capacity_bytes: Option<u64>,
     /// Rate at which the node sends stored data to other replicas. Plans use it to estimate their duration.
     pub copy_bytes_per_second: Option<u64>,
@@ -68,7 +69,7 @@ pub struct NodeUsage {
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     pub(crate) nodes: BTreeMap<NodeId, NodeUsage>,
-    /// Greatest figures among the replicas of each partition.
+    /// For each partition of each topic: the greatest size and the greatest traffic that its replicas have reported.
     pub(crate) topics: BTreeMap<TopicId, Vec<ReplicaLoad>>,
     /// Sizes of the replicas that are not in sync.
     pub(crate) filled: BTreeMap<(NodeId, TopicId, u32), u64>,
@@ -97,7 +98,8 @@ impl Usage {
             return;
         };
         greatest.bytes = greatest.bytes.max(load.bytes);
-        // The traffic of a replica that catches up says nothing about its partition.
+        // Count only the traffic of in-sync replicas. The traffic of a replica that is catching up does not reflect the
+        // load of its partition.
         if partition.in_sync().any(|synced| synced == node) {
             greatest.bytes_per_second = greatest.bytes_per_second.max(load.bytes_per_second);
         } else {
@@ -113,12 +115,14 @@ impl Usage {
         self.nodes.get(&node).copied().unwrap_or_default()
     }
 
-    /// Figures of a topic by partition. The last partitions may be missing.
+    /// Size and traffic of each partition of `topic`, indexed by partition number. The slice ends at the last partition
+    /// that has a report.
     pub(crate) fn topic(&self, topic: TopicId) -> &[ReplicaLoad] {
         self.topics.get(&topic).map_or(&[], Vec::as_slice)
     }
 
-    /// Like [`Self::topic`], but faster for many topics, which must be asked for in ascending order.
+    /// Returns a lookup function that works like [`Self::topic`], but is faster for many topics. The function must be
+    /// called with ascending topic ids.
     pub(crate) fn topics_in_order<'a>(&'a self) -> impl FnMut(TopicId) -> &'a [ReplicaLoad] {
         let mut reported = self.topics.iter().peekable();
         move |topic| {
@@ -135,14 +139,15 @@ impl Usage {
             .map_or(0, |load| load.bytes)
     }
 
-    /// Size that is `percent` of the capacity of a node; [`u64::MAX`] without a capacity.
+    /// Returns `percent` percent of the capacity of `node`, in bytes; [`u64::MAX`] if the node has reported no
+    /// capacity.
     pub(crate) fn limit(&self, node: NodeId, percent: u64) -> u64 {
         let capacity = self.node(node).limits.capacity_bytes;
         capacity.map_or(u64::MAX, |capacity| capacity / 100 * percent)
     }
 
-    /// Size that each node will have once all its replicas in `map` are filled, by slot. Includes moves that began
-    /// after the reports.
+    /// Size that each node will have once all its replicas in `map` are fully copied, indexed by the node's slot in the
+    /// node table. Includes the moves that began after the nodes sent their reports.
     pub(crate) fn assigned_bytes(&self, map: &PartitionMap) -> Vec<u64> {
         let mut sums = vec![0_u64; map.nodes.len()];
         for (id, loads) in &self.topics {

@@ -1,13 +1,16 @@
 //! Evens out bytes or traffic between nodes by *trades*. A trade moves one replica, or swaps two, and keeps each topic
 //! evenly spread.
 //!
-//! Each node has a *target* amount, and its *gap* is its planned amount minus that target. Nothing moves while all
-//! nodes are near their targets. Otherwise the kinds of trades that waste the fewest copies come first:
+//! Each node has a *target* amount of bytes or traffic. The node's *gap* is its planned amount minus its target.
+//! Nothing moves while all nodes are near their targets. Otherwise two kinds of trades are tried first, because they
+//! cause the least unnecessary copying:
 //!
-//! - A *direct* trade copies only to a node that was far below its target before the plan, and so gets copies anyway.
-//! - A *thrifty* trade copies hardly more than the amount by which it closes the gaps.
+//! - A *direct* trade copies only to a node that was far below its target before the plan. Such a node has to receive
+//!   data anyway.
+//! - A *thrifty* trade copies hardly more than the amount by which it reduces the gaps.
 //!
-//! Each trade lowers the sum of `gap² / target` over all nodes, so no later plan undoes it.
+//! Each trade lowers the sum of `gap² / target` over all nodes. Undoing a trade would raise that sum, so no later plan
+//! undoes it.
 
 mod pair;
 mod skim;
@@ -17,7 +20,8 @@ use self::pair::{Held, Kind, Pair};
 use super::draft::{Draft, Effort, Topic};
 use crate::cell::Slot;
 
-/// Most replicas that the search for trades examines. This many steps take less than a second.
+/// Maximum number of replicas that the search for moves and swaps examines. The limit keeps the search below one
+/// second.
 const MAX_STEPS: usize = 1_000_000;
 
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>], quantity: Quantity) {
@@ -55,7 +59,7 @@ fn is_even(draft: &Draft, quantity: Quantity) -> bool {
     nodes.all(|slot| (-tolerance.far_below..=tolerance.far_above).contains(&quantity.deviation(draft, *slot)))
 }
 
-/// Movable replicas of each slot, in ascending order.
+/// Lists the movable replicas of each node, in ascending order. The result is indexed by the node's slot.
 fn list_replicas(draft: &Draft, topics: &[Topic<'_>]) -> Vec<Vec<Held>> {
     let mut lists = vec![Vec::new(); draft.layout.hosts.len()];
     for (index, topic) in (0..).zip(topics) {
@@ -79,7 +83,7 @@ struct Market<'a> {
 }
 
 impl Market<'_> {
-    /// Lets the fullest nodes trade with the emptiest nodes. Returns whether any trade was made.
+    /// Moves or swaps replicas between the fullest nodes and the emptiest nodes. Returns whether any replica has moved.
     fn round(&mut self, nodes: &mut [Slot], kind: Kind) -> bool {
         let Kind {
             is_direct,
