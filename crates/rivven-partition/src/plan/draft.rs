@@ -22,7 +22,7 @@ const LIGHT_FRACTION: f64 = 1.0 / 32.0;
 const LIGHT_BYTES: f64 = 16_384.0;
 const LIGHT_BYTES_PER_SECOND: f64 = 1_024.0;
 
-/// Most rounds in which the weights of nodes with little capacity are lowered.
+/// Maximum number of rounds that lower the weights of nodes whose share of the bytes exceeds their capacity.
 const MAX_WEIGHT_ROUNDS: usize = 64;
 
 /// Position of a replica in the layout.
@@ -33,7 +33,7 @@ pub(super) struct Place {
     pub(super) position: usize,
 }
 
-/// Topic with its reported figures.
+/// Topic with the reported size and traffic of its partitions.
 #[derive(Clone, Copy)]
 pub(super) struct Topic<'a> {
     pub(super) span: &'a Span,
@@ -44,7 +44,7 @@ pub(super) struct Topic<'a> {
 }
 
 impl<'a> Topic<'a> {
-    /// Topics of `spans`, which are ascending.
+    /// Pairs each topic in `spans` with its reported sizes and traffic. `spans` must be in ascending order of topic id.
     pub(super) fn all(spans: &'a [Span], usage: &'a Usage) -> Vec<Self> {
         let mut loads_of = usage.topics_in_order();
         spans
@@ -68,7 +68,8 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// Splits `topics` into light and heavy topics. The heavy topics are sorted largest first.
+    /// Splits `topics` into *light* topics, whose size and traffic hardly affect the balance, and the remaining *heavy*
+    /// topics. The heavy topics are sorted largest first.
     pub(super) fn split(mut topics: Vec<Self>) -> (Vec<Self>, Vec<Self>) {
         let replicas: f64 = topics.iter().map(|topic| topic.span.replicas).sum();
         let limit = |figure: fn(&Self) -> f64| {
@@ -116,11 +117,12 @@ impl Amounts {
     }
 }
 
-/// Number of further steps that a search may take. A plan whose search runs out is valid, but less even.
+/// Number of steps that a search may still take. If a search runs out of steps, the plan is still valid, but less even.
 pub(super) struct Effort(pub(super) usize);
 
 impl Effort {
-    /// Budget that suffices for any search in a small cluster, and for some passes over a large cluster.
+    /// Creates a budget of steps. In a small cluster, it suffices for any search. In a large cluster, it suffices for a
+    /// few passes over all partitions.
     pub(super) const fn new(layout: &Layout, steps_per_partition: usize) -> Self {
         Self(4_000_000 + layout.len() * steps_per_partition)
     }
@@ -134,14 +136,14 @@ impl Effort {
     }
 }
 
-/// Layout with its shares and sizes.
+/// Plan under construction: the placement of the replicas, with each node's share, bytes and traffic.
 pub(super) struct Draft {
     pub(super) layout: Layout,
     pub(super) shares: Shares,
     pub(super) bytes: Amounts,
     pub(super) traffic: Amounts,
-    /// Bytes that each node can still receive. Replicas that leave a node do not add to this, because moves run in any
-    /// order.
+    /// Bytes that each node can still receive. A replica that leaves a node frees no bytes here, because moves run in
+    /// any order, so the replica may leave only after the new replicas have arrived.
     room: PerNode,
     /// Number of replicas that each node has taken and given so far.
     pub(super) taken: PerNode,
@@ -149,7 +151,8 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Measures `layout`, and computes each node's targets. `ids` has the node of each slot.
+    /// Sums the bytes and traffic of each node in `layout`, and computes how much each node should have. `ids` maps
+    /// each slot to its node id.
     pub(super) fn new(layout: Layout, topics: &[Topic<'_>], usage: &Usage, ids: &[NodeId]) -> Self {
         let mut draft = Self {
             shares: Shares::new(&layout),
@@ -208,10 +211,11 @@ impl Draft {
         }
     }
 
-    /// Lowers the weight of each node whose share of the bytes would exceed `most_bytes`.
+    /// Computes the bytes and the traffic that each node should have. If a node's share of the bytes would exceed its
+    /// limit in `most_bytes`, lowers the weight of that node.
     ///
-    /// The result depends on sizes and capacities, but not on where the replicas are. So no later plan returns
-    /// replicas to a node only because it was relieved.
+    /// The targets depend on sizes and capacities, but not on where the replicas are. Moving replicas off a full node
+    /// therefore does not raise its target, and gives a later plan no reason to move them back.
     fn set_targets(&mut self, topics: &[Topic<'_>], most_bytes: &PerNode) {
         let layout = &self.layout;
         let bytes = topics
@@ -240,7 +244,7 @@ impl Draft {
         self.traffic.targets = self.shares.distribute(layout, traffic);
     }
 
-    /// Gives a place to the node `to`; returns the previous node.
+    /// Assigns the replica at `place` to the node `to`. Returns the node to which the replica was assigned before.
     pub(super) fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) -> Slot {
         let from = self.layout.put(place.at, place.position, to);
         self.given.add(from, 1.0);
@@ -288,7 +292,8 @@ impl Draft {
             .unwrap_or(VACANT)
     }
 
-    /// Whether a node needs a copy to hold a place.
+    /// Whether assigning the replica at `place` to the node `slot` requires copying data, because the node had no
+    /// replica of that partition before the plan.
     #[inline]
     pub(super) fn is_copy(&self, place: Place, slot: Slot) -> bool {
         !self.layout.before(place.at).contains(&slot)
@@ -316,7 +321,8 @@ impl Draft {
         self.room.of(slot) > 0.0
     }
 
-    /// Whether the recipient `to` may take a place: the zone rule allows it, and the node has room.
+    /// Whether the node `to` may take the replica at `place`: the zone rule allows it, and the node has enough free
+    /// capacity.
     #[inline]
     pub(super) fn fits(&self, topic: &Topic<'_>, place: Place, to: Slot) -> bool {
         self.layout.fits(place.at, place.position, to)

@@ -1,4 +1,4 @@
-//! [`PlanOptions`], and what they mean for a node and a topic.
+//! [`PlanOptions`], and the node roles and zone rules that follow from these options.
 
 use std::collections::{BTreeMap, BTreeSet};
 

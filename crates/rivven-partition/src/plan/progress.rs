@@ -1,4 +1,5 @@
-//! [`NodeProgress`]: the bytes that moves, rebuilds and refills have yet to copy.
+//! [`NodeProgress`]: the bytes that remain to be copied to each node, for replicas that move, are rebuilt, or replace
+//! their lost data.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +12,25 @@ use crate::{
     map::usage::NEARLY_FULL_PERCENT,
 };
 
-/// Storage of one node, and the copies that it waits for.
+/// Storage use of one node, and the progress of the replicas that are being copied to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct NodeProgress {
     /// Id of the node.
     pub node: NodeId,
-    /// Size of its replicas.
+    /// Total size of the node's replicas.
     pub bytes: u64,
-    /// Size that they may have; `None` if the node has not told it.
+    /// Maximum total size of the node's replicas; `None` if the node has not reported a capacity.
     pub capacity_bytes: Option<u64>,
-    /// Replicas that are not in sync, or that a rebalance has yet to add.
+    /// Number of the node's replicas that are not in sync, or that a rebalance has yet to add.
     pub replicas_left: u64,
-    /// Bytes by which those are smaller than the largest replicas of their partitions.
+    /// Bytes that the replicas counted in `replicas_left` still lack. Each is compared with the largest replica of its
+    /// partition.
     pub bytes_left: u64,
-    /// Rate at which such replicas have recently grown.
+    /// Recent rate at which the node's incomplete replicas have grown.
     pub bytes_per_second: u64,
-    /// Time for the remaining bytes at that rate; `None` while none arrive.
+    /// Estimated time to copy `bytes_left` at the rate `bytes_per_second`; `None` while no bytes arrive.
     pub seconds_left: Option<u64>,
     /// Size of the replicas that are to leave the node.
     pub leaving_bytes: u64,
@@ -43,8 +45,9 @@ impl NodeProgress {
     }
 }
 
-/// Progress of each node that has reported, by id. Needs only the sizes of partitions that move, or that have a replica
-/// out of sync.
+/// Returns the copy progress of each node that has reported its usage, ordered by node id.
+///
+/// `usage` needs to contain partition sizes only for the partitions that move, or that have a replica out of sync.
 #[must_use]
 pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
     let rows = usage.nodes.iter().map(|(node, reported)| NodeProgress {
@@ -89,8 +92,10 @@ pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
     rows.into_values().collect()
 }
 
-/// For each node, the number of moves of the rebalance that wait for it. A move waits for a node to fill a replica, or
-/// to lead a partition that has no leader.
+/// Counts, for each node, the moves of the current rebalance that wait for that node.
+///
+/// A move waits for a node in two cases: the node has yet to bring its replica in sync, or the partition has no leader
+/// and the node could lead it.
 #[must_use]
 pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
     let mut moves = BTreeMap::new();
@@ -119,7 +124,7 @@ pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
     moves
 }
 
-/// Replicas that a moving partition will end with.
+/// Replicas that a moving partition will have when its move has ended.
 fn destination<'a>(map: &PartitionMap, cell: &'a Cell) -> Option<&'a [Slot]> {
     let moving = cell.moving()?;
     let is_cancelled = map

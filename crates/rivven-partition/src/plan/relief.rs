@@ -1,7 +1,8 @@
 //! Moves replicas off the nodes that are still nearly full, even if that spreads their topics unevenly.
 //!
-//! One large partition can fill a node that has only its fair share of each topic. This stage starts at a fill level
-//! above the level to which any plan fills a node. So no later plan makes the node nearly full again.
+//! This stage is needed because one large partition can fill a node that has only its fair share of each topic. The
+//! threshold for *nearly full* is above the level up to which any plan fills a node. A later plan therefore cannot make
+//! the node nearly full again.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ struct Replica<'a> {
     bytes: u64,
 }
 
-/// Relieves all nearly full nodes. `ids` has the node of each slot.
+/// Moves replicas off all nearly full nodes. `ids` maps each slot to its node id.
 pub(super) fn run<'a>(
     draft: &mut Draft,
     topics: impl Iterator<Item = &'a Topic<'a>>,
@@ -74,8 +75,10 @@ pub(super) fn run<'a>(
 }
 
 impl Giver<'_> {
-    /// Moves replicas away until the node reaches its target size. Each step takes the smallest replica that covers the
-    /// excess, or else the largest replica. The replica goes to the node that is furthest below its share.
+    /// Moves replicas away until the node has shrunk to its target size.
+    ///
+    /// Each step picks the smallest replica that is at least as large as the excess. If no replica is that large, the
+    /// step picks the largest replica. The replica goes to the node that is furthest below its share of the bytes.
     fn give(mut self, draft: &mut Draft, slot: Slot, takers: &[Slot], effort: &mut Effort) {
         self.replicas.sort_by_key(|replica| replica.bytes);
         while let Some(largest) = self.replicas.len().checked_sub(1) {

@@ -6,10 +6,11 @@
 use super::layout::{Layout, Span, VACANT};
 use crate::cell::Slot;
 
-/// Difference below which two counts are equal. It is far above the errors of rounding.
+/// Two fractional replica counts are treated as equal if they differ by less than this. The value is far above
+/// floating-point rounding errors.
 pub(super) const EPSILON: f64 = 1e-6;
 
-/// One number for each node. The slot of a vacancy reads as 0, and ignores changes.
+/// One number for each node. For the slot `VACANT`, which stands for no node, reads return 0 and writes are ignored.
 #[derive(Clone, Debug)]
 pub(super) struct PerNode(pub(super) Vec<f64>);
 
@@ -38,9 +39,10 @@ impl PerNode {
 /// Urgency with which a node gives or takes a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The node's count is uneven.
+    /// The node's replica count differs from its exact share by one or more.
     Must,
-    /// The node's count is even after the move, or closer to even.
+    /// After the move, the node's replica count is less than one from its exact share, or at least closer to that
+    /// share.
     May,
 }
 
@@ -57,24 +59,24 @@ impl Urgency {
     }
 }
 
-/// Topics with the same replication factor and the same limit per zone. Each node should hold the same fraction of all
-/// these topics.
+/// Group of topics with the same replication factor and the same limit of replicas per zone. A node should hold the
+/// same fraction of every topic in the group.
 struct Class {
     partitions: f64,
-    /// Replicas to distribute over the recipients.
+    /// Number of replicas to distribute over the nodes that accept replicas.
     replicas: f64,
-    /// Replicas that each zone can still hold, after subtracting the replicas that stay on nodes which are not
-    /// recipients.
+    /// Number of replicas that each zone can still hold. Replicas that stay on nodes which accept no new replicas are
+    /// already subtracted.
     zone_caps: Vec<f64>,
     fractions: PerNode,
     largest_fraction: f64,
 }
 
-/// Fractions of all topics.
+/// Fraction of each topic's replicas that each node should hold.
 pub(super) struct Shares(Vec<Class>);
 
 impl Shares {
-    /// Shares that are all 0 until [`Self::weigh`].
+    /// Creates the shares. All are 0 until [`Self::weigh`] is called.
     pub(super) fn new(layout: &Layout) -> Self {
         let mut classes = Vec::new();
         for (index, shape) in layout.shapes.iter().enumerate() {
@@ -100,8 +102,10 @@ impl Shares {
         Self(classes)
     }
 
-    /// Computes the fractions in proportion to `weights`. First distributes the replicas over the zones, within the
-    /// zone rule. Then distributes them over each zone's nodes, with at most one replica of a partition per node.
+    /// Computes the fraction of the replicas that each node should hold, in proportion to `weights`.
+    ///
+    /// First distributes the replicas over the zones, as far as the zone rule allows. Then distributes the replicas of
+    /// each zone over its nodes, with at most one replica of a partition per node.
     pub(super) fn weigh(&mut self, layout: &Layout, weights: &PerNode) {
         for class in &mut self.0 {
             let zones = layout
@@ -137,14 +141,16 @@ impl Shares {
         self.0.get(span.shape).map_or(&[], |class| &class.fractions.0)
     }
 
-    /// Whether the topic is *wide*: some node's share is at least one replica. If not, only nodes that hold its
-    /// replicas can have an uneven count.
+    /// Whether the topic is *wide*, which means that some node's share of it is at least one replica. In a topic that
+    /// is not wide, a node without replicas is always less than one replica from its share. So only the nodes that hold
+    /// replicas need to be checked.
     pub(super) fn is_wide(&self, span: &Span) -> bool {
         let class = self.0.get(span.shape);
         class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
     }
 
-    /// Each node's share of `amounts`. Each amount comes with the index of the shape that it belongs to.
+    /// Splits `amounts` among the nodes by their shares, and returns the sum for each node. Each amount is paired with
+    /// the index of its topic's `Shape` (replication factor and limit per zone), which selects the shares to use.
     pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
         let mut shares = PerNode::zeros(layout);
         for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {
@@ -171,10 +177,12 @@ struct Vessel {
     cap: f64,
 }
 
-/// Distributes `total` by weight, with no share above its cap and without rounding.
+/// Distributes `total` over `vessels` in proportion to their weights. No vessel gets more than its cap. The results are
+/// not rounded.
 fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
     let mut level = 0.0;
-    // Water filling: the level only rises, and each round but the last fills at least one more vessel.
+    // Water-filling algorithm. The level only rises, and every round except the last fills at least one more vessel to
+    // its cap, which bounds the number of rounds.
     for _ in 0..=vessels.len() {
         let is_full = |vessel: &&Vessel| vessel.weight * level >= vessel.cap;
         let taken: f64 = vessels.iter().filter(is_full).map(|vessel| vessel.cap).sum();
@@ -197,7 +205,7 @@ pub(super) fn whole(number: f64) -> u64 {
     (number + 0.5) as u64
 }
 
-/// Number of replicas that a node with this gap must give.
+/// Number of replicas that a node must give away if it holds `gap` replicas more than its exact share.
 pub(super) fn excess(gap: f64) -> f64 {
     if Urgency::Must.gives(gap) {
         (gap + EPSILON).floor()

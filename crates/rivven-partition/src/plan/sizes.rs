@@ -9,21 +9,21 @@ use super::{
 };
 use crate::{PartitionMap, Usage, cell::Slot, ids::PartitionKey, map::usage::NEARLY_FULL_PERCENT};
 
-/// Cost and effect of a plan, by the sizes that the nodes have reported.
+/// Cost and effect of a rebalance plan, computed from the sizes that the nodes have reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct PlanSizes {
     /// Size of the replicas that are copied.
     pub copied_bytes: u64,
-    /// Bytes that the nodes lack of exactly even shares before the plan.
+    /// Sum of the bytes by which nodes are below their exact shares before the plan.
     pub lacking_bytes: u64,
-    /// Rate of all copies together, if each leader sends as fast as it may. `None` if one does not tell its limit, or
-    /// nothing is copied.
+    /// Combined rate of all copies, if each sending leader sends at its rate limit. `None` if a sending leader reports
+    /// no limit, or if nothing is copied.
     pub bytes_per_second: Option<u64>,
-    /// Time of the copies at that rate.
+    /// Estimated duration of all copies at the rate `bytes_per_second`.
     pub seconds: Option<u64>,
-    /// Nodes that hold data or can take some, by id.
+    /// Nodes that hold data or can take replicas, ordered by node id.
     pub nodes: Vec<PlannedNode>,
 }
 
@@ -38,7 +38,7 @@ pub struct PlannedNode {
     pub bytes_before: u64,
     /// Size of its replicas after the plan.
     pub bytes_after: u64,
-    /// Size that they may have; `None` if the node has not told it.
+    /// Maximum total size of the node's replicas; `None` if the node has not reported a capacity.
     pub capacity_bytes: Option<u64>,
     /// Traffic of its replicas before the plan, in bytes per second.
     pub traffic_before: u64,
@@ -64,7 +64,7 @@ pub(super) struct Copies {
     pub(super) count: u32,
 }
 
-/// Sizes of a finished draft. `copies` are ascending.
+/// Computes the cost and the effect of a finished plan in bytes. `copies` must be in ascending order of partition key.
 pub(super) fn of(draft: &Draft, map: &PartitionMap, usage: &Usage, copies: &[Copies]) -> PlanSizes {
     let mut sizes = PlanSizes::default();
     let mut sent = PerNode::zeros(&draft.layout);

@@ -1,7 +1,11 @@
-//! Spreads each topic: fills its vacancies, and gives every node its exact share, rounded down or up.
+//! Spreads each topic evenly over the nodes. Assigns a node to every replica that has none, and gives every node its
+//! exact share of the topic, rounded down or up.
 //!
-//! Moves from a node that must give to a node that must take come first, because each such move corrects two counts.
-//! Where the rounding leaves a choice, the gaps over all topics decide, so that the later stages have little to move.
+//! Moves from a node with too many replicas to a node with too few come first, because each such move corrects the
+//! counts of two nodes.
+//!
+//! Where a share can be rounded either way, the node's surplus or deficit over all topics decides. This leaves the
+//! later stages of the plan little to move.
 
 mod chain;
 mod forecast;
@@ -23,18 +27,19 @@ use super::{
 };
 use crate::cell::Slot;
 
-/// Budget of attempted direct moves, per partition.
+/// Limit of the direct moves from node to node that a plan may try, per partition.
 const DIRECT_STEPS: usize = 256;
-/// Budget of steps in the search for chains, per partition.
+/// Limit of the steps, per partition, in the search for chains of moves that pass through intermediate nodes.
 const CHAIN_STEPS: usize = 32;
 
-/// Number of the fullest nodes that are tried as givers first. The other nodes are listed only if these do not suffice.
+/// When a node needs replicas, this many of the fullest nodes are tried as sources first. The other nodes are listed
+/// only if the fullest nodes do not suffice.
 const FIRST_GIVERS: usize = 64;
 
 pub(super) struct Outcome {
-    /// Copies that any plan needs for even counts.
+    /// Minimum number of replicas that any plan must copy to make the replica counts even.
     pub(super) lower_bound: u64,
-    /// Vacancies that no recipient can take.
+    /// Number of replicas that need a node, but that no node can take.
     pub(super) stuck: u64,
 }
 
@@ -66,14 +71,14 @@ struct Spreader<'a> {
     tally: Tally,
     ranking: Ranking,
     unit: Unit,
-    /// Nodes that must take replicas of the topic, in round-robin order.
+    /// Nodes that are at least one replica below their share of the current topic, in round-robin order.
     lacking: VecDeque<Slot>,
     direct_effort: Effort,
     chain_effort: Effort,
 }
 
 impl Spreader<'_> {
-    /// Spreads one topic. Returns the number of vacancies that no recipient can take.
+    /// Spreads one topic evenly. Returns the number of replicas that need a node, but that no node can take.
     fn spread(&mut self, topic: &Topic<'_>) -> u64 {
         self.tally.count(self.draft, topic);
         self.tally.list_places(self.draft, topic);
@@ -154,8 +159,8 @@ impl Spreader<'_> {
         }
     }
 
-    /// Removes the nodes whose count has become even from the lists. Returns whether a move with these urgencies may
-    /// still be possible.
+    /// Removes from `crowded` and `self.lacking` the nodes that are now less than one replica from their share. Returns
+    /// whether a move may still be possible from a node of urgency `giver` to a node of urgency `taker`.
     fn has_work(
         &mut self,
         topic: &Topic<'_>,
@@ -180,14 +185,14 @@ impl Spreader<'_> {
         }
     }
 
-    /// Moves replicas of the node `from` directly.
+    /// Moves replicas from the node `from` straight to nodes that can take them, without chains of moves.
     fn give(&mut self, topic: &Topic<'_>, from: Slot, giver: Urgency, taker: Urgency) {
         if taker == Must && self.lacking.is_empty() {
             return;
         }
         let count = self.tally.places(from).len();
-        // Start at a different place for each node and topic. Otherwise a new node would get the first partitions of
-        // every topic.
+        // Start at a different position in the replica list for each node and topic. Otherwise a new node would get the
+        // first partitions of every topic.
         let first = (topic.span.free.start + usize::from(from) * 7_919) % count.max(1);
         for index in (first..count).chain(0..first) {
             if !giver.gives(self.gap(topic, from)) || !self.direct_effort.is_left() {
@@ -229,8 +234,8 @@ impl Spreader<'_> {
         }
     }
 
-    /// Fills the remaining vacancies, even if a node then exceeds its share. A vacancy that no recipient can take
-    /// returns to its previous node. Returns the number of such vacancies.
+    /// Assigns a node to each replica that still has none, even if the node then exceeds its share. If no node can take
+    /// a replica, the replica stays on its previous node. Returns the number of replicas that no node could take.
     fn fill_anyhow(&mut self, topic: &Topic<'_>) -> u64 {
         let mut vacancies = self.tally.places(VACANT).to_vec();
         vacancies.retain(|place| self.draft.holder(*place) == VACANT);
@@ -243,8 +248,8 @@ impl Spreader<'_> {
             let best = able.min_by(|a, b| self.gap(topic, *a).total_cmp(&self.gap(topic, *b)));
             stuck += u64::from(best.is_none());
             let layout = &self.draft.layout;
-            // The partition state refuses a target with a removed node, so choose a removed node only if no other is
-            // left.
+            // The partition state refuses a move whose target replicas include a removed node. So fall back to a
+            // removed node only if no other previous node is left.
             let previous = || {
                 layout
                     .dropped(place.at)

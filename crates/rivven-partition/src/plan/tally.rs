@@ -9,12 +9,13 @@ use super::{
 use crate::cell::Slot;
 
 pub(super) struct Tally {
-    /// Replicas by slot.
+    /// Number of replicas on each node, indexed by slot.
     counts: Vec<u32>,
     /// Nodes that have had a replica since [`Self::count`].
     holders: Vec<Slot>,
     pub(super) vacancies: u32,
-    /// Present and former places of each slot, after [`Self::list_places`].
+    /// Positions of the replicas that are or were assigned to each node, indexed by slot. Filled by
+    /// [`Self::list_places`].
     places: Vec<Vec<Place>>,
     vacant_places: Vec<Place>,
 }
@@ -68,7 +69,8 @@ impl Tally {
         }
     }
 
-    /// Gives a place to the node `to`; returns the previous node.
+    /// Assigns the replica at `place` to the node `to`, and updates the counts. Returns the node to which the replica
+    /// was assigned before.
     pub(super) fn put(&mut self, draft: &mut Draft, topic: &Topic<'_>, place: Place, to: Slot) -> Slot {
         let from = draft.put(topic, place, to);
         *self
@@ -86,8 +88,8 @@ impl Tally {
         from
     }
 
-    /// Nodes whose count can be uneven: all nodes for a wide topic, and otherwise only the nodes that hold its
-    /// replicas.
+    /// Nodes whose replica count may be one or more away from their share of the topic. If some node's share is at
+    /// least one replica, these are all nodes. Otherwise they are only the nodes that hold replicas of the topic.
     pub(super) fn nodes(&self) -> &[Slot] {
         &self.holders
     }
@@ -105,8 +107,10 @@ impl Tally {
             .into()
     }
 
-    /// Gap of the node at `slot` for this topic. The vacancies count as one node with a share of 0. A node that is not
-    /// a recipient has a gap of 0.
+    /// Number of replicas of this topic on the node at `slot`, minus the node's exact share.
+    ///
+    /// The replicas without a node count as one node (`VACANT`) with a share of 0. For a node that accepts no replicas,
+    /// the result is 0.
     #[inline]
     pub(super) fn gap(&self, draft: &Draft, topic: &Topic<'_>, slot: Slot) -> f64 {
         if slot != VACANT && !draft.layout.is_recipient(slot) {

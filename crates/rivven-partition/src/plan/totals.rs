@@ -12,7 +12,7 @@ use super::{
 };
 use crate::cell::Slot;
 
-/// Replicas and takers that are examined for each partition.
+/// Limit of the search effort per partition, counted in examined replicas and examined destination nodes.
 const STEPS: usize = 64;
 
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
@@ -58,8 +58,9 @@ struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    /// Moves replicas from givers to takers of the given urgencies. With `is_free`, makes only moves that add no copy.
-    /// Returns the number of moves.
+    /// Passes once over `topics`, and moves replicas from nodes above their share to nodes below it. `giver` and
+    /// `taker` say how far from its share a node must be to take part. With `is_free`, makes only moves that add no
+    /// copy to the plan. Returns the number of moves.
     fn sweep(&mut self, topics: &[Topic<'_>], giver: Urgency, taker: Urgency, is_free: bool) -> usize {
         let recipients = self.draft.layout.recipients.iter().copied();
         let mut givers = recipients
@@ -68,7 +69,8 @@ impl Totals<'_> {
             .count();
         let takers = recipients.filter(|slot| taker.takes(self.gaps.of(*slot)) && self.draft.has_room(*slot));
         let mut takers: VecDeque<Slot> = takers.collect();
-        // A move can be free only if this plan has given the replica to the giver, or has taken it from the taker.
+        // A move adds no copy only if it continues or undoes an earlier move of this plan. So the plan must already
+        // have moved a replica to a giving node, or away from a taking node.
         let has_taken = |slot: &Slot| giver.gives(self.gaps.of(*slot)) && self.draft.taken.of(*slot) > 0.0;
         let may_be_free = self.draft.layout.recipients.iter().any(has_taken)
             || takers.iter().any(|slot| self.draft.given.of(*slot) > 0.0);
@@ -115,7 +117,8 @@ impl Totals<'_> {
             .any(|to| May.takes(self.tally.gap(self.draft, topic, *to)))
     }
 
-    /// Place in partition `at` that can move, and the index of its taker.
+    /// Finds a replica of partition `at` that can move. Returns its position, and the index in `takers` of the node
+    /// that can take it.
     fn find_move(
         &mut self,
         topic: &Topic<'_>,
@@ -129,7 +132,8 @@ impl Totals<'_> {
         if is_free && set.iter().eq(draft.layout.before(at)) {
             return None;
         }
-        // In most partitions, try the first replica last. Otherwise a new node would get only preferred leaders.
+        // The first replica of a partition is its preferred leader. In two of three partitions, try that replica last.
+        // Otherwise a new node would get only preferred leaders.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {
             let place = Place { at, position };

@@ -1,5 +1,5 @@
-//! [`Room`]: the sizes of the nodes during one round of the reconciler, including the copies that the round has decided
-//! on.
+//! [`Room`]: the bytes stored on each node during one round of the reconciler, including the new replicas that the
+//! round has already assigned.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -12,7 +12,7 @@ use crate::{PartitionMap, TopicId, Usage, cell::Slot, ids::PartitionKey};
 /// Size reports on which the reconciler bases its decisions.
 #[derive(Debug)]
 pub(super) struct Reports {
-    /// Reported sizes, or `None` while they are being fetched and copies have to wait.
+    /// Reported sizes. `None` while the reports are being fetched; the reconciler then delays copies of replicas.
     pub(super) usage: Option<Arc<Usage>>,
     /// Whether the last round has delayed a copy because the sizes were missing.
     pub(super) are_wanted: bool,
@@ -27,11 +27,12 @@ impl Default for Reports {
     }
 }
 
-/// Sizes of the nodes. They are computed on first use, because most rounds start no copy.
+/// Bytes stored on each node. They are computed on first use, because most rounds of the reconciler start no copy of a
+/// replica.
 pub(super) struct Room<'a> {
     map: &'a PartitionMap,
     usage: &'a Usage,
-    /// Bytes by slot.
+    /// Bytes that each node will have once all its replicas are complete, indexed by slot.
     assigned: OnceCell<Vec<Cell<u64>>>,
     /// Number of replicas on each node, cached for the topics that were asked for.
     topics: BTreeMap<TopicId, BTreeMap<Slot, u64>>,
@@ -74,7 +75,7 @@ impl<'a> Room<'a> {
         counts.get(&slot).copied().unwrap_or(0)
     }
 
-    /// Whether a node stays within `percent` of its capacity with a replica of the partition.
+    /// Whether the node at `slot` stays within `percent` of its capacity if it gets a replica of the partition `key`.
     pub(super) fn fits(&self, key: PartitionKey, slot: Slot, percent: u64) -> bool {
         self.bytes(slot).saturating_add(self.size(key)) <= self.usage.limit(self.map.nodes.id(slot), percent)
     }

@@ -20,31 +20,31 @@ pub enum Scope {
 pub struct Key {
     /// Name of the key.
     pub name: &'static str,
-    /// Levels at which it can be set.
+    /// Whether the key can be set only for the cluster, or also for a topic.
     pub scope: Scope,
     /// Description of the valid values.
     pub values: &'static str,
     /// Default value.
     pub default: &'static str,
-    /// Level of the feature `rivven` from which on the key exists. Before, it is refused as unknown.
+    /// First level of the feature `rivven` at which the key exists. At lower levels, the key is refused as unknown.
     pub(super) level: u32,
     pub(super) check: fn(&str) -> bool,
 }
 
 impl Key {
-    /// Settings that exist at `level` of the feature `rivven`; all for [`u32::MAX`].
+    /// Returns the settings that exist at `level` of the feature `rivven`. Pass [`u32::MAX`] to get all settings.
     pub fn up_to(level: u32) -> impl Iterator<Item = &'static Self> {
         TABLE.iter().filter(move |key| key.level <= level)
     }
 }
 
-/// Settings that exist at every feature level. [`Key::up_to`] also has the later ones.
+/// Settings that exist at every feature level. [`Key::up_to`] also returns the settings that later levels add.
 pub const KEYS: [Key; 9] = rows(0);
 
-/// Settings that exist from level 2 of the feature `rivven` on. Before, they are refused as unknown.
+/// Settings that level 2 of the feature `rivven` adds. At lower levels, they are refused as unknown.
 pub const LEVEL_2_KEYS: [Key; 1] = rows(KEYS.len());
 
-/// Settings that exist from level 4 of the feature `rivven` on. Before, they are refused as unknown.
+/// Settings that level 4 of the feature `rivven` adds. At lower levels, they are refused as unknown.
 pub const LEVEL_4_KEYS: [Key; 8] = rows(KEYS.len() + LEVEL_2_KEYS.len());
 
 pub(crate) const IN_SYNC: &str = "in-sync";
@@ -72,16 +72,16 @@ pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
 pub(super) const STATE_SIZE: &str = "state-size";
 pub(super) const COPY_RATE: &str = "copy-bytes-per-second";
 
-/// Largest quota of keys.
+/// Largest value to which a quota for the number of keys can be set.
 const MAX_KEYS: u64 = 1_000_000_000;
 
-/// Largest quota of bytes.
+/// Largest value to which a quota for the bytes of keys can be set.
 const MAX_BYTES: u64 = 1_000_000_000_000;
 
-/// All settings. Append a new one, with a feature level that is not released yet.
+/// All settings. Append a new setting at the end, and give it a feature level that is not released yet.
 ///
-/// Replicas compare their responses, and the refusal of a setting contains [`Key::values`]. So a released row must not
-/// change.
+/// A released row must not change. The response that refuses a setting contains the text of [`Key::values`], and
+/// replicas compare their responses, so all releases must produce the same text.
 const TABLE: &[Key] = &[
     Key {
         name: IN_SYNC,

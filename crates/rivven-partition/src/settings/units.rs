@@ -1,4 +1,5 @@
-//! Values of settings with units. A number without a unit is refused, because a wrong guess would delete records.
+//! Parses settings whose values have a unit of time or size. A number without a unit is refused, because guessing the
+//! wrong unit for a retention setting would delete records.
 
 const TIMES: &[(&str, u64)] = &[("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
@@ -16,7 +17,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     parse(text, SIZES)
 }
 
-/// Size for a message, rounded down to a unit that leaves at least two digits.
+/// Formats a size for a message, rounded down. Uses GiB or MiB if that leaves at least two digits, and otherwise KiB.
 #[must_use]
 pub fn rounded_size(bytes: u64) -> String {
     let mut units = [("GiB", 30), ("MiB", 20)].into_iter();

@@ -1,4 +1,5 @@
-//! [`Pair`]: trades between a fuller and an emptier node. A trade moves one replica, or swaps two.
+//! [`Pair`]: evens out bytes or traffic between a fuller node (the *giver*) and an emptier node (the *taker*) by
+//! *trades*. A trade moves one replica, or swaps two replicas.
 
 use crate::{
     MAX_PARTITIONS_PER_TOPIC, MAX_TOPICS,
@@ -9,18 +10,23 @@ use crate::{
     },
 };
 
-/// Most that a thrifty trade may copy for each unit that it gains.
+/// Cost limit of a *thrifty* trade, which is a move or swap that wastes few copies. The trade may copy this many bytes
+/// for each byte by which it brings the two nodes closer to their targets. The same ratio applies to traffic.
 const THRIFTY_COST: f64 = 1.1;
-/// Most that any other trade may copy for each unit that it gains.
+/// Cost limit of a move or swap in a round that accepts wasted copies (a round that is not *thrifty*). The trade may
+/// copy this many bytes for each byte by which it evens out the two nodes. The same ratio applies to traffic.
 const MAX_COST: f64 = 8.0;
 
-/// A trade that is not thrifty must gain at least this fraction of the wanted amount.
+/// Smallest useful gain of a move or swap, as a fraction of the amount that would even out the two nodes. Applies only
+/// to the rounds that accept wasted copies (the rounds that are not *thrifty*).
 const MIN_GAIN: f64 = 1.0 / 64.0;
 
-/// Number of replicas on each side of the best size that are tried for a swap.
+/// When choosing the second replica of a swap, the search tries this many replicas below the ideal size, and as many
+/// above it.
 const SWAP_TRIES: usize = 4;
 
-/// Number of found trades at which the search ends, provided that together they move the wanted amount.
+/// The search for moves and swaps stops early once it has found this many, provided that together they move the wanted
+/// amount.
 const ENOUGH_TRADES: usize = 64;
 
 /// Quantity to even out.
@@ -35,9 +41,10 @@ pub(super) struct Tolerance {
     /// Trading continues while any node is more than `far_above` over its target, or more than `far_below` under it.
     pub(super) far_above: f64,
     pub(super) far_below: f64,
-    /// Two nodes do not trade if their deviations differ by less than this.
+    /// Two nodes exchange no replicas if their deviations from their targets differ by less than this fraction.
     pub(super) aim: f64,
-    /// Lower bound on the target when a deviation is computed, so that tiny amounts cause no moves.
+    /// A node's deviation is computed as a fraction of its target, or of this value if the target is smaller. This
+    /// keeps tiny amounts from causing moves.
     least_target: f64,
 }
 
@@ -80,13 +87,14 @@ impl Quantity {
             > self.tolerance().far_below * self.scale(draft, slot)
     }
 
-    /// Gap of a node as a fraction of its target.
+    /// Difference between the planned amount of a node and its target, as a fraction of the target.
     pub(super) fn deviation(self, draft: &Draft, slot: Slot) -> f64 {
         self.amounts(draft).gap(slot) / self.scale(draft, slot)
     }
 }
 
-/// Replica in the list of a node. Packs the index of its topic, and its index among that topic's free partitions.
+/// Entry in a node's list of movable replicas. Packs two numbers: the index of the replica's topic, and the index of
+/// its partition among the partitions of that topic that the plan may change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held(u32);
 
@@ -106,7 +114,7 @@ impl Held {
     }
 }
 
-/// Replica that the other node can take.
+/// Replica that can move from one node of a pair to the other node.
 #[derive(Clone, Copy)]
 struct Offer<'a> {
     held: Held,
@@ -114,7 +122,8 @@ struct Offer<'a> {
     place: Place,
     amount: f64,
     bytes: f64,
-    /// Amount that this move adds to the plan's copies. Negative if the replica returns to its original node.
+    /// Bytes or traffic that moving this replica adds to what the plan has to copy. Negative if the move returns the
+    /// replica to its original node, which saves a copy.
     cost: f64,
 }
 
@@ -125,7 +134,7 @@ struct Trade<'a> {
     score: f64,
 }
 
-/// Trades that a round may make.
+/// Restrictions on the moves and swaps of one round of balancing. The parent module defines *direct* and *thrifty*.
 #[derive(Clone, Copy)]
 pub(super) struct Kind {
     pub(super) is_direct: bool,
@@ -142,15 +151,18 @@ pub(super) struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// Makes all thrifty trades that it finds, or the best single trade if the round is not thrifty. Updates the lists
-    /// of giver and taker. Returns whether any trade was made.
+    /// Moves or swaps replicas between the two nodes, and updates the replica lists of both. Returns whether any
+    /// replica has moved.
+    ///
+    /// A *thrifty* round, which allows only trades that waste few copies, makes all trades that it finds. Any other
+    /// round makes only the best trade.
     pub(super) fn trade(&mut self, [of_giver, of_taker]: [&mut Vec<Held>; 2], effort: &mut Effort) -> bool {
         let mut trades = self.search(of_giver, of_taker, effort);
         trades.sort_by(|a, b| b.score.total_cmp(&a.score));
         let mut all_given = Vec::new();
         let mut all_returned = Vec::new();
-        // Change each topic's counts at most once, because the rounding of its shares allows only one replica more or
-        // less.
+        // Change the replica counts of each topic at most once. A node's count must stay at its exact share, rounded
+        // down or up, which leaves room for only one replica more or less.
         let mut shifted_topics = std::collections::BTreeSet::new();
         for Trade { given, returned, .. } in trades {
             let is_open = |offer: Offer<'_>, from, to| {
@@ -184,8 +196,10 @@ impl<'a> Pair<'a> {
         !all_given.is_empty()
     }
 
-    /// Finds the possible trades. Two replicas of the same topic can always be swapped. A replica is *loose* if it can
-    /// also move alone without making its topic uneven.
+    /// Finds the possible moves and swaps between the two nodes.
+    ///
+    /// Swapping two replicas of the same topic always keeps the topic evenly spread. A replica is *loose* if the topic
+    /// also stays evenly spread when that replica moves alone.
     fn search(&self, mut of_giver: &[Held], mut of_taker: &[Held], effort: &mut Effort) -> Vec<Trade<'a>> {
         let mut trades = Vec::new();
         let mut found = 0.0;
@@ -268,7 +282,8 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Adds the best swap for each of `given`.
+    /// For each replica in `given`, finds the best replica in `returned` to swap it with, and adds that swap to
+    /// `trades`.
     fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
         // Search separately among the replicas that would return to their original node. They are few, and each saves a
         // copy.
@@ -288,7 +303,8 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Amount whose move gives both nodes the same deviation.
+    /// Bytes or traffic that must move from the giving node to the taking node, so that both deviate from their targets
+    /// by the same fraction.
     fn levelling(&self) -> f64 {
         let amounts = self.quantity.amounts(self.draft);
         let giver_scale = self.quantity.scale(self.draft, self.giver);
@@ -306,7 +322,8 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Scores a trade. Returns `None` if the trade is not worth its copies.
+    /// Scores the move of `given`, or its swap with `returned`. Returns `None` if the balance improves too little to
+    /// justify the copies.
     fn judge(&self, given: Offer<'a>, returned: Option<Offer<'a>>) -> Option<Trade<'a>> {
         let moved = given.amount - returned.map_or(0.0, |offer| offer.amount);
         let cost = given.cost + returned.map_or(0.0, |offer| offer.cost);
@@ -334,8 +351,9 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Whether a node's bytes stay balanced after `change`: its gap does not grow, or stays within the tolerance. A
-    /// later plan then has no new reason to trade with the node.
+    /// Whether a node's bytes stay balanced after adding `change` to them. They do if the distance from the node's
+    /// target does not grow, or stays within the tolerance. The change then gives a later plan no new reason to move
+    /// replicas of this node.
     fn keeps_bytes(&self, slot: Slot, change: f64) -> bool {
         let gap = self.draft.bytes.gap(slot);
         let tolerated = Quantity::Bytes.tolerance().aim * Quantity::Bytes.scale(self.draft, slot);
@@ -349,7 +367,7 @@ fn take_topic<'a>(list: &mut &'a [Held], topic: usize) -> &'a [Held] {
     list.split_off(..count).unwrap_or_default()
 }
 
-/// Moves entries between two ascending lists.
+/// Moves the entries in `moved` from the list `from` to the list `to`. Both lists stay in ascending order.
 fn transfer(moved: &mut [Held], from: &mut Vec<Held>, to: &mut Vec<Held>) {
     if moved.is_empty() {
         return;

@@ -1,7 +1,8 @@
-//! Quick first pass that moves single replicas from nodes above their targets to nodes below them, largest topics
-//! first.
+//! Quick first pass of balancing bytes. It moves single replicas from nodes above their target size to nodes below
+//! their target size, and begins with the largest topics.
 //!
-//! The pass leaves little work for the search for trades, which is too slow for many small partitions.
+//! The full search for moves and swaps is too slow for many small partitions. This pass leaves little work for that
+//! search.
 
 use std::collections::VecDeque;
 
@@ -15,13 +16,14 @@ use crate::{
     },
 };
 
-/// Deviation within which a node has given or taken enough.
+/// A node that this pass fills takes no more replicas once it lacks at most this fraction of its target size.
 const NEAR: f64 = 0.01;
 
-/// Up to this number of partitions, a full node is relieved only by trades, which need fewer copies than this pass.
+/// This pass moves replicas off overfull nodes only if the plan has more partitions than this. Smaller plans leave that
+/// to the full search for moves and swaps, which needs fewer copies.
 const FEW_PARTITIONS: usize = 2_000;
 
-/// Number of takers that are tried for a replica.
+/// Maximum number of nodes that are tried as the destination of one replica.
 const TRIES: usize = 8;
 
 /// Fills the nodes that were far below their target in bytes. Then relieves the nodes that are still far above their
@@ -51,7 +53,8 @@ pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
     }
 }
 
-/// Nodes give while their deviation is above `gives_above`, and take while it is below `takes_below`.
+/// Moves replicas to the nodes in `takers`. A node gives replicas while its relative deviation from its target size is
+/// above `gives_above`. A node takes replicas while its deviation is below `takes_below`.
 fn pass(
     draft: &mut Draft,
     topics: &[Topic<'_>],

@@ -1,4 +1,5 @@
-//! Reads a [`Layout`] from the map. A replica that cannot stay where it is becomes a vacancy.
+//! Builds a [`Layout`] from the partition map. A replica that cannot stay on its node becomes a *vacancy*: a position
+//! that the plan must fill.
 
 use std::{cmp::Ordering, collections::BTreeMap, hint::black_box, rc::Rc};
 
@@ -216,8 +217,9 @@ impl Layout {
         }
     }
 
-    /// Fast check that all replicas can stay: they are on recipients, and in different zones if that matters. May
-    /// return `false` although they can stay.
+    /// Fast check that all `replicas` of a partition can stay where they are. Each must be on a node that accepts
+    /// replicas. If the limit per zone (`level`) could be exceeded, they must also be in different zones. May return
+    /// `false` even if all replicas can stay.
     fn all_stay(&self, replicas: &[Replica], level: usize) -> bool {
         let mut zones = 0_u64;
         replicas.iter().all(|replica| {
@@ -231,8 +233,8 @@ impl Layout {
 
     /// Chooses which replicas leave a zone that has too many replicas of the partition at `start`.
     ///
-    /// Removes the replicas on the nodes with the highest load for their weight, because these nodes would otherwise
-    /// have to lose a replica later.
+    /// Prefers to remove the replicas on the nodes with the highest load relative to their weight. Otherwise these
+    /// nodes would have to give up another replica later.
     fn thin_out_zone(&mut self, start: usize, replicas: &[Replica]) {
         for (at, replica) in replicas.iter().enumerate() {
             let host = self.host(replica.slot);
@@ -271,8 +273,8 @@ impl Layout {
         (held(a) * weight(b)).cmp(&(held(b) * weight(a)))
     }
 
-    /// Removes one replica from the partition that starts at `start`. Prefers a vacancy, and otherwise removes the last
-    /// replica.
+    /// Removes one position from the planned replicas of the partition at `start`. Removes a vacant position if there
+    /// is one, and otherwise the last replica.
     fn drop_one(&mut self, start: usize) {
         let here = self.is.get(start..).unwrap_or_default();
         let vacancy = here.iter().rposition(|slot| *slot == VACANT);

@@ -3,8 +3,8 @@
 //! The replica moves to a third node, which passes on one of its own replicas. This is an augmenting path in a
 //! bipartite matching.
 //!
-//! A further move in a chain is *free* if its replica was going to be copied anyway, or returns to a node that already
-//! has it.
+//! An additional move in a chain is *free* if it adds no copy to the plan. That is the case if its replica was going to
+//! be copied anyway, or if the replica returns to a node that already has its data.
 
 use crate::{
     cell::Slot,
@@ -28,12 +28,13 @@ pub(super) struct Search {
 #[derive(Clone, Copy)]
 struct Reached {
     slot: Slot,
-    /// Index of the previous node in the chain, and the place that this node takes from it. `None` for a giver.
+    /// Index of the previous node in the chain, and the replica that this node takes from the previous node. `None` for
+    /// the first node of a chain.
     by: Option<(usize, Place)>,
 }
 
 impl Search {
-    /// Moves of a shortest chain, each as a place and its next node.
+    /// Finds a shortest chain of moves. Returns each move as the position of a replica and the node that takes it.
     pub(super) fn run(
         self,
         draft: &Draft,
@@ -53,10 +54,11 @@ impl Search {
         let mut index = 0;
         while let Some(Reached { slot: from, by }) = reached.get(index).copied().filter(|_| effort.is_left())
         {
-            // Search in reverse, because the places that have already moved are at the end of the list.
+            // Search in reverse, because the replicas that the plan has already moved are at the end of the list.
             for place in tally.places(from).iter().rev().copied() {
                 effort.spend(1);
-                // Two moves of one partition could break the zone rule together.
+                // Skip a partition that the chain already moves: two moves that each obey the zone rule could break it
+                // together.
                 if draft.holder(place) != from
                     || moves(&reached, index).any(|(other, _)| other.at == place.at)
                 {

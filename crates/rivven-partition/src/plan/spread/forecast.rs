@@ -8,7 +8,7 @@ use crate::{
     },
 };
 
-/// Quantity that decides where the rounding leaves a choice.
+/// Unit in which the total loads of nodes are compared, when a node's share of a topic can be rounded either way.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     Replicas,
@@ -27,7 +27,7 @@ impl Unit {
 /// Effect of the moves that are unavoidable to spread each topic.
 pub(super) struct Forecast<'a> {
     pub(super) uneven: Vec<&'a Topic<'a>>,
-    /// Gaps over all topics once each node has given and taken what it must.
+    /// Each node's surplus over its share, summed over all topics, after the unavoidable moves. Negative for a deficit.
     pub(super) gaps: PerNode,
     pub(super) copies: f64,
 }
@@ -52,7 +52,8 @@ impl<'a> Forecast<'a> {
             if given + taken > 0.0 {
                 uneven.push(topic);
             }
-            // A recipient takes a spare replica back without a copy.
+            // A spare replica is one that was dropped because its partition or zone had too many. Its node still has
+            // the data, so it can take the replica back without a copy.
             copies += vacancies.max(given.max(taken) - topic.span.spares);
             all_given += given - topic.span.spares;
             all_taken += taken - topic.span.spares;
@@ -72,13 +73,15 @@ impl<'a> Forecast<'a> {
 #[derive(Default)]
 struct Obligations {
     vacancies: f64,
-    /// Replicas that nodes must give, including the vacancies.
+    /// Number of replicas that nodes must give away, plus the replicas that have no node.
     given: f64,
     taken: f64,
 }
 
-/// Replica counts of one topic by slot, which are all 0 between two topics. The counter visits every replica of the
-/// cluster, so it omits the lists that a tally keeps.
+/// Number of replicas of one topic on each node, indexed by slot. All counts are back at 0 before the next topic is
+/// counted.
+///
+/// Unlike a `Tally`, the counter keeps no lists of replicas, because it has to visit every replica of the cluster.
 struct Counter(Vec<f64>);
 
 impl Counter {
@@ -86,8 +89,8 @@ impl Counter {
         Self(vec![0.0; draft.layout.hosts.len()])
     }
 
-    /// Counts the replicas of `topic` that must move. Also adds `amount` to a node's gap for each replica that the node
-    /// holds after those moves.
+    /// Counts the replicas of `topic` that must move. For each replica that a node holds after those moves, also adds
+    /// `amount` to the node's entry in `gaps`.
     fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
         let span = topic.span;
         let layout = &draft.layout;
@@ -118,8 +121,8 @@ impl Counter {
         if draft.shares.is_wide(span) {
             (0..).take(layout.hosts.len()).for_each(settle);
         } else {
-            // Visiting a node twice is harmless. The second visit finds a count of 0, which is even for a topic that is
-            // not wide.
+            // Visiting a node twice is harmless. The second visit finds a count of 0. Every node's share of this topic
+            // is below one replica, so a count of 0 requires no move.
             layout.holders(span).for_each(settle);
         }
         found

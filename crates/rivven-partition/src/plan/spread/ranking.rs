@@ -1,4 +1,5 @@
-//! [`Ranking`]: the recipients in the order of their gaps over many topics.
+//! [`Ranking`]: the nodes that accept replicas, ordered by how far they are above or below their share over many
+//! topics.
 
 use crate::{cell::Slot, plan::shares::PerNode};
 
@@ -49,7 +50,7 @@ impl Ranking {
     }
 }
 
-/// Integer with the order of [`f64::total_cmp`].
+/// Maps `gap` to an integer, so that the integers sort in the same order as with [`f64::total_cmp`].
 const fn sort_key(gap: f64) -> u64 {
     if gap.is_sign_negative() {
         !gap.to_bits()
