@@ -1,9 +1,11 @@
 //! [`DiskReserve`]: the space that a data directory keeps for its Raft log, its snapshots and a restart.
 //!
-//! | Against | Means |
+//! The node protects this space in two ways:
+//!
+//! | Who could fill the volume | Protection |
 //! |---|---|
-//! | services of this node, such as a store of records | they leave the *reserve* free |
-//! | other programs on the volume | a *ballast*, which the node releases when its disk is full |
+//! | services of this node, such as a store of records | they must leave a number of bytes free, the *reserve* |
+//! | other programs | a *ballast* file holds the space, and the node releases it when the disk is full |
 
 use std::{
     io,
@@ -12,11 +14,14 @@ use std::{
 
 use crate::{DiskUsage, node_dir::ballast};
 
-/// Size to which log and snapshots can always grow, unless the volume has less than twice as much. They take about
-/// 120 MiB for a small state that is often overwritten, and six times the size of a larger state.
+/// Space that is reserved for the Raft log and the snapshots together, so that they can always grow to this size. If
+/// half of the volume is less, only that half is reserved.
+///
+/// For a small state that is often overwritten, log and snapshots take about 120 MiB. For a larger state, they take six
+/// times the size of the state.
 const BASE_BYTES: u64 = 1 << 30;
 
-/// Space that the Raft log of a data directory needs on its volume. Its measurements block.
+/// Space that the Raft log of a data directory needs on its volume. The methods that measure the disk are blocking.
 #[derive(Clone, Debug)]
 pub struct DiskReserve {
     dir: PathBuf,
@@ -40,8 +45,11 @@ impl DiskReserve {
         self
     }
 
-    /// Bytes that a service with files in `dir` must leave free: enough for log and snapshots to grow by half, and to
-    /// reach 1 GiB or half of the volume. 0 if `dir` is on another file system, or its space is unknown.
+    /// Bytes that a service with files in `dir` must leave free for the Raft log and the snapshots.
+    ///
+    /// The amount lets log and snapshots grow by half of their current size. It also lets them reach 1 GiB, or half of
+    /// the volume if that is less. Returns 0 if `dir` is on another file system, or if the space of the volume is
+    /// unknown.
     #[must_use]
     pub fn bytes_at(&self, dir: &Path) -> u64 {
         if !is_same_volume(&self.dir, dir) {
@@ -50,7 +58,8 @@ impl DiskReserve {
         DiskUsage::with_log_in(&self.dir, &self.log_dir).map_or(0, reserve_bytes)
     }
 
-    /// Creates the [`Ballast`](rivven_disk::Ballast), or restores it after a release, if the volume has room. Call it periodically.
+    /// Creates the [`Ballast`](rivven_disk::Ballast) file, which holds disk space against other programs, if the volume
+    /// has room. Also restores a released ballast, so call this method periodically.
     ///
     /// # Errors
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`].
@@ -69,7 +78,8 @@ fn is_same_volume(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
 
     if rivven_disk::is_simulated(one) {
-        // Simulated disks have no devices. Those on one volume report the same space.
+        // Simulated disks have no device numbers. Compare their space instead, which is the same for all disks on one
+        // volume.
         let space = |path: &Path| rivven_disk::space(path).ok();
         return space(one) == space(other);
     }
@@ -77,7 +87,7 @@ fn is_same_volume(one: &Path, other: &Path) -> bool {
     device(one).is_some_and(|one| Some(one) == device(other))
 }
 
-/// Only Unix reports free space.
+/// Always `false`, so no space is reserved: free space can be measured only on Unix.
 #[cfg(not(unix))]
 const fn is_same_volume(_: &Path, _: &Path) -> bool {
     false

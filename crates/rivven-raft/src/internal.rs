@@ -21,24 +21,29 @@ pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::
 
 /// Parts of a [`RaftNode`] that only `rivven-cluster` uses.
 pub trait ClusterHooks {
-    /// Submitter of the commands of sessions, with a time limit for each.
+    /// Returns a submitter for the commands of sessions. `timeout` applies to each command.
     fn submitter(&self, timeout: Duration) -> Submitter;
 
-    /// Makes the node refuse programs because of its history, or serve again with `None`. The message is the rest of a
-    /// sentence about the node.
+    /// With `Some`, makes the node refuse the requests of programs, because its history (its log) must not be
+    /// continued. With `None`, makes the node serve again. The message of `cause` must complete a sentence that begins
+    /// with "node N".
     fn set_abandoned(&self, cause: Option<Refusal>);
 
-    /// Number of members that count towards their limit, as of the last batch of entries that this node has applied.
+    /// Number of members that count towards the limit on members, as of the last batch of entries that this node has
+    /// applied.
     fn member_count(&self) -> usize;
 
-    /// Store that was kept for a listing at `revision`, if the current `store` has dropped it.
+    /// Returns the earlier copy of the keys that was kept so that a paged listing can continue at `revision`. Returns
+    /// `None` if the current `store` still has that revision, or if no copy was kept.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
-    /// Completes when the state has freed much memory since the last completion. For one task only. Cancel safe.
+    /// Completes when the state has freed a large amount of memory since this method last completed. Only one task may
+    /// wait for it. Cancel safe.
     fn memory_freed(&self) -> impl Future<Output = ()> + Send;
 
-    /// Moves the keys to fewer pages, while entries are applied. Stops early if the future is dropped, the node
-    /// stops, or `has_room`, which may block, is false.
+    /// Compacts the keys into fewer memory pages, while the node continues to apply entries.
+    ///
+    /// Stops early if the future is dropped, if the node stops, or if `has_room` returns `false`. `has_room` may block.
     fn defragment(&self, has_room: impl Fn() -> bool + Send + 'static) -> impl Future<Output = ()> + Send;
 }
 
@@ -71,7 +76,7 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
         let work = move || {
             shared.defragment(&|| !caller.is_closed() && source.stop_reason().is_none() && has_room())
         };
-        // The keys are complete after every step, however the work ends.
+        // The result can be ignored: every step leaves all keys in place, so the work may end at any point.
         let _ = self.inner().scope.group().blocking(work).await;
     }
 }

@@ -1,4 +1,4 @@
-//! When a node writes a snapshot, and when it tries again after a failure.
+//! Decides when a node writes a snapshot, and when it retries after a failure.
 
 mod log_growth;
 pub(crate) mod rate;

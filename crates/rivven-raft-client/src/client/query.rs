@@ -20,14 +20,16 @@ use super::{
 };
 use crate::submit::{Attempt, may_retry};
 
-/// Time that a follower has for a stale read, before the leader gets it.
+/// Timeout of a stale read at a follower. After the timeout, the client sends the read to the leader.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// Part of that time for which it may wait for the entries that the read must see.
+/// Longest time for which a follower may delay a stale read to apply the entries that the read must see. This time is
+/// part of `FOLLOWER_TIMEOUT`.
 const CATCH_UP_MS: u32 = 50;
 
 impl Inner {
-    /// Answers a stale query at the follower of this client. `None` if the leader should get it.
+    /// Sends a stale query to the follower that this client uses for stale reads. Returns `None` if the caller should
+    /// send the query to the leader instead.
     pub(super) async fn query_follower(&self, body: &Bytes, within: Duration) -> Option<Read<Bytes>> {
         let now = Instant::now();
         let (leader, floor) = self.search.spread().plan(now)?;
@@ -37,7 +39,7 @@ impl Inner {
             beyond: floor.checked_sub(1),
             at_most_ms: CATCH_UP_MS,
         };
-        // A query that may wait costs the node more.
+        // Try first without letting the follower wait to catch up, because a query that may wait costs the node more.
         for wait in [None, Some(catch_up)] {
             let query = WireQuery {
                 consistency: Consistency::Stale,
@@ -60,8 +62,10 @@ impl Inner {
         None
     }
 
-    /// Sends a query to the leader, or to any member if it may be stale. The time for which a node may delay its answer
-    /// does not count towards `within`.
+    /// Sends a query to the leader, or to any member if the query allows a stale answer.
+    ///
+    /// `within` is the timeout. If the query lets the node wait before it answers (`query.wait`), that wait does not
+    /// count towards the timeout.
     pub(super) fn query(
         &self,
         query: WireQuery,

@@ -1,34 +1,39 @@
 //! [`Spread`]: decides whether a follower may answer a stale read. Sends nothing itself.
 //!
-//! An answer of the leader sets a floor, the index that a follower must have applied. So a read sees what the leader had
-//! [`MAX_LAG`] earlier, and all that this client has written, read or got from a watch.
+//! Each answer of the leader sets a *floor*: the log index that a follower must have applied before it may answer. A
+//! read at a follower therefore sees everything that the leader had [`MAX_LAG`] earlier. It also sees everything that
+//! this client has written, read or received from a watch.
 
 use std::time::Duration;
 
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-/// Time for which an answer of the leader serves as the floor.
+/// Longest time by which a follower's answer may lag behind the leader. Followers are used only for this long after the
+/// start of a read that the leader has answered.
 const MAX_LAG: Duration = Duration::from_millis(100);
 
-/// Number of reads within [`MAX_LAG`] from which a further connection pays.
+/// A client uses a follower only if it makes at least this many stale reads within [`MAX_LAG`]. Fewer reads are not
+/// worth another connection.
 const BUSY_READS: u32 = 4;
 
-/// Time for which only the leader is used after the follower has failed, or was behind.
+/// After the follower has failed or was lagging, the client sends its stale reads only to the leader for this long.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Stale reads of one client.
+/// State from which one client decides whether a stale read goes to a follower or to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    /// Number of the changes that this client has made or learnt of without their index.
+    /// Counter of the client's writes and of the watch results that it has received. The client does not know the log
+    /// indexes of these changes.
     changes: u64,
     floor: Option<Floor>,
-    /// Start of the current count of reads, the count, and the one before.
+    /// Start of the current counting interval, the number of reads in that interval, and the number of reads in the
+    /// previous interval.
     reads: Option<(Instant, u32, u32)>,
     paused_until: Option<Instant>,
 }
 
-/// Start of a read.
+/// Time at which a read began, and the number of changes that the client had made or seen by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Began {
     changes: u64,
@@ -43,7 +48,8 @@ struct Floor {
 }
 
 impl Spread {
-    /// Counts a read. If a follower may take it, returns the node that has set the floor, and its index.
+    /// Counts a stale read. If a follower may answer the read, returns the *floor*: the node whose answer the follower
+    /// must have caught up with, and the log index that the follower must have applied.
     pub(super) fn plan(&mut self, now: Instant) -> Option<(NodeId, u64)> {
         let (since, count, before) = match self.reads {
             Some((since, count, before)) if now < since + MAX_LAG => (since, count.saturating_add(1), before),
@@ -57,12 +63,13 @@ impl Spread {
         (count.max(before) >= BUSY_READS && is_current && !is_paused).then_some((node, index))
     }
 
-    /// Records a write, or a change from a watch. The leader answers reads until the floor includes it.
+    /// Records that the client has written something, or has received a change from a watch. Stale reads then go to the
+    /// leader, until the leader has answered a read that began after this change.
     pub(super) const fn note_change(&mut self) {
         self.changes += 1;
     }
 
-    /// Start of a read that no follower takes.
+    /// Returns the start marker of a read that is not sent to the client's follower. Pass the marker to `answered`.
     pub(super) const fn begin(&self, at: Instant) -> Began {
         Began {
             changes: self.changes,
@@ -70,7 +77,8 @@ impl Spread {
         }
     }
 
-    /// Records the answer to such a read.
+    /// Records that `node` has answered a read that was started with `begin`. From now on, a follower must have applied
+    /// `index` to answer a stale read.
     pub(super) fn answered(&mut self, node: NodeId, began: Began, index: Option<u64>) {
         let earlier = self.floor.filter(|floor| floor.node == node);
         self.floor = index.map(|index| Floor {
@@ -80,7 +88,8 @@ impl Spread {
         });
     }
 
-    /// Records the answer of a follower to a read that was planned with the floor of `node`.
+    /// Records that a follower has answered a read at `index`, so that later reads see at least this index. `node` is
+    /// the node that `plan` returned for the read.
     pub(super) fn follower_answered(&mut self, node: NodeId, index: u64) {
         if let Some(floor) = self.floor.as_mut().filter(|floor| floor.node == node) {
             floor.index = floor.index.max(index);

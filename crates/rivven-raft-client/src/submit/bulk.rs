@@ -1,4 +1,5 @@
-//! Bulk proposals: those that fill links and disks, alone or together in one message. Only they wait for their turn.
+//! Flow control for *bulk* proposals: proposals that are large enough to saturate links and disks, either alone or
+//! together in one message. Only bulk proposals wait for admission.
 
 use std::time::Duration;
 
@@ -8,13 +9,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Proposal;
 
-/// Size from which a single proposal is bulk.
+/// A single proposal of at least this size counts as bulk, and is subject to flow control.
 const LARGE_BYTES: usize = 4 << 10;
 
-/// Size from which the proposals of one message are bulk together.
+/// If the proposals of one message have at least this size in total, they count as bulk, and are subject to flow
+/// control.
 const LARGE_MESSAGE_BYTES: usize = 256 << 10;
 
-/// Time for which bulk proposals may delay others, besides the latency of their path. Well below the lease of a partition leader.
+/// Time by which queued bulk proposals may delay other proposals, in addition to the latency of the path. It is well
+/// below the lease of a partition leader.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// Size of bulk proposals in bytes.
@@ -22,7 +25,8 @@ const PERIOD: Duration = Duration::from_millis(250);
 pub struct Bulk(usize);
 
 impl Proposal {
-    /// Size of `proposals`, if they are bulk.
+    /// Returns the total size of `proposals` if they are large enough to need flow control. Urgent proposals do not
+    /// count.
     pub fn bulk(proposals: &[Self]) -> Option<Bulk> {
         let not_urgent = proposals.iter().filter(|proposal| !proposal.is_urgent);
         let sizes = || not_urgent.clone().map(|proposal| proposal.body.len());
@@ -32,8 +36,11 @@ impl Proposal {
 }
 
 impl Bulk {
-    /// Waits for the turn of the proposals of `sender` on a path that needs `latency` without a queue. `None` once too
-    /// little of the time until `deadline` is left: they would use the path and still end with an unknown outcome.
+    /// Waits until `flow` admits these proposals of `sender`. `latency` is the latency of the path when nothing is
+    /// queued.
+    ///
+    /// Returns `None` once too little time is left until `deadline`. Proposals that were sent so late would load the
+    /// path, and would still time out with an unknown outcome.
     pub async fn admit(
         self,
         flow: &FlowControl,

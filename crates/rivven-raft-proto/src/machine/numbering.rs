@@ -2,24 +2,29 @@
 
 use std::ops::Range;
 
-/// Number of ids that a refounding skips without a usable clock, for revisions, sessions and leases. See
-/// [`ApplyCtx::after_refounding`](crate::ApplyCtx::after_refounding).
+/// Number of ids that the counters of revisions, sessions and leases skip after a restore or recovery (a *refounding*),
+/// if no usable clock is available.
 ///
-/// Entries after the backup, or those that the surviving member lacked, are lost. The ids they assigned may
-/// still be in use as names or fencing tokens and must not be assigned again. The gap is larger than any lost
-/// part of the log.
+/// See [`ApplyCtx::after_refounding`](crate::ApplyCtx::after_refounding).
+///
+/// A restore loses the entries after the backup, and a recovery loses the entries that the surviving member lacked. The
+/// ids that these entries assigned may still be in use as names or fencing tokens, so they must not be assigned again.
+/// The gap is larger than any lost part of the log.
 pub const REFOUNDING_GAP: u64 = 1 << 40;
 
-/// Times of a plausible clock in microseconds since 1970: the years 2020 to 2199. They leave room below 2^53, up to
-/// which JSON numbers are exact.
+/// Range of clock readings that count as plausible, in microseconds since 1970: the years 2020 to 2199. The range ends
+/// well below 2^53, the limit up to which JSON numbers are exact.
 const PLAUSIBLE_US: Range<u64> = 1_577_836_800_000_000..7_258_118_400_000_000;
 
-/// Number at which a counter continues that has reached `last`, after a refounding at `at_ms`.
+/// Returns the value at which a counter continues after a restore or recovery at the time `at_ms`. `last` is the value
+/// that the counter had reached.
 ///
-/// Only the clock can order two histories that do not know of each other. A history that begins at the time in
-/// microseconds stays below the time, because it issues fewer than a million numbers per second, and so below the start
-/// of every later one. With a clock that is visibly wrong the counter skips a gap, whose length still tells two
-/// refoundings of one state apart.
+/// Two clusters that continue from the same state do not know of each other, so only the clock can order their numbers.
+/// The counter therefore continues at the current time in microseconds. It issues fewer than a million numbers per
+/// second, so it never overtakes the clock. It thus stays below the first number of every later restore or recovery.
+///
+/// If the clock is visibly wrong, the counter skips a gap instead. The length of the gap depends on the clock, so two
+/// restores of the same state still continue at different values.
 pub(crate) fn continue_at(last: u64, at_ms: u64) -> u64 {
     let at_us = at_ms.saturating_mul(1_000);
     if PLAUSIBLE_US.contains(&at_us) && at_us > last {

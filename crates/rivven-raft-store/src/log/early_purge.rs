@@ -1,27 +1,32 @@
-//! [`EarlyPurge`]: decides which entries of the journal need no copy in redb.
+//! [`EarlyPurge`]: decides which log entries a checkpoint need not copy from the journal to redb.
 //!
-//! A checkpoint moves the oldest frames. If a newer frame has purged their entries, copying them would be wasted. So the
-//! checkpoint applies that purge to redb first, ahead of its place in the journal, and leaves out all that it covers.
-//! The purge is durable by then, so a replay of the remaining frames ends with the same log as without this.
+//! A checkpoint moves the oldest frames of the journal to redb. If a newer frame has already purged the entries of
+//! those frames, copying the entries would be wasted work. The checkpoint therefore applies the newer purge to redb
+//! first, out of journal order, and skips all entries that the purge covers.
 //!
-//! A purge never overtakes a truncation. Otherwise redb would have the purged id of one leader, followed by entries of
-//! an earlier leader, and a salvage would keep them.
+//! This is safe because the purge is already durable in the journal. Replaying the remaining frames gives the same log
+//! as it would without the early purge.
+//!
+//! A purge is never applied ahead of a truncation that precedes it in the journal. Otherwise redb would hold a last
+//! purged id from one leader, followed by entries of an earlier leader. Salvaging the log would then keep those
+//! truncated entries.
 
 /// Removal of the oldest entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Purge {
     /// Index of the last purged entry.
     pub(super) upto: u64,
-    /// Record of its id.
+    /// Encoded log id of the last purged entry.
     pub(super) record: Vec<u8>,
 }
 
-/// Purge that a checkpoint applies ahead of its frames, and the entries that it therefore skips.
+/// Purge that a checkpoint applies before it copies its frames, and the entries that the checkpoint can therefore skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Purged {
     /// Purge to apply first.
     pub(super) first: Option<Purge>,
-    /// Index up to which redb is then purged. The frames' entries and purges up to it are left out.
+    /// Index up to which redb is purged once `first` is applied. The checkpoint skips all entries and purges up to this
+    /// index.
     pub(super) upto: Option<u64>,
 }
 
@@ -39,12 +44,14 @@ pub(super) struct EarlyPurge {
 #[derive(Debug)]
 struct Waiting {
     purge: Purge,
-    /// Number of frames that must be in redb with it, or before it.
+    /// Number of journal frames that must reach redb before this purge, or in the same checkpoint. These frames include
+    /// the last truncation before the purge.
     needs: u64,
 }
 
 impl EarlyPurge {
-    /// Notes a durable batch, with which the journal has had `frames` frames.
+    /// Records the truncation and the purge of a batch that has become durable. `frames` is the total number of frames
+    /// written to the journal, including this batch.
     pub(super) fn stored(&mut self, frames: u64, truncates: bool, purge: Option<Purge>) {
         if truncates {
             self.truncated = frames;

@@ -1,6 +1,8 @@
-//! Size and release of the [`Ballast`] of a data directory. All functions block.
+//! Sizes and releases the [`Ballast`] of a data directory: a file that holds disk space against other programs. All
+//! functions block.
 //!
-//! A running node keeps the last part of its ballast, so that it can start although other programs have taken the rest.
+//! A running node never releases the last part of its ballast. That part lets the node restart even if other programs
+//! have taken the space that was released before.
 
 use std::{io, path::Path};
 
@@ -8,25 +10,30 @@ use rivven_disk::Ballast;
 
 use crate::log::max_journal_bytes;
 
-/// Sizes of the ballast. Each has room for the log's journal twice, both while the node runs and at a start.
+/// Lower and upper bound of the size of the ballast file. Both leave room for twice the journal of the Raft log while
+/// the node runs, and for as much again when the node starts. On a small volume, the ballast can be below the lower
+/// bound, because it never takes more than an eighth of the volume.
 const MIN_BYTES: u64 = 32 << 20;
 const MAX_BYTES: u64 = 256 << 20;
 
-/// Smallest rest of the ballast with which a start can write its files.
+/// Smallest part of the ballast that is worth keeping for the next start. With less space, a starting node cannot write
+/// its files.
 const MIN_KEPT_BYTES: u64 = 128 << 10;
 
 pub(crate) fn hold(dir: &Path) -> io::Result<()> {
     Ballast::of(dir).hold(bytes_on(rivven_disk::space(dir)?.size))
 }
 
-/// Releases the ballast for a node whose log cannot be written, except the part for a start. Returns whether that has
-/// freed space.
+/// Releases ballast space because the running node cannot write its log. Keeps the part that the next start needs.
+/// Returns whether any space was freed.
 pub(super) fn release_for_log(dir: &Path) -> bool {
     release(dir, 2 * max_journal_bytes(dir))
 }
 
-/// Releases most of the ballast, if the volume has less free space than that. A program that goes on filling the volume
-/// takes what the node does not use at once, so a part stays for the next start.
+/// Releases most of the ballast for a starting node, if the volume's free space is smaller than the ballast.
+///
+/// A part is kept for the next start, because a program that keeps filling the volume takes all space that the node
+/// does not use at once.
 pub(super) fn release_for_start(dir: &Path) {
     let held = Ballast::of(dir).held();
     if held > 0 && rivven_disk::space(dir).is_ok_and(|space| space.free < held) {

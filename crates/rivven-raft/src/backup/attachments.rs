@@ -1,6 +1,8 @@
-//! Attachments of a backup: the images of attached groups and the parts of services, which a restore writes to files.
+//! Attachments of a backup: data that a backup carries in addition to the cluster state, and that a restore writes to
+//! files. An attachment is either the content of an additional (*attached*) Raft group, or a part of a service's data.
 //!
-//! They precede the state, so a release that does not know them refuses the backup. `docs/formats/raft.md` has the bytes.
+//! The attachments precede the cluster state in the backup, so a release that does not know attachments refuses the
+//! backup. `docs/formats/raft.md` describes the format.
 
 use std::{
     collections::BTreeMap,
@@ -18,18 +20,21 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::Backup;
 use crate::{state::snapshot::SnapshotData, types::codec::LogCodec};
 
-/// First byte of an attachment. That of a state is its version, which is lower.
+/// First byte of an attachment. It cannot be mistaken for the start of the cluster state, whose first byte is a lower
+/// version number.
 const TAG: u8 = 0xa5;
 
-/// Size in bytes of the pieces in which an attachment is written.
+/// Size in bytes of the chunks in which an attachment is written.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Name of an attachment, and the function that writes it.
 pub type Attachment = (String, Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>);
 
-/// Name of the attachment with a `part` of `service`. Without a part, it marks that the backup lacks those of the service.
+/// Returns the name of the attachment that holds `part` of `service`. If `part` is `None`, returns the name of a marker
+/// which says that the backup lacks the parts of this service.
 ///
-/// The name of a state never begins with `-`, and that of a service has no `_`.
+/// The names are unambiguous, because the name of a state never begins with `-`, and the name of a service contains no
+/// `_`.
 #[must_use]
 pub fn service_attachment(service: &str, part: Option<&str>) -> String {
     match part {
@@ -38,7 +43,7 @@ pub fn service_attachment(service: &str, part: Option<&str>) -> String {
     }
 }
 
-/// Service and part in the name of an attachment; `None` for that of a state.
+/// Parses the name of an attachment into a service and its part. Returns `None` if the attachment belongs to a state.
 pub(crate) fn service_part(name: &str) -> Option<(&str, Option<&str>)> {
     let name = name.strip_prefix('-')?;
     Some(match name.split_once('_') {
@@ -63,8 +68,10 @@ pub fn restored_path(data_dir: &Path, name: &str) -> PathBuf {
 
 /// Adds attachments to a [`Backup`].
 pub trait WithAttachments {
-    /// Writes `attachments` and this backup of `cluster` to `file`, and continues from there. The file loses its name at
-    /// once, and takes its space, and `permit`, until the backup is dropped.
+    /// Writes `attachments` and this backup of `cluster` to `file`, and returns a backup that reads from that file.
+    ///
+    /// The file is unlinked as soon as it is written. Its disk space and `permit` are held until the returned backup is
+    /// dropped.
     fn with_attachments(
         self,
         cluster: ClusterId,
@@ -110,7 +117,8 @@ impl WithAttachments for Backup {
     }
 }
 
-/// State in the data of a backup. In memory that data has the format of a file, so it is read through `path`.
+/// Returns a reader of the cluster state in the `data` of a backup. Data in memory is in the format of a snapshot file,
+/// so it is first written to `path` and then read from there.
 fn content(data: &SnapshotData, path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let SnapshotData::Memory(bytes) = data else {
         return Ok(data.content());
@@ -129,7 +137,7 @@ fn write_attachment((name, write): Attachment, out: &mut dyn Write) -> io::Resul
     out.write_all(&0_u32.to_le_bytes())
 }
 
-/// Writer that puts the length before each piece.
+/// Writer that splits its input into chunks, and prefixes each chunk with its length.
 struct Pieces<'a>(&'a mut dyn Write);
 
 impl Write for Pieces<'_> {
@@ -148,8 +156,8 @@ impl Write for Pieces<'_> {
     }
 }
 
-/// Reads the attachments at the start of `content`, and writes them below `data_dir` if one is given. Returns their
-/// sizes by name, and the state that follows them. Blocks.
+/// Reads the attachments at the start of `content`, and writes them to files below `data_dir` if it is given. Returns
+/// the size of each attachment by name, and a reader of the cluster state that follows the attachments. Blocks.
 pub(crate) fn split<R: Read>(
     mut content: R,
     data_dir: Option<&Path>,
@@ -179,7 +187,8 @@ pub(crate) fn split<R: Read>(
     }
 }
 
-/// Reads a name, which must not lead out of its directory.
+/// Reads the name of an attachment. The name becomes part of a path, so characters that could lead to another directory
+/// are refused.
 fn read_name(content: &mut dyn Read) -> io::Result<String> {
     let [len] = read_array(content)?;
     let mut name = vec![0; len.into()];

@@ -20,14 +20,14 @@ use crate::{
     types::{SnapshotMeta, codec::LogCodec},
 };
 
-/// Interval at which a snapshot is requested again. One that was already in progress may not contain the required
-/// index.
+/// Interval at which a backup repeats its request for a snapshot. The request is repeated because a snapshot that was
+/// already in progress may not contain the required index.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Time limit for a quorum to confirm the index of a backup. Longer than an election.
+/// Timeout for a quorum to confirm the log index that a backup must contain. It is longer than an election takes.
 const QUORUM_TIME: Duration = Duration::from_secs(10);
 
-/// Remedy for a backup without a quorum.
+/// Advice that is added to the error when a backup fails for lack of a quorum.
 const USE_STALE: &str = "if the quorum does not return, save what this node has with `rivven-node snapshot save \
     --stale`, `GET /v1/snapshot?consistency=stale` or `backup_stale`";
 
@@ -61,8 +61,8 @@ impl Inner {
         .boxed()
     }
 
-    /// Waits until this node has applied all acknowledged writes, and returns its index. A node that catches up may
-    /// take until `deadline`.
+    /// Waits until this node has applied all acknowledged writes, and returns the applied index. If the node is still
+    /// catching up, waits for it until `deadline`.
     async fn confirmed_index(&self, deadline: Instant) -> Result<Option<u64>, ReadError> {
         let left = || deadline.saturating_duration_since(Instant::now());
         let read = self.read_erased(Consistency::Linearizable, left().min(QUORUM_TIME), |_| ());
@@ -86,8 +86,8 @@ impl Inner {
         is_usable.then(|| self.backup_of(meta, data, None))
     }
 
-    /// Backup from a snapshot file that contains `index`, which is written if necessary. `None` if the node has no
-    /// data directory, or cannot write there.
+    /// Returns a backup from a snapshot file that contains `index`. Writes a new snapshot if no file contains the index
+    /// yet. Returns `None` if the node has no data directory, or cannot write the snapshot.
     async fn write_file(&self, index: Option<u64>) -> Result<Option<Backup>, BackupError> {
         if matches!(self.snapshots, Snapshots::Memory(_)) {
             return Ok(None);
@@ -101,7 +101,8 @@ impl Inner {
             if state.borrow_and_update().failed_requests != failed_before {
                 return Ok(None);
             }
-            // The backup in memory then names the error of the program, and does not blame the disk.
+            // The state machine has failed to encode the last snapshot. Fall back to a backup in memory, which reports
+            // the error of the state machine instead of blaming the disk.
             if state.borrow().has_program_failed() {
                 return Ok(None);
             }
@@ -124,7 +125,8 @@ impl Inner {
 
     /// Encodes the current state in memory, in the format of a file.
     async fn encode_in_memory(&self) -> Result<Backup, BackupError> {
-        // A node with a data directory may have a large state, and the memory for only one more copy of it.
+        // Allow only one backup in memory at a time on a node with a data directory. Its state may be so large that
+        // only one more copy fits into memory.
         let permit = match self.snapshots {
             Snapshots::Files(_) => Arc::clone(&self.backup_memory).acquire_owned().await.ok(),
             Snapshots::Memory(_) => None,

@@ -1,8 +1,11 @@
-//! Keeps a node that starts on an old copy of its log from electing a leader that lacks committed entries.
+//! Keeps a node that starts from an outdated copy of its log from electing a leader that lacks committed entries.
 //!
-//! A majority of such copies would outvote the node that has the entries. So until it has a leader, a node asks the
-//! other voters what they know to be committed, and neither votes nor stands below that. No election of Raft is lost
-//! by this: every leader has all committed entries (Raft, section 5.4.3).
+//! If a majority of the voters started from outdated copies, they could outvote the node that has the entries. To
+//! prevent this, a node that has no leader yet asks the other voters for the last entry that they know to be committed.
+//! The node votes for no candidate that lacks this entry, and does not stand for election while it lacks the entry
+//! itself.
+//!
+//! This rule prevents no valid election, because in Raft every leader has all committed entries (Raft, section 5.4.3).
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,10 +16,10 @@ use tokio::time::sleep;
 
 use crate::{core::CoreHandle, state::sender_check::SenderCheck, types::LogId, wire::WireLogId};
 
-/// Interval of the checks of the own log.
+/// Interval at which the node checks whether its log has caught up with the committed entries.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Pauses between the questions to a node that is down, starts, or runs an earlier release.
+/// Backoff for asking a voter again that is down, is still starting, or runs an earlier release.
 const PAUSES: Backoff = Backoff::new(INTERVAL, Duration::from_secs(2));
 
 /// Time limit for an answer.
@@ -27,7 +30,8 @@ methods! {
     pub(crate) AskCommitted = 0x0123, "raft.committed", Control, 16 => 32, () => Option<WireLogId>;
 }
 
-/// Runs until the log has all that the other voters have told.
+/// Asks the other voters for their last committed entry. Runs until this node's log contains all entries that they have
+/// reported.
 pub(crate) async fn run(raft: CoreHandle, transport: Transport, senders: Arc<SenderCheck>) -> Option<()> {
     let own = raft.log_end().await.ok()??;
     let raft = &raft;
@@ -37,7 +41,7 @@ pub(crate) async fn run(raft: CoreHandle, transport: Transport, senders: Arc<Sen
     let last = move || async move { Some(raft.log_end().await.ok()??.last()) };
     let follow = |node: NodeId| async move {
         let mut pauses = PAUSES;
-        // Asking ends once a leader has sent an entry.
+        // Stop asking once a leader has sent this node an entry, which changes the end of the log.
         while last().await == at_start {
             let answer = transport
                 .call::<AskCommitted>(node, &(), CallCtx::timeout(CALL_TIMEOUT))

@@ -1,7 +1,8 @@
 //! [`Pacing`]: holds back large proposals on the leader until its followers have stored the earlier ones.
 //!
-//! A quorum commits at the pace of its fastest members. Without this limit, a bulk writer leaves an equally fast
-//! follower seconds behind, and small writes and a transfer of leadership wait for its whole backlog.
+//! A quorum commits at the pace of its fastest members. Without pacing, a client that writes in bulk can leave another
+//! follower seconds behind, even if that follower is equally fast. Small writes and a transfer of leadership then have
+//! to wait for the follower's whole backlog.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -16,10 +17,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{status::Metrics, types::RaftMetrics};
 
-/// Shortest time for which a committed entry waits for a follower; as long as its commit took, if that is longer.
+/// Time for which a committed large proposal keeps its flow-control permit while a follower has not stored it. If the
+/// commit took longer than this, the proposal waits as long as the commit took.
 const FOLLOWER_WAIT: Duration = Duration::from_secs(1);
 
-/// Large proposals in flight in one core.
+/// Flow control for the large proposals that are in flight in one Raft core.
 pub(crate) struct Pacing {
     pub(crate) flow: FlowControl,
     backlog: Mutex<Backlog>,
@@ -29,21 +31,23 @@ pub(crate) struct Pacing {
 
 #[derive(Default)]
 struct Backlog {
-    /// Followers that set the pace, besides the quorum.
+    /// Followers that must store a large proposal before its permit is released, in addition to the quorum.
     awaited: BTreeSet<NodeId>,
     /// Proposals in the log: last index, time of admission, and permit.
     written: VecDeque<(u64, Instant, FlowPermit)>,
-    /// Time until which the first of them waits for followers, once it is committed.
+    /// Deadline until which the oldest proposal in `written` waits for followers to store it. Set once that proposal is
+    /// committed.
     until: Option<Instant>,
     is_followed: bool,
 }
 
-/// Admitted proposals. They stay in flight after this is dropped, until they are stored.
+/// Proposals that flow control has admitted. Dropping this value does not release their permit: they count as in flight
+/// until they are stored.
 pub(crate) struct Admitted {
     pacing: Arc<Pacing>,
     at: Instant,
     permit: Option<FlowPermit>,
-    /// Index of their last entry, if it is known.
+    /// Log index of the last of these proposals, if it is known.
     pub(crate) index: Option<u64>,
 }
 
@@ -62,14 +66,14 @@ impl Pacing {
         lock(&self.backlog).awaited = followers;
     }
 
-    /// Voters, and the other followers that must keep up.
+    /// Returns all voters, and the other followers that large proposals wait for.
     pub(crate) fn followers(&self) -> BTreeSet<NodeId> {
         let mut followers = lock(&self.backlog).awaited.clone();
         followers.extend(self.metrics.borrow_watched().membership_config.voter_ids());
         followers
     }
 
-    /// Keeps `permit` until the proposals that follow are stored.
+    /// Holds `permit` until the proposals that the caller is about to write are stored.
     pub(crate) fn track(self: &Arc<Self>, permit: FlowPermit) -> Admitted {
         Admitted {
             pacing: Arc::clone(self),
@@ -79,7 +83,7 @@ impl Pacing {
         }
     }
 
-    /// Releases proposals as they are stored, until none is left.
+    /// Releases the permits of proposals as the proposals are stored. Returns when no proposal is left.
     async fn follow(self: Arc<Self>) {
         let mut metrics = self.metrics.clone();
         loop {
@@ -137,7 +141,8 @@ impl Drop for Admitted {
         };
         let mut backlog = lock(&pacing.backlog);
         let metrics = pacing.metrics.borrow_watched();
-        // Proposals whose caller has given up are in the log all the same.
+        // If the caller has given up, the index of its proposals is unknown. They are in the log all the same, so use
+        // the last index of the log.
         let index = self.index.or(metrics.last_log_index).unwrap_or_default();
         backlog.written.push_back((index, self.at, permit));
         backlog.release(&metrics, Instant::now());

@@ -1,7 +1,8 @@
-//! [`Rounds`]: gathers the proposals of all connections, and passes them to the core together.
+//! [`Rounds`]: gathers the proposals of all connections, and passes them to the Raft core in batches.
 //!
-//! The core begins to sync and to replicate as soon as it has an entry, and such a round costs all nodes much more
-//! than a further entry does. So proposals that arrive during a busy round share the next one.
+//! The core starts a *round* of syncing and replicating as soon as it has an entry. An extra round costs all nodes much
+//! more than an extra entry in a round. So proposals that arrive while the core is busy are held back, and share the
+//! next round.
 
 use std::{pin::pin, time::Duration};
 
@@ -21,13 +22,15 @@ use tokio::{
 use super::adapter::StateMachineAdapter;
 use crate::{runtime::scope::NodeScope, types::TypeConfig};
 
-/// Longest time from the start of a round to that of the next. Slow disks and long links get several rounds at once.
+/// Longest time for which proposals are held back to form a batch, measured from the start of the previous batch. With
+/// a slow disk or a long link, several batches are therefore in flight at once.
 const MAX_HOLD: Duration = Duration::from_millis(5);
 
-/// Number of unanswered messages from which further ones wait. Two callers do not delay each other.
+/// New proposals are held back for the next batch only while at least this many messages are unanswered. With this
+/// value, two callers do not delay each other.
 const BUSY: usize = 2;
 
-/// Most messages that wait for their round, and most that one round takes.
+/// Limit of the messages in the queue, and also of the messages in one batch.
 const MAX_MESSAGES: usize = 4_096;
 
 /// Queue of the proposals for one core. Clones share it.
@@ -43,14 +46,16 @@ struct Message {
 /// Outcome of the commands of one message.
 #[derive(Default)]
 pub(crate) struct Written {
-    /// Response to each command. Ends early if the core has ended, which may have written the others too.
+    /// Response to each command. If the Raft core has stopped, the list is shorter than the commands. The commands
+    /// without a response may still have been written.
     pub(crate) responses: Vec<ProposeResponse>,
     /// Index of the last applied entry.
     pub(crate) last: Option<u64>,
 }
 
 impl Rounds {
-    /// Starts the task that calls `raft`. It ends with the last clone.
+    /// Starts the task that passes proposals to `raft`. The task ends when the last clone of the returned queue is
+    /// dropped.
     pub(crate) fn start(raft: Raft<TypeConfig, StateMachineAdapter>, scope: &NodeScope) -> Self {
         let (queue, waiting) = mpsc::channel(MAX_MESSAGES);
         let own = scope.clone();
@@ -91,7 +96,7 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
             }
             continue;
         }
-        // Further messages do not wake this task meanwhile.
+        // Wait without polling the queue, so that further messages do not wake this task.
         let mut held = pin!(sleep_until(began + MAX_HOLD));
         while unanswered >= BUSY {
             tokio::select! {
@@ -121,7 +126,8 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
     }
 }
 
-/// Gives each caller the results of its number of commands. Returns the number of callers.
+/// Distributes `results` to `callers` in order. Each caller gets as many results as it has sent commands. Returns the
+/// number of callers.
 async fn answer(
     mut results: BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>,
     callers: Vec<(usize, oneshot::Sender<Written>)>,

@@ -1,7 +1,8 @@
-//! Attached groups: further Raft groups on the transport of a node.
+//! Attached groups: additional Raft groups that share the transport of a node's main Raft group.
 //!
-//! The owner of an attached group changes its members and starts its elections, by what the first group knows of the
-//! nodes. So the group needs no fast heartbeats or probes of its own, and leaves the gauges to the first group.
+//! The code that owns an attached group changes the group's members and starts its elections. It bases these decisions
+//! on what the main group knows about the nodes. An attached group therefore needs no fast heartbeats or probes of its
+//! own. Only the main group sets the gauges of the metrics.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,14 +26,15 @@ use crate::{
     types::{Member, TypeConfig, codec::LogCodec, vote},
 };
 
-/// Distance from the id of a method of Raft to its id in slot 0, and from one slot to the next. Those ids must stay
-/// below `0x0180`.
+/// An attached group uses Raft's RPC methods under shifted ids. `FIRST_OFFSET` is added to the ids for the group in
+/// slot 0, and `SLOT_IDS` is added for each further slot. The unshifted ids must stay below `0x0180`.
 const FIRST_OFFSET: u16 = 0x0f00;
 const SLOT_IDS: u16 = 0x80;
 
-/// Setting of a [`RaftBuilder`] that makes its group an attached one.
+/// Extension of [`RaftBuilder`] that builds an *attached* group: an additional Raft group on an existing transport.
 pub trait Attach {
-    /// Runs the group in `slot` of a transport, which is below 224 and the same on all nodes.
+    /// Runs the group on an existing transport. `slot` selects the group's range of method ids. It must be below 224,
+    /// and the same on all nodes.
     #[must_use]
     fn attached(self, network: (&Transport, &Router), slot: u16, consumer: Arc<dyn Consumer>) -> Self;
 }
@@ -53,9 +55,9 @@ impl<S: StateMachine> Attach for RaftBuilder<S> {
 /// Newest membership in the log of a node.
 #[derive(Clone, Debug, Default)]
 pub struct GroupMembers {
-    /// Address and data directory of each member.
+    /// Address of each member, and the instance id of its data directory.
     pub nodes: BTreeMap<NodeId, (PeerAddr, Option<InstanceId>)>,
-    /// Voters; during a change, the old and the new ones.
+    /// Sets of voters: normally one set, and during a change of the voters the old and the new set.
     pub configs: Vec<BTreeSet<NodeId>>,
 }
 
@@ -74,22 +76,25 @@ pub enum MemberEdit {
     Remove(NodeId),
 }
 
-/// Control of a group, for the owner of attached groups.
+/// Methods with which the owner of attached (additional) Raft groups changes their members and starts their elections.
 pub trait GroupControl {
     /// Newest membership in the log of this node.
     fn members(&self) -> GroupMembers;
 
-    /// Last entry in the log, and whether this node may stand for election. `None` without a log.
+    /// Returns the position of the last log entry, and whether this node may stand for election. Returns `None` if the
+    /// node has no log.
     fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>>;
 
-    /// Stands for election, although the other voters have heard their leader within its lease.
+    /// Starts an election with this node as candidate. The other voters take part even if the lease of their current
+    /// leader has not expired.
     fn stand(&self) -> BoxFuture<'_, ()>;
 
     /// Changes the members as the leader, and waits until that is committed.
     fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Makes this node, as the leader, keep a member that leaves for as long as `is_needed` says so. The member loses
-    /// its vote meanwhile. Only the first call has an effect.
+    /// Delays the removal of a member for as long as `is_needed` returns `true` for it. Applies while this node leads.
+    ///
+    /// The leaving member loses its vote in the meantime. Only the first call of this method has an effect.
     fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>);
 }
 
@@ -146,8 +151,10 @@ async fn edit_members(node: &Inner, edit: MemberEdit) -> Result<(), String> {
     changed.await.map(drop).map_err(|error| error.to_string())
 }
 
-/// Creates the log of a node that `leader` admits in `term`. The node may have lost an earlier log with its vote, so it
-/// must not follow the leader of an earlier term. Blocks.
+/// Creates the log of a node that `leader` admits to the group in `term`. Blocks.
+///
+/// The new log starts with a vote for `leader` in `term`. The node may have lost an earlier log together with its vote,
+/// and the new vote keeps it from following the leader of an earlier term.
 ///
 /// # Errors
 /// Errors of the disk.

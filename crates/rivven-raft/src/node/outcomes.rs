@@ -9,26 +9,27 @@ use tokio::time::Instant;
 /// Resolution of the times at which requests begin and end.
 const SLOT: Duration = Duration::from_millis(250);
 
-/// Number of slots for which an ended request counts.
+/// Number of time slots for which a request stays in the statistics after it has ended.
 const SLOTS: u32 = 12;
 
-/// Number of slots for which an interrupted request counts. A lossy link breaks a connection every few seconds.
+/// Number of time slots for which a request that lost its connection stays in the statistics. This is longer than for
+/// other requests, because a lossy link breaks a connection only every few seconds.
 const INTERRUPTED_SLOTS: u32 = 24;
 
-/// Shortest wait after which a request without a result counts as failed. Callers may choose shorter time limits than
-/// any cluster keeps.
+/// A request that ends without a result counts as failed only if it has waited at least this long. Callers may choose
+/// timeouts that are too short for any cluster to meet.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// Writes and reads through one node in the last 3 s, under the present leader. From
 /// [`RaftNode::outcomes`](crate::RaftNode::outcomes).
 ///
-/// They include those that the node forwards and those that it gets from others. Waiting for an election or for the
-/// quota of a client does not count.
+/// The statistics include the requests that the node forwards, and the requests that it receives from other nodes. Time
+/// spent waiting for an election or for a client's quota does not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Outcomes {
-    /// Proposals. Those of one message count as one.
+    /// Statistics of proposals. All proposals in one message count as one request.
     pub writes: RequestOutcomes,
     /// Reads that ask the leader.
     pub reads: RequestOutcomes,
@@ -49,12 +50,15 @@ pub struct RequestOutcomes {
     pub refused: u64,
     /// Mean latency of the answered ones, in microseconds.
     pub mean_us: u64,
-    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms. If a new leader
-    /// has answered none for a second, those that waited for its predecessor count too.
+    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms.
+    ///
+    /// If a new leader has answered no request for a second, the age also covers the requests that were waiting for the
+    /// previous leader.
     pub waiting_ms: u64,
     /// Longest time that a request has taken until its end, with or without an answer, in milliseconds.
     pub longest_ms: u64,
-    /// Writes of the last 6 s whose connection to the leader was lost, however short their wait.
+    /// Number of writes in the last 6 s that lost their connection to the leader. They count however briefly they had
+    /// waited.
     pub interrupted: u64,
 }
 
@@ -71,7 +75,8 @@ struct Slots {
     term: u64,
     /// Number of waiting requests, by the slot in which they began.
     waiting: BTreeMap<u32, u64>,
-    /// Slot of the oldest request that waited when the term began, until one is answered or none waits.
+    /// Time slot in which the oldest request began that was still waiting when the term changed. Cleared once a request
+    /// is answered, or no request waits.
     inherited: Option<u32>,
     /// Ended requests, by the slot in which they ended.
     ended: BTreeMap<u32, Ended>,
@@ -80,7 +85,7 @@ struct Slots {
 #[derive(Debug, Default)]
 struct Ended {
     answered: u64,
-    /// Total latency of those.
+    /// Total latency of the answered requests.
     latency: Duration,
     failed: u64,
     refused: u64,
@@ -88,7 +93,7 @@ struct Ended {
     longest: Duration,
 }
 
-/// End of a request.
+/// Way in which a request has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Answered,
@@ -98,7 +103,7 @@ pub(crate) enum End {
     Interrupted,
 }
 
-/// Request that waits. Dropped without a result, it counts as failed if it has waited for long.
+/// Request that waits for its result. If it is dropped without a result after at least `MIN_WAIT`, it counts as failed.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
     recorder: &'a Recorder,
@@ -137,7 +142,7 @@ impl Recorder {
         }
     }
 
-    /// Requests of `term`.
+    /// Returns the statistics of the recent requests that began in `term`.
     pub(crate) fn outcomes(&self, term: u64) -> RequestOutcomes {
         let now = self.slot(Instant::now());
         let slots = lock(&self.slots);
@@ -168,7 +173,7 @@ impl Recorder {
     }
 
     fn slot(&self, at: Instant) -> u32 {
-        // Enough for 34 years.
+        // A `u32` of time slots lasts for 34 years.
         u32::try_from((at - self.first).as_millis() / SLOT.as_millis()).unwrap_or(u32::MAX - 1)
     }
 }

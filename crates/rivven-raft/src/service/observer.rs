@@ -1,4 +1,4 @@
-//! Reports of the proposals and queries of clients and operators to the [`CommandObserver`].
+//! Reports the proposals and queries that clients and operators send to the [`CommandObserver`].
 
 use std::{mem, sync::Arc};
 
@@ -21,8 +21,8 @@ impl std::fmt::Debug for Observer {
     }
 }
 
-/// Proposals that have no answer yet. They may be applied although their caller leaves, so dropping them reports them
-/// too.
+/// Proposals that have no answer yet. Dropping this value reports them with an unknown result, because they may still
+/// be applied after their caller has gone.
 pub(super) struct Unanswered {
     observer: Observer,
     proposals: Vec<WireProposal>,
@@ -51,8 +51,8 @@ impl Drop for Unanswered {
 }
 
 impl Observer {
-    /// Observer for a caller with this role; `None` if there is none, or if the caller is a node, which forwards
-    /// commands that it has observed itself.
+    /// Returns the observer for a caller with `role`, or `None` if no observer is set. Also returns `None` if the
+    /// caller is a node, because a node has already observed the commands that it forwards.
     pub(super) fn of(observer: Option<&Arc<dyn CommandObserver>>, role: Option<Role>) -> Option<Self> {
         let observer = observer.filter(|_| matches!(role, Some(Role::Client | Role::Operator)))?;
         Some(Self(Arc::clone(observer)))
@@ -69,7 +69,7 @@ impl Observer {
             .observe(ObservedCommand::Query(query), ObservedResult::Refused(refusal));
     }
 
-    /// Remembers proposals until they are answered. `None` if only refused ones are of interest.
+    /// Remembers proposals until they are answered. Returns `None` if the observer wants to see only refused proposals.
     pub(super) fn remember(&self, proposals: &[WireProposal]) -> Option<Unanswered> {
         self.0.observes_applied().then(|| Unanswered {
             observer: self.clone(),
@@ -77,11 +77,12 @@ impl Observer {
         })
     }
 
-    /// Reports the proposals that were answered by the log.
+    /// Reports the result of each proposal that has reached the log.
     fn answered(&self, proposals: &[WireProposal], responses: &[ProposeResponse]) {
         for (proposal, response) in proposals.iter().zip(responses) {
             match response {
-                // Reported when it was refused, or repeated by the caller.
+                // Nothing to report here. A refusal was already reported when it was made. In the other cases, the
+                // caller sends the proposal again.
                 ProposeResponse::Refused(_)
                 | ProposeResponse::NotLeader { .. }
                 | ProposeResponse::Overloaded

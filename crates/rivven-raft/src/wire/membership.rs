@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::joiner::Joiner;
 
-/// Size limit in bytes of an answer. Fits a group of the largest size with the longest host and zone names.
+/// Size limit in bytes of an answer. It is enough for the largest allowed group, with the longest host and zone names.
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 
 /// Size limit in bytes of a request.
@@ -52,7 +52,7 @@ pub(crate) enum WireAnswer {
     View(Box<MembershipView>),
     /// Steps of the change.
     Plan(Box<MembershipPlan>),
-    /// The node is registered with this data directory.
+    /// The joining node is registered as a member, with the data directory that its request names.
     Joined,
     /// The request was refused, and nothing has changed.
     Refused(MemberRefusal),
@@ -65,7 +65,7 @@ pub(crate) enum WireAnswer {
     NotSettled,
     /// The change may or may not be in the log.
     Unknown {
-        /// Reason, for people.
+        /// Human-readable reason.
         cause: String,
     },
 }

@@ -1,4 +1,4 @@
-//! [`Image`]: a copy of a [`Volume`], which an operator can put in the wrong place.
+//! [`Image`]: a copy of a [`Volume`]. Simulations use it to imitate an operator who puts files in the wrong place.
 
 use std::{
     collections::BTreeMap,
@@ -55,12 +55,13 @@ impl Image {
         Ok(())
     }
 
-    /// Image with all files in one directory, as on a real machine.
+    /// Merges the directories of the image into one, which is how a real machine stores these files.
     pub(crate) fn merged(self) -> Self {
         Self(vec![self.0.into_iter().flatten().collect()])
     }
 
-    /// Reverts [`Self::merged`]: a simulated node has its Raft log on a disk of its own.
+    /// Reverts [`Self::merged`] by moving the files of the Raft log to a separate directory. A simulated node keeps its
+    /// Raft log on a separate disk.
     pub(crate) fn split(self, volume: Volume) -> Self {
         let is_log = |(name, _): &(String, Entry)| volume == Volume::DataDir && name.starts_with("log.");
         let (log, rest) = self.0.into_iter().flatten().partition(is_log);

@@ -1,4 +1,5 @@
-//! Files of a [`Machine`] in the hands of an operator: copied, replaced, damaged, and changed by offline commands.
+//! Simulates what an operator can do to the files of a [`Machine`]: copy, replace or damage them, or change them with
+//! offline commands.
 
 use std::{
     io,
@@ -17,7 +18,8 @@ impl Machine {
     pub(crate) async fn damage(&self, damage: Damage) {
         let data = self.data_dir();
         let dirs = [self.log().path().to_path_buf(), data.join("snapshots"), data];
-        // With everything on the disk, the power cut does no more than a kill.
+        // Write all cached data to the disk first. The power cut that follows then loses no data, just as when only the
+        // process is killed.
         damage::write_back(&dirs);
         self.kill().await;
         let stream = self.id() << 16 | self.boots() << 32 | 5;
@@ -62,7 +64,8 @@ impl Machine {
         self.checked("written", image.write(&self.dirs(volume)));
     }
 
-    /// Stops the node, and runs `command` on a real directory with the files of a volume, which then replace it.
+    /// Stops the node, exports the files of `volume` to a real directory, and runs `command` on that directory. Then
+    /// replaces the content of the volume with the resulting files.
     pub(crate) async fn offline<F: Future>(
         &self,
         volume: Volume,
@@ -79,7 +82,7 @@ impl Machine {
         result
     }
 
-    /// Whether a volume was replaced since the cluster last settled.
+    /// Whether a volume of this machine was replaced or damaged since the cluster last settled.
     pub(crate) fn is_replaced(&self) -> bool {
         self.system().is_replaced.load(Ordering::Relaxed)
     }
@@ -98,7 +101,7 @@ impl Machine {
 
     fn make_unreadable(&self, path: &Path, offset: u64) -> io::Result<()> {
         let this = self.system();
-        // A disk knows only its own paths.
+        // Try each simulated disk in turn, because a disk fails for a path that is not its own.
         (self.log().make_unreadable(path, offset))
             .or_else(|_| this.files.make_unreadable(path, offset))
             .or_else(|_| this.program_disk.files().make_unreadable(path, offset))
@@ -119,7 +122,7 @@ impl Machine {
         }
     }
 
-    /// Directories of a volume, with those below them.
+    /// Directories of a volume, including all subdirectories.
     fn all_dirs(&self, volume: Volume) -> Vec<PathBuf> {
         let mut unread = self.dirs(volume);
         let mut all = Vec::new();

@@ -1,4 +1,5 @@
-//! Compares the verdict with what a client gets, every second, while a bulk writer loads the cluster.
+//! Checks that the cluster's health verdict matches the service that a client gets. Compares the two every second,
+//! while a bulk writer loads the cluster.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const SAMPLES: u32 = 20;
 /// Time within which a write counts as prompt.
 const PROMPT_TIME: Duration = Duration::from_secs(1);
 
-/// Service that writes have got, the worst last.
+/// How quickly writes were acknowledged, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Service {
     Prompt,
@@ -27,10 +28,10 @@ enum Service {
     Late,
 }
 
-/// Verdict at the start of a second, and the worst service of the writes that began in it.
+/// Health verdict at the start of a second, and the rating of the slowest write that began in that second.
 type Sample = (ClusterHealth, Service);
 
-/// Service of writes that return `true` if they were acknowledged.
+/// Runs `writes`, and rates how quickly they complete. `writes` must return `true` if they were acknowledged.
 async fn service(writes: impl Future<Output = bool>) -> Service {
     let begun = Instant::now();
     match (writes.await, begun.elapsed()) {
@@ -41,7 +42,8 @@ async fn service(writes: impl Future<Output = bool>) -> Service {
 }
 
 impl Rounds {
-    /// Writes `bytes_per_second` through the healthy nodes, and checks the verdict of each of them in turn.
+    /// Writes `bytes_per_second` through the healthy nodes. Every second, asks the next of these nodes for its health
+    /// verdict, and checks the verdict against the latency of the writes.
     pub(super) async fn compare_under_load(&self, situation: &Situation, bytes_per_second: u32) {
         let mut machines = self.world.machines();
         machines.retain(|machine| situation.is_healthy(machine.id()));
@@ -82,7 +84,9 @@ impl Rounds {
     }
 }
 
-/// Verdicts before which writes have been late, or not, for [`NAMING_TIME`], with the worst service in that time.
+/// Returns the health verdicts that can be judged, because the service was steady for [`NAMING_TIME`] before them.
+/// Steady means that writes were late in every second of that period, or in no second. Each verdict comes with the
+/// worst service of its period.
 fn steady(samples: &[Sample]) -> impl Iterator<Item = (&ClusterHealth, Service)> {
     let windows = samples.windows(usize::try_from(NAMING_TIME.as_secs()).unwrap_or(0) + 1);
     windows.filter_map(|window| {

@@ -1,4 +1,4 @@
-//! Choice of the members that a client asks for the leader.
+//! Chooses the members that a client asks which node is the leader.
 
 use std::time::Duration;
 
@@ -7,11 +7,13 @@ use tokio::time::Instant;
 
 use super::{Question, Routes, dial_backoff::Dial, question::Asked};
 
-/// Number of members asked in one round, besides the leaders that they name.
+/// Maximum number of members that a client asks for the leader in one round. The nodes that these members have named as
+/// leader are asked in addition.
 const ASKED_PER_ROUND: usize = 8;
 
 impl Routes {
-    /// Asks the leaders that members name, and the most promising members. The node in use is left out.
+    /// Returns one round of questions about who leads. They go to the nodes that members have named as leader, and to
+    /// the members that are most likely to answer. The node that the client currently uses is not asked.
     pub(super) fn ask_members(
         &mut self,
         now: Instant,
@@ -24,12 +26,13 @@ impl Routes {
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
-        // A crowd spreads its handshakes over the members, and some of it meets the leader at once.
+        // If the last leader had many clients, each client starts at a random member. This spreads their handshakes
+        // over the members, and some of the clients reach the leader at the first try.
         if !self.queue.is_zero() {
             let first = self.lot.checked_rem(order.len() as u64).unwrap_or(0);
             order.rotate_left(usize::try_from(first).unwrap_or(0));
         }
-        // Members that have failed come last, the least recently asked first.
+        // Members that have failed or are silent come last. Among them, the least recently asked member comes first.
         order.sort_by_key(|(_, member)| {
             (member.failure().is_some() || member.is_silent(now, silence_timeout)).then_some(member.asked)
         });
@@ -51,7 +54,8 @@ impl Routes {
                 continue;
             };
             let is_silent = member.is_silent(now, silence_timeout);
-            // The first call belongs to the dial attempt that has found the leader.
+            // The first call to a named leader needs no dial attempt of its own. It counts as part of the attempt that
+            // reached the member which named this leader.
             if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }

@@ -1,22 +1,25 @@
-//! [`DialBackoff`]: spreads the handshakes of a crowd of clients that have lost their leader at the same time.
+//! [`DialBackoff`]: spreads handshakes over time when many clients have lost their leader at once.
 //!
-//! If each dialled all members at once, most handshakes would time out after their work was done, and begin again.
+//! If every client dialled all members at once, the members would be overloaded. Most handshakes would time out after
+//! the member had already done their work, and would then start again.
 
 use std::time::Duration;
 
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
-/// Number of times that the bound of the pause doubles, from the queue of the last leader.
+/// Maximum number of times that the upper bound of the pause between dial attempts doubles. The bound starts at the
+/// time that the last leader may need if all its clients call at once.
 const MAX_DOUBLINGS: u32 = 3;
 
-/// Longest pause between two attempts.
+/// Longest pause between two dial attempts.
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 
-/// Number of attempts of which one goes to the seeds.
+/// One in this many dial attempts goes to the seed addresses instead of a member.
 const SEEDS_EVERY: u32 = 4;
 
-/// Times at which a client may dial, each after a random pause whose bound doubles.
+/// Schedule of a client's dial attempts. Each attempt follows a random pause, whose upper bound doubles from one
+/// attempt to the next.
 #[derive(Debug)]
 pub(super) struct DialBackoff {
     random: SplitMix64,
@@ -30,12 +33,13 @@ pub(super) enum Dial {
     Nothing,
     OneMember,
     Seeds,
-    /// The leader had few clients.
+    /// Any number of connections, because the last leader had few clients.
     All,
 }
 
 impl Dial {
-    /// Whether a member may be dialled, which uses up the attempt.
+    /// Returns whether the client may dial a member. If only one member may be dialled, the call uses up that
+    /// permission.
     pub(super) fn take_member(&mut self) -> bool {
         let may = matches!(self, Self::OneMember | Self::All);
         if *self == Self::OneMember {
@@ -59,7 +63,8 @@ impl DialBackoff {
         }
     }
 
-    /// Takes the attempt that is due, for a client of a leader with this `queue`.
+    /// Uses up the dial attempt that is due, if any, and returns which connections the client may open now. `queue` is
+    /// the time that the last leader may need if all its clients call at once.
     pub(super) fn take(&mut self, queue: Duration, now: Instant) -> Dial {
         if queue.is_zero() {
             return Dial::All;
@@ -75,12 +80,12 @@ impl DialBackoff {
         dial
     }
 
-    /// Whether an attempt was made since a leader last answered.
+    /// Whether the client has made a dial attempt since a leader last answered.
     pub(super) fn has_dialled(&self) -> bool {
         self.next.is_some_and(|(number, _)| number > 0)
     }
 
-    /// Records that a leader answers.
+    /// Resets the backoff, because a leader has answered.
     pub(super) const fn end(&mut self) {
         self.next = None;
     }

@@ -1,4 +1,4 @@
-//! Reasons why a client cannot use a member, or any.
+//! Explains why a client cannot use a certain member, or cannot use any member.
 
 use rivven_types::NodeId;
 
@@ -16,7 +16,8 @@ impl Routes {
         }
     }
 
-    /// Reason why there is no route: the latest answers of members, or else of the seeds.
+    /// Explains why the client has no node to send requests to. Lists the latest answers of the members. If the client
+    /// knows no member's address, also lists the failures of the seeds.
     pub(crate) fn explain(&self) -> String {
         let members = self.members.iter().map(|(node, member)| match &member.standing {
             Standing::Unknown => format!("node {node} does not answer"),
@@ -29,7 +30,8 @@ impl Routes {
         match causes.as_slice() {
             [] => "no address is given".into(),
             [only] => only.clone(),
-            // A semicolon separates a cause from its remedy.
+            // In messages, a semicolon separates the cause from the remedy. So replace the semicolons inside this list
+            // of causes with commas.
             causes => causes.join(", ").replace("; ", ", "),
         }
     }

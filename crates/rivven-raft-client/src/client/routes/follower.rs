@@ -5,18 +5,19 @@ use tokio::time::Instant;
 
 use super::{Route, Routes, question::Asked};
 
-/// Member of a client, which is not the leader.
+/// Member that a client has picked at random for its stale reads. It is never the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnMember {
     pub(crate) node: NodeId,
-    /// Whether its latest answer has named the leader in use.
+    /// Whether the member's latest answer has named the leader that the client uses.
     pub(crate) follows: bool,
-    /// End of the last question to it.
+    /// Time at which the client's last question to this member ended.
     pub(crate) asked: Option<Instant>,
 }
 
 impl Routes {
-    /// Member of this client; `None` if that is `leader`, or the client does not use `leader`.
+    /// Returns the member that this client has picked at random for its stale reads. Returns `None` if the pick is
+    /// `leader` itself, or if the client does not send its requests directly to `leader`.
     pub(crate) fn own_member(&self, leader: NodeId) -> Option<OwnMember> {
         self.route.filter(|route| *route == Route::to(leader))?;
         let position = self.lot.checked_rem(self.members.len() as u64)?;

@@ -1,7 +1,7 @@
-//! Checks of a leader whose answers are late. All requests of a client share them.
+//! Checks whether a leader whose answers are late still leads. All requests of a client share these checks.
 //!
-//! The leader is asked first, and the other members only while it is silent. The pause between questions follows the
-//! time that the leader needs for its answers, so a slow leader is asked less often, not more.
+//! The client asks the leader first. It asks the other members only while the leader does not answer. The pause between
+//! two questions grows with the leader's response time, so the client asks a slow leader less often.
 
 use std::time::Duration;
 
@@ -9,24 +9,26 @@ use tokio::time::Instant;
 
 use super::question::Asked;
 
-/// Shortest time without an answer after which the leader is asked, in addition to two round trips.
+/// Shortest time without an answer after which the client asks the leader whether it still leads. Two round trips are
+/// added to this time.
 const MIN_CHECK_DELAY: Duration = Duration::from_millis(25);
 
-/// Longest such time.
+/// Upper limit of the delay after which the client asks a silent leader whether it still leads. Round trips are added
+/// to this delay.
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(2);
 
-/// Latest signs of life of the leader in use.
+/// Response time and latest answers of the leader that the client uses.
 #[derive(Debug, Default)]
 pub(super) struct LeaderCheck {
-    /// Twice the time of recent answers.
+    /// Twice the leader's recent response time.
     expected: Duration,
     answered: Option<Instant>,
-    /// Start of the first question since its last answer.
+    /// Time at which the client first asked the leader whether it still leads, since the leader's last answer.
     silent_since: Option<Instant>,
     asked: Asked,
 }
 
-/// Step that is due for a request that waits.
+/// Check that the client should make next, while a request waits for the leader's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing { until: Instant },
@@ -41,13 +43,15 @@ impl LeaderCheck {
         (self.answered, self.silent_since) = (Some(now), None);
     }
 
-    /// Starts the time that the leader has for its answer. Returns `false` if an earlier question is in flight.
+    /// Records that the client asks the leader whether it still leads, and starts the timeout for the answer. Returns
+    /// `false` if an earlier question is still in flight.
     pub(super) fn ask(&mut self, now: Instant) -> bool {
         self.silent_since = Some(now);
         self.asked.begin(now, Duration::ZERO)
     }
 
-    /// Records the end of a question. If the node still leads, the next one comes twice as late.
+    /// Records that a question to the leader has ended. If the node still leads, the pause before the next question
+    /// doubles.
     pub(super) fn asked(&mut self, still_leads: bool, now: Instant) {
         self.asked = Asked::Ended(now);
         if still_leads {
@@ -55,7 +59,8 @@ impl LeaderCheck {
         }
     }
 
-    /// Time that the leader has for an answer, of which `slack` is for the path and for other clients.
+    /// Timeout for an answer of the leader. It includes `slack`, the allowance for network delay and for the calls of
+    /// other clients.
     pub(super) fn answer_timeout(&self, slack: Duration) -> Duration {
         self.pause() + slack
     }

@@ -1,4 +1,4 @@
-//! Restores the state from a snapshot before a core starts.
+//! Restores the state from a snapshot before the Raft core starts.
 
 use std::{io, sync::Arc};
 
@@ -13,15 +13,15 @@ use crate::{
     types::{TypeConfig, codec::LogCodec},
 };
 
-/// Maximum number of snapshots fetched from peers during one start, if each of them proves useless.
+/// Maximum number of snapshots that a starting node fetches from peers. If none of them is usable, the start fails.
 const MAX_FETCHED: usize = 3;
 
-/// Origin of the snapshots that a start tries.
+/// Source of the snapshots that a starting node tries to restore.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// They were in the data directory, and may be the only copy of the state.
+    /// The snapshots were already in the data directory, and may be the only copy of the state.
     Stored,
-    /// A peer has just sent its own.
+    /// The snapshot has just been fetched from a peer.
     Fetched,
 }
 
@@ -34,8 +34,8 @@ struct Restored {
 }
 
 impl CoreFactory {
-    /// Restores the newest usable snapshot and checks that the log continues from it; otherwise fetches one from a
-    /// peer. Returns the position of the snapshot.
+    /// Restores the newest usable snapshot, and checks that the log continues from it. If there is a gap between
+    /// snapshot and log, fetches a snapshot from a peer. Returns the log position of the restored snapshot.
     pub(super) async fn restore_state<L>(
         &self,
         log: &mut L,
@@ -85,10 +85,14 @@ impl CoreFactory {
     }
 }
 
-/// Restores the newest snapshot, or an older one if that fails. Skipped if the state is already as far. Blocks.
+/// Restores the newest snapshot, or an older snapshot if the newest fails. Leaves the state unchanged if it already
+/// includes the snapshot. Blocks.
 ///
-/// A stored snapshot with correct checksums is not damaged, so it stays for a release that can decode it. A fetched one
-/// is set aside, so that it does not displace the stored ones.
+/// If a snapshot cannot be decoded, its source decides what happens to the file:
+///
+/// - A snapshot from the data directory stays in place if its checksums are correct. It is not damaged, and another
+///   release may be able to decode it.
+/// - A snapshot that was fetched from a peer is set aside, so that it does not displace the node's own snapshots.
 fn restore_newest(shared: &Shared, snapshots: &Snapshots, origin: Origin) -> io::Result<Restored> {
     let mut restored = Restored::default();
     for (meta, data) in snapshots.kept() {

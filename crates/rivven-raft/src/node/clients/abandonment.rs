@@ -1,7 +1,8 @@
-//! [`Abandonment`]: refusals of a node whose history must not be continued.
+//! [`Abandonment`]: makes a node refuse requests when its history (its log) must not be continued, for example because
+//! a recovery has replaced that history.
 //!
-//! Raft continues, so that backups work and the node can serve again. It refuses proposals, reads that must not be
-//! stale, the watches of clients, and new members.
+//! Raft keeps running on such a node, so that backups work and the node can serve again later. The node refuses
+//! proposals, reads that must not be stale, the watches of clients, and new members.
 
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
@@ -21,47 +22,48 @@ pub(crate) struct Abandonment {
 }
 
 impl Abandonment {
-    /// Creates the state of a `node` that serves.
+    /// Creates the initial state, in which `node` refuses nothing.
     pub(crate) fn new(node: NodeId) -> Self {
         let cause = watch::Sender::new(None);
         Self { node, cause }
     }
 
-    /// Makes the node refuse requests, or serve again with `None`. The message is the rest of a sentence about the
-    /// node.
+    /// With `Some`, makes the node refuse requests. With `None`, makes the node serve again. The message of `cause`
+    /// must complete a sentence that begins with "node N".
     pub(crate) fn set(&self, cause: Option<Refusal>) {
         self.cause.send_replace(cause);
     }
 
-    /// Cause and remedy, as the rest of a sentence about the node.
+    /// Why the node refuses requests, and the remedy. The text completes a sentence that begins with "node N".
     pub(crate) fn cause(&self) -> Option<String> {
         Some(self.cause.borrow().as_ref()?.message.clone())
     }
 
-    /// Code, with cause and remedy as a whole sentence.
+    /// Refusal with its error code, and with a whole sentence that names the node, the cause and the remedy.
     pub(crate) fn explained(&self) -> Option<Refusal> {
         let Refusal { code, message, .. } = self.cause.borrow().clone()?;
         Some(Refusal::new(code, format!("node {} {message}", self.node)))
     }
 
-    /// Answer to a client that looks for the members, unless a recovery is the cause: then they lead to the recovered
-    /// nodes.
+    /// Rejection for a client that asks for the list of members. Returns `None` if the node refuses requests because of
+    /// a recovery: the client then needs the list to find the recovered nodes.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         let Refusal { code, message, .. } = self.explained()?;
         (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
     }
 
-    /// Cause and remedy, as a whole sentence.
+    /// Why the node refuses requests, and the remedy, as a whole sentence.
     pub(crate) fn message(&self) -> Option<String> {
         Some(self.explained()?.message)
     }
 
-    /// Final response to a proposal.
+    /// Response that refuses a proposal for good. `None` if the node serves requests.
     pub(crate) fn refusal(&self) -> Option<ProposeResponse> {
         self.explained().map(ProposeResponse::Refused)
     }
 
-    /// Response to a proposal of a caller with `role`. After it, a client looks for a recovered node.
+    /// Response that refuses a proposal of a caller with `role`. Another node gets a final refusal. Any other caller
+    /// gets `Stopped`, which makes a client look for a recovered node.
     pub(crate) fn response_to(&self, role: Option<Role>) -> Option<ProposeResponse> {
         match role {
             Some(Role::Node) => self.refusal(),

@@ -1,4 +1,5 @@
-//! Asks several members to admit a node, so that one that is cut off from its leader delays the answer only briefly.
+//! Asks several members to admit a joining node. A member that is cut off from its leader then delays the answer only
+//! briefly.
 
 use std::time::Duration;
 
@@ -10,8 +11,10 @@ use tokio::time::timeout;
 /// Time without an answer after which the next contact is asked too.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
-/// Asks the `contacts` of one group in order. Returns the first that admits or refuses, or else the last that fails,
-/// with its answer; `None` without contacts.
+/// Asks the `contacts` of one group, in order, to admit a node.
+///
+/// Returns the first contact that admits or refuses the node, with its answer. If all contacts fail, returns the
+/// contact that failed last, with its error. Returns `None` if `contacts` is empty.
 pub async fn ask_in_turn<F: Future<Output = Result<(), MemberError>>>(
     contacts: Vec<NodeId>,
     ask: impl Fn(NodeId) -> F,

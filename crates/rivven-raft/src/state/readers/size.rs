@@ -1,4 +1,4 @@
-//! Memory that a change holds while a reader has not taken it.
+//! Estimates the memory that a change of a key occupies while it waits to be read.
 
 use rivven_kv::{KvEntry, KvEvent};
 
