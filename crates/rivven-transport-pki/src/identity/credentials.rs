@@ -1,4 +1,5 @@
-//! Parts of an identity that a handshake needs, and that programs cannot read.
+//! Gives the TLS handshake access to the certificates and the key of an identity. Programs that use the library cannot
+//! read these parts.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub trait TlsCredentials {
     /// Private key of the holder.
     fn key(&self) -> PrivateKeyDer<'static>;
 
-    /// Whether both are clones of one value.
+    /// Whether `self` and `other` are clones of the same identity.
     fn is(&self, other: &Self) -> bool;
 }
 

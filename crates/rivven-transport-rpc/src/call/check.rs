@@ -1,4 +1,4 @@
-//! Checks of the other node, before a call or transfer is sent or handled.
+//! Checks that a peer must pass before a call or transfer is sent to it, or before its call or transfer is handled.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 
 use crate::{Caller, Rejection};
 
-/// Result of a check of a peer: `None` lets the call pass at once, and a future decides when it completes.
+/// Result of checking a peer. `None` lets the call pass at once. `Some` makes the call wait for the future, whose
+/// result allows or refuses the call.
 pub type PeerVerdict<E> = Option<BoxFuture<'static, Result<(), E>>>;
 
 type Check = Box<dyn Fn(&Caller, &'static str) -> PeerVerdict<Rejection> + Send + Sync>;
@@ -24,7 +25,7 @@ impl CallerCheck {
         self.0.store(check.map(Arc::new));
     }
 
-    /// Runs `handler` of the method `name` once `caller` has passed.
+    /// Checks `caller`, and runs `handler` of the method `name` only if the check passes.
     pub(crate) fn then(
         &self,
         caller: Caller,
@@ -32,7 +33,8 @@ impl CallerCheck {
         handler: impl FnOnce(Caller) -> Answer,
     ) -> Answer {
         let verdict = self.0.load().as_ref().and_then(|check| check(&caller, name));
-        // A handler does nothing before its first poll.
+        // Creating the handler's future before the check has passed is safe, because it does nothing until it is
+        // polled.
         let answer = handler(caller);
         match verdict {
             None => answer,

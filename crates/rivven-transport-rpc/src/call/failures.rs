@@ -1,4 +1,4 @@
-//! Rejections and errors that every network reports alike.
+//! Rejections and errors that are the same for every implementation of the network.
 
 use bytes::Bytes;
 
@@ -18,8 +18,8 @@ pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
     })
 }
 
-/// Encodes a rejection, with both texts cut to 4,096 bytes. `None` if encoding fails,
-/// which no text can cause.
+/// Encodes a rejection, and cuts its code and its message to 4,096 bytes each. Returns `None` if encoding fails, which
+/// cannot happen for any code or message.
 pub fn encode(mut rejection: Rejection) -> Option<Bytes> {
     for text in [&mut rejection.code, &mut rejection.message] {
         let mut end = MAX_REJECTION_TEXT.min(text.len());

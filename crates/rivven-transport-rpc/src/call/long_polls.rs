@@ -1,4 +1,4 @@
-//! Limits of the long polls from one transport, which leave slots for its other calls.
+//! Limits the long polls that one transport sends, so that capacity remains for its other calls.
 
 use rivven_types::NodeId;
 use tokio::{
@@ -11,10 +11,11 @@ use crate::{CallError, limits::keyed::KeyedLimits};
 /// Maximum number of long polls that wait at one peer.
 const MAX_HELD: usize = 160;
 
-/// Maximum number of them with the same method.
+/// Maximum number of long polls of one method that wait at one peer.
 const MAX_HELD_OF_METHOD: usize = 128;
 
-/// Maximum number of calls of one method in flight to one peer that replace long polls.
+/// A long poll that exceeds the limits is replaced by a call that does not wait at the peer. This is the maximum number
+/// of such calls in flight, for each peer and method.
 const MAX_REPLACEMENTS: usize = 32;
 
 /// Permits by peer and method.
@@ -26,7 +27,7 @@ pub(crate) struct LongPolls {
 }
 
 impl LongPolls {
-    /// Permits for a call that waits at `node`, if any are free.
+    /// Takes the permits for a long poll of `method` at `node`. Returns `None` if a limit on long polls is reached.
     pub(crate) fn try_hold(&self, node: NodeId, method: u16) -> Option<[OwnedSemaphorePermit; 2]> {
         Some([
             self.held_of_method
@@ -35,7 +36,7 @@ impl LongPolls {
         ])
     }
 
-    /// Waits for the permit of a call that replaces a long poll.
+    /// Waits for a permit to send a call that returns at once, in place of a long poll that exceeded the limits.
     pub(crate) async fn replace(
         &self,
         node: NodeId,

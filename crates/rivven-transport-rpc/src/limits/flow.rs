@@ -10,27 +10,33 @@ use tokio::{sync::oneshot, time::Instant};
 
 use crate::mutex::lock;
 
-/// Bytes that may be in flight before any has completed.
+/// Bytes that may be in flight even if no message has completed recently.
 const MIN_WINDOW: u64 = 64 << 10;
 
-/// Time for which a waiting message lets later ones pass, for each byte by which it is larger: 4 s for a megabyte.
+/// Smaller messages may overtake a larger message that waits, but only for a limited time. The limit is this time for
+/// each byte of difference in size, which is 4 s for a megabyte.
 const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
 
-/// Time within which completions share one record, which bounds their number.
+/// Completions within this interval are summed in one record, which bounds the number of records.
 const RECORD_TIME: Duration = Duration::from_millis(10);
 
-/// Number of queues. Senders whose numbers differ by a multiple of it share one.
+/// Number of queues for waiting messages. A sender uses the queue `sender % QUEUES`, so several senders may share a
+/// queue.
 const QUEUES: u64 = 61;
 
-/// Size of a pause, which no window holds.
+/// Bytes that a pause counts as in flight. The amount exceeds every limit, so no message is admitted during the pause.
 const PAUSE_BYTES: u64 = 1 << 44;
 
-/// Limit of the bytes in flight that follows the speed of links and disks, so that no long queue forms in front of them.
+/// Adaptive limit on the bytes in flight. The limit follows the speed of links and disks, so that no long queue forms
+/// in front of them.
 ///
-/// The limit is 64 KiB plus the bytes that have completed within the last `period`. So a queue takes about that long
-/// to drain, and work that completes sooner is hardly limited. One message is always admitted, whatever its size.
-/// Smaller messages pass larger ones for a bounded time, and [senders](Self::admit_from) take turns. The caller bounds
-/// the number of waiting messages.
+/// The limit is 64 KiB plus the bytes that have completed within the last `period`. The bytes in flight therefore take
+/// about one `period` to drain. Work that completes in less than a `period` is hardly limited.
+///
+/// - If nothing is in flight, a message of any size is admitted.
+/// - Smaller messages overtake larger messages that wait, but only for a bounded time.
+/// - Different [senders](Self::admit_from) take turns.
+/// - The caller must bound the number of waiting messages.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -46,7 +52,8 @@ const PAUSE_BYTES: u64 = 1 << 44;
 #[derive(Clone, Debug, Default)]
 pub struct FlowControl(Arc<Mutex<Window>>);
 
-/// Bytes in flight, until this is dropped or [completed](Self::complete).
+/// Permit for one message. The message's bytes count as in flight until the permit is dropped or
+/// [completed](Self::complete).
 #[derive(Debug)]
 #[must_use = "dropping the permit admits the next message"]
 pub struct FlowPermit {
@@ -56,7 +63,7 @@ pub struct FlowPermit {
     is_complete: bool,
 }
 
-/// Position of a waiting message: its arrival, delayed by its size, and a serial number.
+/// Sort key of a waiting message: its arrival time plus a delay that grows with its size, and then a serial number.
 type QueuePosition = (Instant, u64);
 
 #[derive(Debug, Default)]
@@ -75,7 +82,8 @@ struct Window {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: BTreeMap<QueuePosition, (u32, oneshot::Sender<FlowPermit>)>,
-    /// Time at which its last admitted message will probably end. The next one counts as arrived no earlier.
+    /// Time at which the last admitted message of this queue will probably complete. The queue's next message is ranked
+    /// as if it had arrived no earlier than this, so that other senders get their turn.
     busy_until: Option<Instant>,
 }
 
@@ -114,9 +122,10 @@ impl Window {
         fits
     }
 
-    /// Records the completion of a message with the present latency.
+    /// Records that a message of `bytes` has completed. `self.latency` must already be the latency of that message.
     fn record(&mut self, bytes: u64, now: Instant) {
-        // A batch completes at one moment, however long it has taken. Only its share of the last period counts.
+        // A batch of messages completes all at once, even if it has taken longer than a period. Count only the share of
+        // its bytes that falls into the last period.
         let share = u128::from(bytes) * self.period.as_micros() / self.latency.as_micros().max(1);
         let bytes = bytes.min(share.try_into().unwrap_or(bytes));
         match self.completed.back_mut() {
@@ -134,7 +143,7 @@ impl FlowControl {
         self.admit_from(0, bytes, period).await
     }
 
-    /// [`Self::admit`] for one of several senders. The backlog of one `sender` does not delay the others.
+    /// Like [`Self::admit`], for one of several senders. The backlog of one `sender` does not delay the other senders.
     pub async fn admit_from(&self, sender: u64, bytes: usize, period: Duration) -> FlowPermit {
         let number = sender % QUEUES;
         let now = Instant::now();
@@ -154,17 +163,18 @@ impl FlowControl {
         };
         let _waiting = Waiting(self, number, position);
         self.admit_waiting();
-        // The sender is removed only to send a permit, or by `Waiting`.
+        // The channel cannot close without a permit. Its sending half leaves the queue only to send a permit, or when
+        // `_waiting` is dropped.
         admitted.await.unwrap_or_else(|_| self.permit(0))
     }
 
-    /// Admits no message until the result is dropped.
+    /// Admits no further message until the returned permit is dropped.
     pub fn pause(&self) -> FlowPermit {
         lock(&self.0).in_flight += PAUSE_BYTES;
         self.permit(PAUSE_BYTES)
     }
 
-    /// Time for which the message that has ended last was in flight.
+    /// Latency of the most recently ended message, from its admission until its permit was completed or dropped.
     #[must_use]
     pub fn latency(&self) -> Duration {
         lock(&self.0).latency
@@ -191,7 +201,8 @@ impl FlowControl {
 
     fn admit_waiting(&self) {
         let next = || lock(&self.0).next(Instant::now());
-        // Sent without the lock, because a permit that nobody receives is dropped here.
+        // Send the permit without holding the lock. If its receiver is gone, the permit is dropped here, and dropping
+        // it takes the lock.
         while let Some((bytes, admit)) = next() {
             drop(admit.send(self.permit(bytes.into())));
         }
@@ -211,7 +222,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl FlowPermit {
-    /// Ends a message that has arrived, which raises the limit for a period. Drop the permit of one that has failed.
+    /// Reports that the message has arrived, which raises the limit for one period. If the message has failed, drop the
+    /// permit instead.
     pub fn complete(mut self) {
         self.is_complete = self.bytes < PAUSE_BYTES;
     }

@@ -1,41 +1,44 @@
-//! [`Declaration`]: the keys that a call of a client may touch, and its cost.
+//! [`Declaration`]: states which keys a client's call may access, and what the call costs in memory and quota.
 
 use std::fmt;
 
 use crate::{Rejection, identity::Principal};
 
-/// Guards of a method that clients may call. See [`Method::DECLARATION`](crate::Method::DECLARATION).
+/// Permission and resources that a client needs to call a method. See
+/// [`Method::DECLARATION`](crate::Method::DECLARATION).
 pub struct Declaration<Request, Response> {
     grant: Option<Grant<Request, Response>>,
     pub(crate) cost: Cost,
 }
 
-/// Keys whose grant a caller needs.
+/// Permission that a caller needs: the prefix of the keys that it must be allowed to read or write.
 struct Grant<Request, Response> {
     prefix: fn(&Request) -> String,
     is_write: bool,
     refuse: Refuse<Request, Response>,
 }
 
-/// Makes the answer to a caller without the grant. A method may have a refusal in its response, which its released
-/// callers expect.
+/// Function that builds the answer for a caller that lacks the permission. It may return a normal response instead of a
+/// `Rejection`, because released clients of some methods expect the refusal inside the response.
 type Refuse<Request, Response> = fn(&Request, &Principal) -> Result<Response, Rejection>;
 
 impl<Request, Response> Declaration<Request, Response> {
-    /// Declares a call that shows and changes no data of clients, so that it needs no grant.
+    /// Declares a call that neither reveals nor changes data of clients, and therefore needs no grant (permission for
+    /// keys).
     #[must_use]
     pub const fn open(cost: Cost) -> Option<Self> {
         Some(Self { grant: None, cost })
     }
 
-    /// Declares a call with several items. Its handler checks the grant of each, so that a refused item fails alone.
+    /// Declares a call that carries several items. The handler must check the caller's permission for each item itself,
+    /// so that a refused item does not fail the other items.
     #[must_use]
     pub const fn checks_each_item(cost: Cost) -> Option<Self> {
         Self::open(cost)
     }
 
-    /// Declares a call that needs the grant to read the keys that begin with `prefix`. A caller without it gets the
-    /// result of `refuse`, and the handler does not run.
+    /// Declares a call that needs permission to read the keys that begin with `prefix`. If the caller lacks that
+    /// permission, it gets the result of `refuse`, and the handler does not run.
     #[must_use]
     pub const fn reads(
         prefix: fn(&Request) -> String,
@@ -50,7 +53,7 @@ impl<Request, Response> Declaration<Request, Response> {
         Some(Self { grant, cost })
     }
 
-    /// Like [`Self::reads`], for the grant to write.
+    /// Like [`Self::reads`], but the caller needs permission to write the keys.
     #[must_use]
     pub const fn writes(
         prefix: fn(&Request) -> String,
@@ -65,7 +68,8 @@ impl<Request, Response> Declaration<Request, Response> {
         Some(Self { grant, cost })
     }
 
-    /// Answer to `request` if its sender lacks the grant. Members need none.
+    /// Returns the refusal for `request` if its sender lacks the declared permission. Members of the cluster need no
+    /// permission.
     pub(crate) fn refusal(&self, request: &Request) -> Option<Result<Response, Rejection>> {
         let grant = self.grant.as_ref()?;
         let sender = Principal::current()?;
@@ -84,7 +88,7 @@ impl<Request, Response> fmt::Debug for Declaration<Request, Response> {
     }
 }
 
-/// Memory and quota that one call of a client takes. Begin with one of the constants.
+/// Memory and quota that one call of a client takes. To build a cost, start from one of the associated constants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
     pub(crate) tier: Tier,
@@ -93,48 +97,53 @@ pub struct Cost {
     pub(crate) is_read: bool,
     /// Memory of a request, as a multiple of its length.
     pub(crate) request_factor: usize,
-    /// Memory that is taken before the handler runs.
+    /// Bytes that are reserved for building the answer, before the handler runs.
     pub(crate) answer_bytes: usize,
 }
 
-/// Rank of a call when memory is short.
+/// Priority of a call when memory is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
     /// Keys, leases, heartbeats and administration.
     Core,
-    /// Everything that runs on the core. It is slowed and refused first.
+    /// Calls of the services that are built on top of the core. These calls are slowed and refused first.
     Service,
 }
 
-/// Rate that limits each client on each node.
+/// Rate limit that each node applies to each client separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Quota {
-    /// Requests per second, where 4 KiB of a request or an answer count as one more. A call waits for its turn.
+    /// Limit of requests per second. Every 4 KiB of a request or an answer count as one more request. A call that
+    /// exceeds the rate is delayed.
     Requests,
-    /// Bytes of appends per second. A call beyond it is refused with `append-quota`.
+    /// Limit of appended bytes per second. A call that exceeds the rate is refused with `append-quota`.
     AppendBytes,
 }
 
 impl Cost {
-    /// Call of the core that may change something. Small ones never wait. The handlers of keys count their own rate,
-    /// so that a client which is slowed in a service keeps its leases.
+    /// Cost of a call to the core (keys, leases, heartbeats, administration) that may change something. Small calls
+    /// never wait.
+    ///
+    /// These calls count against no `Quota`. The handlers for keys enforce a separate rate, so a client that is
+    /// throttled in a service can still renew its leases.
     pub const CORE_WRITE: Self = Self {
         tier: Tier::Core,
         quota: None,
         is_read: false,
-        // The received bytes, and the value that is decoded from them.
+        // A request is in memory twice: as the received bytes, and as the decoded value.
         request_factor: 2,
         answer_bytes: 0,
     };
 
-    /// Call of the core that changes nothing. Its handler runs a second time if the answer had to wait for memory.
+    /// Cost of a call to the core (keys, leases, heartbeats, administration) that changes nothing. If the answer has to
+    /// wait for memory, the handler runs a second time.
     pub const CORE_READ: Self = Self {
         is_read: true,
         ..Self::CORE_WRITE
     };
 
-    /// Call of a service that takes memory, and counts against no rate.
+    /// Cost of a call to a service that counts against the memory budget, but against no rate limit.
     pub const UNMETERED: Self = Self {
         tier: Tier::Service,
         ..Self::CORE_WRITE
@@ -159,8 +168,10 @@ impl Cost {
         ..Self::UNMETERED
     };
 
-    /// The same cost for a handler that needs up to `bytes` to build its answer. They are taken before it runs, so a
-    /// handler that waits for news should do so in [`idle`](crate::admission::idle). Default: 0.
+    /// Returns this cost for a handler that needs up to `bytes` of memory to build its answer. Default: 0.
+    ///
+    /// The memory is reserved before the handler runs. A handler that waits for new data should therefore wait inside
+    /// [`idle`](crate::admission::idle), which releases the memory during the wait.
     #[must_use]
     pub const fn building(mut self, bytes: usize) -> Self {
         self.answer_bytes = bytes;

@@ -1,8 +1,10 @@
-//! Decoding of [postcard](https://docs.rs/postcard) that comes from a caller, with a limit of depth.
+//! Decodes untrusted [postcard](https://docs.rs/postcard) data from a caller, with a limit on the depth of nesting.
 //!
-//! A limit of bytes does not bound the stack: a recursive type takes one byte for each level, and a stack overflow
-//! aborts the process. The [`Router`](crate::Router) decodes every request with this module. Use it too where a
-//! handler decodes bytes that a request carries.
+//! A size limit alone does not protect the stack. A recursive type needs only one byte for each level of nesting, so a
+//! small request can overflow the stack, which aborts the process.
+//!
+//! The [`Router`](crate::Router) decodes every request with this module. Also use it in a handler that decodes bytes
+//! from inside a request.
 //!
 //! ```
 //! use rivven_transport::decode::{self, DecodeError};

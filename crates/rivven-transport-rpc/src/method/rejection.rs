@@ -19,7 +19,7 @@ pub struct Rejection {
     pub message: String,
 }
 
-/// For handlers that use files.
+/// Converts an I/O error to the rejection `storage-failed`, for handlers that use files.
 impl From<std::io::Error> for Rejection {
     fn from(error: std::io::Error) -> Self {
         Self::new("storage-failed", error.to_string())
@@ -35,13 +35,16 @@ impl Rejection {
         }
     }
 
-    /// Failure of a handler that has acted already, such as a write that could not be replicated. The caller sees the
-    /// outcome [`Outcome::Unknown`](crate::Outcome::Unknown), whereas other rejections tell it that the call can be repeated.
+    /// Creates the rejection for a handler that fails after it has already acted, such as a write that could not be
+    /// replicated.
+    ///
+    /// The caller sees the outcome [`Outcome::Unknown`](crate::Outcome::Unknown). Other rejections tell the caller that
+    /// it can repeat the call.
     pub fn maybe_executed(cause: impl std::fmt::Display) -> Self {
         Self::new(MAYBE_EXECUTED, cause.to_string())
     }
 
-    /// Whether the handler has acted.
+    /// Whether this rejection was made after the handler had acted, so that the call may have taken effect.
     pub(crate) fn follows_action(&self) -> bool {
         [MALFORMED_RESPONSE, RESPONSE_TOO_LARGE, MAYBE_EXECUTED].contains(&self.code.as_str())
     }

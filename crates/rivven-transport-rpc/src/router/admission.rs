@@ -1,18 +1,22 @@
-//! Admission of the calls of clients: the one place that checks grants, waits for quotas and takes memory.
+//! Admission control for the calls of clients. This module is the only place that checks their grants (permissions for
+//! keys), enforces their quotas and reserves their memory.
 //!
 //! A method states its needs in a [`Declaration`]. The [`Router`](crate::Router) then guards each call of a client:
 //!
-//! | Step | Guard | If it fails |
+//! | When | What the router does | If that is not possible |
 //! |---|---|---|
-//! | before the body is read | takes memory for the request | `overloaded` |
+//! | before the body is read | reserves memory for the request | `overloaded` |
 //! | before the handler | waits for the client's [`Quota`] | `request-quota` or `append-quota` |
-//! | | takes the memory that [builds](Cost::building) the answer | `overloaded` at the deadline |
-//! | | checks the grant | the declared refusal |
-//! | after the handler | keeps the answer's memory until the client has received it | a read waits and runs again; a write has an unknown outcome |
-//! | | counts the answer against the quota | the next call waits |
+//! | | reserves memory to [build](Cost::building) the answer | `overloaded` at the deadline |
+//! | | checks the client's grant | the declared refusal |
+//! | after the handler | reserves memory for the answer until the client has received it | see below |
+//! | | counts the answer against the quota | the client's next call waits |
 //!
-//! Calls of members pass unguarded, so votes, heartbeats and replication never wait. Nor do small calls of the core, such
-//! as the renewal of a lease.
+//! If no memory is free for the answer, a read waits for memory and then runs again. A write fails with an unknown
+//! outcome.
+//!
+//! Calls from members bypass these checks, so votes, heartbeats and replication never wait. Small calls of clients to
+//! the core, such as the renewal of a lease, never wait either.
 //!
 //! ```
 //! use rivven_transport::{
@@ -58,13 +62,16 @@ use crate::{Rejection, identity::Principal, method::declaration::Tier, mutex::lo
 pub use self::budget::MemoryPermit;
 pub use crate::method::declaration::{Cost, Declaration, Quota};
 
-/// Size up to which a request or an answer of the core takes no memory, and the bytes that count as one request.
+/// A request or an answer of the core up to this size does not count against the memory budget. This is also the number
+/// of bytes that count as one request in the request quota.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// Memory of a running call besides its request: its task, its timer and its place in queues.
+/// Memory that is counted for a running call in addition to its request: for its task, its timer and its entries in
+/// queues.
 const CALL_BYTES: usize = 4 << 10;
 
-/// Longest time by which a wait ends before the deadline, so that its cause reaches the caller.
+/// A wait for memory or quota ends up to this long before the call's deadline, so that the rejection with the cause
+/// still reaches the caller.
 const MARGIN: Duration = Duration::from_millis(100);
 
 type QuotaSource = Box<dyn Fn(Quota) -> Option<u64> + Send + Sync>;
@@ -76,8 +83,8 @@ tokio::task_local! {
 
 /// Memory budget and quotas of one node, from [`Router::admission`](crate::Router::admission). Clones share them.
 ///
-/// A `Cluster` sets both. Without that, nothing is limited. A server of another protocol, such as HTTP, guards its
-/// requests with [`Self::take_request`] and [`Self::serve`].
+/// A `Cluster` sets both the budget and the quotas. Until they are set, nothing is limited. A server of another
+/// protocol, such as HTTP, applies the same limits to its requests with [`Self::take_request`] and [`Self::serve`].
 #[derive(Clone, Default)]
 pub struct Admission(Arc<Shared>);
 
@@ -96,7 +103,8 @@ impl fmt::Debug for Admission {
 }
 
 impl Admission {
-    /// Sets the memory that requests and answers may take together. Lowering it takes nothing back.
+    /// Sets the memory that requests and answers may take together. Lowering the limit does not revoke memory that is
+    /// already reserved.
     pub fn set_memory_limit(&self, bytes: usize) {
         self.0.budget.set_limit(bytes);
     }
@@ -106,20 +114,23 @@ impl Admission {
         self.0.quotas.store(Some(Arc::new(Box::new(rate_of))));
     }
 
-    /// Limit of the memory in bytes; [`usize::MAX`] until one is set. A service bounds the memory that it keeps between
-    /// calls, such as a queue, by a fraction of this.
+    /// Memory limit for requests and answers, in bytes; [`usize::MAX`] until a limit is set.
+    ///
+    /// A service that keeps memory between calls, for example in a queue, should bound that memory by a fraction of
+    /// this limit.
     #[must_use]
     pub fn memory_limit(&self) -> usize {
         self.0.budget.limit()
     }
 
-    /// Memory that is taken, in bytes.
+    /// Memory that requests and answers have currently reserved, in bytes.
     #[must_use]
     pub fn memory_used(&self) -> usize {
         self.0.budget.used()
     }
 
-    /// Time for which the current [`Principal`] has used up the rate that `cost` counts against.
+    /// Time until the current [`Principal`] is back within the quota that `cost` counts against. Zero if a call would
+    /// be admitted now.
     #[must_use]
     pub fn time_until_turn(&self, cost: Cost) -> Duration {
         match cost.quota {
@@ -132,7 +143,7 @@ impl Admission {
     /// Counts an append of `client` against [`Quota::AppendBytes`].
     ///
     /// # Errors
-    /// `append-quota`, and nothing is counted: the client is more than a second ahead of its rate.
+    /// `append-quota` if the client is more than a second ahead of its allowed rate. The append is then not counted.
     pub fn count_append(&self, client: &str, bytes: usize) -> Result<(), Rejection> {
         let Some(per_second) = self.rate_of(Quota::AppendBytes) else {
             return Ok(());
@@ -150,8 +161,8 @@ impl Admission {
         })
     }
 
-    /// Waits for the memory of a request of the current [`Principal`] that has `len` bytes. Call it before the body is
-    /// read, and keep the permit until the handler has ended.
+    /// Waits until memory is reserved for a request of `len` bytes from the current [`Principal`]. Call this method
+    /// before the body is read, and keep the permit until the handler has ended.
     ///
     /// # Errors
     /// `overloaded` at the deadline.
@@ -168,8 +179,8 @@ impl Admission {
         self.take(holder, bytes, deadline).await.map(Some)
     }
 
-    /// Like [`Self::take_request`], for a stream of requests. It never waits, because the requests behind this one
-    /// would wait too, and one of them may renew a lease.
+    /// Like [`Self::take_request`], but fails instead of waiting. Used for a request in a stream of requests, where a
+    /// wait would also delay the requests behind it, and one of those may renew a lease.
     pub(crate) fn try_take_request(
         &self,
         client: &str,
@@ -180,14 +191,17 @@ impl Admission {
         request_bytes(cost, len).map(take).transpose()
     }
 
-    /// Runs the handler of a request of the current [`Principal`], with the guards that `cost` declares. Callers
-    /// without a credential share one part of the memory, and have no rate.
+    /// Runs the handler for a request of the current [`Principal`], within the limits of memory and quota that `cost`
+    /// declares.
     ///
-    /// `attempt` returns the bytes of the answer beside any other part of it. It is called a second time only for a
-    /// read. The returned bytes hold their memory until the last clone of them is dropped.
+    /// All callers without a credential share one part of the memory, and have no rate limit.
+    ///
+    /// `attempt` runs the handler. It returns a pair: any other part of the answer, and the bytes of the answer. Only
+    /// for a read may `attempt` be called a second time. The returned bytes count against the memory budget until their
+    /// last clone is dropped.
     ///
     /// # Errors
-    /// That of the handler, or a rejection of the table in the [module](self).
+    /// The error of the handler, or one of the rejections in the table of the [module](self).
     pub async fn serve<T, E, F>(
         &self,
         cost: Cost,
@@ -200,7 +214,7 @@ impl Admission {
         F: Future<Output = Result<(T, Bytes), E>>,
     {
         let call = match cost.tier {
-            // Most calls of the core have a small answer, and need nothing more.
+            // Keep no state for a call of the core yet. Most of them have a small answer, which needs no reservation.
             Tier::Core => None,
             Tier::Service if CURRENT.try_with(|outer| outer.has_memory()) == Ok(true) => {
                 return attempt().await;
@@ -219,7 +233,8 @@ impl Admission {
             let cause = format!("the answer was dropped, because {}", self.shortage(&call.holder));
             return Err(Rejection::maybe_executed(cause).into());
         }
-        // A waiting read must not hold the memory that it waits for.
+        // Drop the answer before waiting for memory, because the answer itself occupies that memory. The read runs
+        // again afterwards.
         let len = answer.len();
         drop((head, answer));
         call.wait_for(len.max(cost.answer_bytes), deadline).await?;
@@ -227,9 +242,9 @@ impl Admission {
         Ok((head, call.keep(answer)))
     }
 
-    /// Waits until a call of a service has its turn and the memory to build its answer.
+    /// Waits until the client's quota admits a call to a service, and until the memory to build the answer is reserved.
     async fn begin(&self, cost: Cost, request_len: usize, deadline: Instant) -> Result<Arc<Call>, Rejection> {
-        // A call that another one makes on this node was counted with that one.
+        // If a handler on this node makes this call, the outer call has already been counted against the quota.
         let sender = Principal::current().filter(|_| !is_nested());
         let mut charged_rate = None;
         match (sender, cost.quota) {
@@ -300,7 +315,7 @@ impl Admission {
         Rejection::new("overloaded", self.shortage(holder))
     }
 
-    /// Cause and remedy of a lack of memory.
+    /// Returns the message for a call that finds no free memory, with the cause and the remedy.
     fn shortage(&self, holder: &Holder) -> String {
         let client = match holder.name() {
             "" => "callers without a credential",
@@ -314,10 +329,13 @@ impl Admission {
     }
 }
 
-/// Waits for `news` without the memory that the current call has taken to [build](Cost::building) its answer, and takes
-/// that again afterwards. So long polls do not use up the memory of their client. `news` must not return the answer.
+/// Awaits `news`, and meanwhile releases the memory that the current call has reserved to [build](Cost::building) its
+/// answer.
 ///
-/// Outside a call of a client it only waits. Cancel safe if `news` is.
+/// The memory is reserved again afterwards. This keeps waiting long polls from using up their client's share of the
+/// memory. `news` must only wait, and must not return the answer itself.
+///
+/// Outside a call of a client, this function only awaits `news`. It is cancel safe if `news` is.
 pub async fn idle<F: Future>(news: F) -> F::Output {
     let Ok(call) = CURRENT.try_with(Arc::clone) else {
         return news.await;
@@ -366,10 +384,10 @@ impl Call {
         len <= SMALL_BYTES || lock(&self.memory).get_or_insert_with(empty).try_grow_to(len)
     }
 
-    /// Gives up the memory that the call has, and waits for `bytes`.
+    /// Releases the memory that the call has reserved, and waits until `bytes` are reserved instead.
     async fn wait_for(&self, bytes: usize, deadline: Instant) -> Result<(), Rejection> {
         *lock(&self.memory) = None;
-        // The waiting call takes memory itself, which bounds their number.
+        // Reserve a little memory for the waiting call itself. This bounds the number of waiting calls.
         let waiting = Holder::new(self.holder.name(), self.holder.tier(), Purpose::Requests);
         let _waiting = self.admission.try_take(waiting, CALL_BYTES)?;
         let permit = self.admission.take(self.holder.clone(), bytes, deadline).await?;
@@ -377,7 +395,7 @@ impl Call {
         Ok(())
     }
 
-    /// Counts `answer` against the quota, and ties the memory of the call to it.
+    /// Counts `answer` against the quota, and keeps memory reserved for it until the returned bytes are dropped.
     fn keep(&self, answer: Bytes) -> Bytes {
         let permit = lock(&self.memory).take();
         if answer.len() <= SMALL_BYTES {
@@ -398,7 +416,8 @@ impl Call {
     }
 }
 
-/// Owner of the bytes of an answer. QUIC drops it when the peer has acknowledged them, and HTTP when they are written.
+/// Bytes of an answer, together with their memory permit. QUIC drops this value when the peer has acknowledged the
+/// bytes. HTTP drops it when the bytes are written.
 struct KeptAnswer {
     answer: Bytes,
     _permit: MemoryPermit,
@@ -418,7 +437,8 @@ async fn within<F: Future>(call: Option<Arc<Call>>, handler: F) -> F::Output {
     }
 }
 
-/// Memory that a request of `len` bytes takes while its handler runs; `None` for a small one of the core.
+/// Memory to reserve for a request of `len` bytes while its handler runs. `None` for a small request to the core, which
+/// needs no reservation.
 fn request_bytes(cost: Cost, len: usize) -> Option<usize> {
     let is_free = cost.tier == Tier::Core && len <= SMALL_BYTES;
     (!is_free).then(|| len.saturating_mul(cost.request_factor).saturating_add(CALL_BYTES))

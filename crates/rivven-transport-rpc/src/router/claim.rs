@@ -13,7 +13,7 @@ use crate::mutex::lock;
 pub struct Claim(Arc<()>);
 
 impl Claim {
-    /// Claims `service` in all `tables`; `None` if it is taken in one of them.
+    /// Claims `service` in all `tables`. Returns `None` if the service is already claimed in any table.
     pub(crate) fn of(service: &'static str, tables: [&Claims; 2]) -> Option<Self> {
         let claim = Self(Arc::new(()));
         let is_granted = tables.iter().all(|table| table.grant(service, &claim));

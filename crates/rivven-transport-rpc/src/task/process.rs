@@ -1,4 +1,4 @@
-//! [`Process`]: the suspension, the wall clock and the blocking work of a simulated process.
+//! [`Process`]: a simulated process. It can be suspended, has its own wall clock, and runs blocking work.
 
 use std::{
     cell::{Cell, OnceCell},
@@ -18,7 +18,7 @@ type Job = Box<dyn FnOnce() + Send>;
 thread_local! {
     /// Clock offset of the process whose code this thread runs.
     static CLOCK_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
-    /// Thread that does the blocking work of this one, and ends with it.
+    /// Worker thread that runs the blocking work of the current thread. The worker ends when the current thread ends.
     static WORKER: OnceCell<io::Result<mpsc::Sender<Job>>> = const { OnceCell::new() };
 }
 
@@ -52,7 +52,7 @@ impl Process {
         lock(&self.0).clock_offset_ms = offset;
     }
 
-    /// Polls `task` with the clock of this process, while that is not suspended.
+    /// Polls `task` with the wall clock of this process. Does not poll the task while the process is suspended.
     pub(super) async fn run<F: Future>(self, task: F) -> F::Output {
         let mut task = pin!(task);
         poll_fn(|cx| {
@@ -68,7 +68,8 @@ impl Process {
         .await
     }
 
-    /// Completes `work` on another thread, because some blocking calls panic on a thread that drives tasks.
+    /// Runs `work` on another thread, and blocks until it is done. Another thread is needed because some blocking calls
+    /// panic on a thread that runs async tasks.
     pub(super) fn block_on<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -79,7 +80,7 @@ impl Process {
             let _clock = ClockScope::enter(offset);
             drop(done.send(catch_unwind(AssertUnwindSafe(work))));
         }));
-        // tokio too panics without a thread for blocking work.
+        // If no worker thread is available, report a panic. Tokio also panics when it has no thread for blocking work.
         (result.recv()).unwrap_or_else(|_| Err(Box::new("no thread for blocking work")))
     }
 }
@@ -88,7 +89,7 @@ pub(super) fn clock_offset_ms() -> i64 {
     CLOCK_OFFSET_MS.get()
 }
 
-/// Passes `job` to the worker, or drops it if there is none.
+/// Passes `job` to the worker thread. Drops the job if that thread could not be started.
 fn submit(job: Job) {
     let start = || {
         let (jobs, queue) = mpsc::channel::<Job>();

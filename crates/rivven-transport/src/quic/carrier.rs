@@ -1,4 +1,5 @@
-//! Connections and streams of either carrier. Everything above them is one protocol.
+//! Connections and streams that run over either QUIC or TCP, the two *carriers*. The protocol on top of them is the
+//! same for both.
 
 use std::{
     fmt,
@@ -29,8 +30,10 @@ pub enum Carrier {
     /// QUIC over UDP, which every node serves. The client must reach each node.
     #[default]
     Quic,
-    /// TCP, which the nodes must be configured to serve. It needs less CPU time and no thread, and one address that leads
-    /// to any node suffices, such as that of a load balancer or a tunnel.
+    /// TCP, which the nodes serve only if they are configured to.
+    ///
+    /// TCP needs less CPU time than QUIC, and no extra thread. The client needs only one address that leads to any
+    /// node, such as the address of a load balancer or a tunnel.
     Tcp,
 }
 
@@ -170,7 +173,8 @@ pub(super) enum SendStream {
 }
 
 impl SendStream {
-    /// Writes from the front of `chunks`. Returns the number of those that are written whole, and shortens the next.
+    /// Writes bytes from the front of `chunks`. Returns the number of chunks that were written completely. If the next
+    /// chunk was written in part, removes the written bytes from it.
     pub(super) fn poll_write_chunks(
         &mut self,
         cx: &mut Context<'_>,
@@ -196,7 +200,8 @@ impl SendStream {
         self.write_all_chunks(&mut [Bytes::copy_from_slice(bytes)]).await
     }
 
-    /// Ends the stream after its data. Does nothing if it has ended, as do the next two methods.
+    /// Ends the stream after the data that was written. On a stream that has already ended, `finish`, `reset` and
+    /// `set_priority` do nothing.
     pub(super) fn finish(&mut self) {
         match self {
             Self::Quic(quic) => _ = quic.finish(),
@@ -204,7 +209,7 @@ impl SendStream {
         }
     }
 
-    /// Gives the stream up.
+    /// Aborts the sending direction of the stream.
     pub(super) fn reset(&mut self) {
         match self {
             Self::Quic(quic) => _ = quic.reset(VarInt::from_u32(0)),
@@ -212,14 +217,14 @@ impl SendStream {
         }
     }
 
-    /// TCP has no priorities: it sends in the order of the writes.
+    /// Sets the priority of a QUIC stream. Has no effect on TCP, which sends in the order of the writes.
     pub(super) fn set_priority(&self, priority: i32) {
         if let Self::Quic(quic) = self {
             let _ = quic.set_priority(priority);
         }
     }
 
-    /// Completes when the peer reads no further, or the connection ends.
+    /// Completes when the peer stops reading this stream, or when the connection ends.
     pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
         match self {
             Self::Quic(quic) => quic.stopped().map(drop).boxed(),
@@ -236,7 +241,8 @@ pub(super) enum RecvStream {
 }
 
 impl RecvStream {
-    /// Fills the first of `chunks` with what has arrived, and returns their number; `None` at the end. Cancel safe.
+    /// Reads the data that has arrived into the front of `chunks`, and returns the number of chunks filled. Returns
+    /// `None` at the end of the stream. Cancel safe.
     pub(super) async fn read_chunks(&mut self, chunks: &mut [Bytes]) -> Result<Option<usize>, ReadError> {
         match (self, chunks) {
             (Self::Quic(quic), chunks) => woken_after_poll(quic.read_chunks(chunks)).await,

@@ -4,21 +4,21 @@
 pub(super) const DONE: u32 = 0;
 /// Invalid frame.
 pub(super) const PROTOCOL: u32 = 1;
-/// Malformed hello.
+/// The peer's hello message is malformed.
 pub(super) const MALFORMED: u32 = 2;
 /// No common protocol version.
 pub(super) const VERSION: u32 = 3;
 /// The peer belongs to another cluster.
 pub(super) const OTHER_CLUSTER: u32 = 4;
-/// Certificate, hello and expected node id do not match.
+/// The node id in the certificate, the id in the hello message and the expected id do not all match.
 pub(super) const WRONG_NODE: u32 = 5;
-/// The boot epoch is lower than the latest known one.
+/// The peer's boot epoch (its count of starts) is lower than the latest epoch known for that peer.
 pub(super) const STALE_EPOCH: u32 = 6;
 /// Another instance of this node is connected.
 pub(super) const DUPLICATE_NODE: u32 = 7;
 /// The table of peers, or a connection limit, is full.
 pub(super) const TOO_MANY_PEERS: u32 = 8;
-/// A newer connection, or a newer start of the peer, replaces this one.
+/// This connection is replaced, because a newer connection exists or the peer has restarted.
 pub(super) const SUPERSEDED: u32 = 9;
 /// The node is shutting down.
 pub(super) const SHUTDOWN: u32 = 10;

@@ -1,22 +1,23 @@
-//! [`Crowd`]: tells the clients of a node how long it may take if they all call at once.
+//! [`Crowd`]: tells the clients of a node how long the node may need to answer if they all call at once.
 //!
-//! A client cannot tell a busy node from a dead one. If thousands gave up at the same time, their pings and new
-//! handshakes would keep the node busy for ever.
+//! A client cannot tell a busy node from a dead node. If thousands of clients timed out at the same time, their pings
+//! and new handshakes would keep the node overloaded for ever.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Time that a busy node may need for one call, with the packets that it causes.
+/// Estimated time that a busy node needs for one call, including the packets that the call causes.
 const TIME_PER_CONNECTION: Duration = Duration::from_millis(1);
 
-/// Number of connections up to which clients expect no queue.
+/// A node with at most this many connections tells its clients to expect no queueing delay.
 const FEW: usize = 32;
 
-/// Longest queue that a client expects, whatever the node says.
+/// Longest queueing delay that a client allows for, even if the node announces a longer delay.
 const MAX_QUEUE: Duration = Duration::from_secs(16);
 
-/// Bit of a pong that answers no ping, and whose other bits are the queue in milliseconds. Earlier releases ignore it.
+/// Flag in the number of a pong. It marks the pong as a notice of the node's queueing delay, not as the answer to a
+/// ping. The other bits of the number are the delay in milliseconds. Earlier releases ignore such a pong.
 const NOTICE: u64 = 1 << 63;
 
 /// Number of the inbound connections of a node, rounded up to a power of two so that it rarely changes.
@@ -38,17 +39,19 @@ impl Crowd {
         });
     }
 
-    /// Source of the notices for one connection.
+    /// Subscribes one connection to the changes of the node's queueing delay.
     pub(super) fn notices(&self) -> Notices {
         Notices(self.0.subscribe(), 0)
     }
 }
 
-/// Watch of a [`Crowd`], and the number that the client knows.
+/// Subscription of one client to a [`Crowd`], with the number of connections on which the last notice to that client
+/// was based.
 pub(super) struct Notices(watch::Receiver<usize>, usize);
 
 impl Notices {
-    /// Waits for a change, and returns the number of the pong that tells it. Cancel safe.
+    /// Waits until the rounded number of connections changes. Returns the number to send in a pong, which encodes the
+    /// new queueing delay. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<u64> {
         let known = self.1;
         self.1 = *self.0.wait_for(|count| *count != known).await.ok()?;
@@ -57,7 +60,8 @@ impl Notices {
     }
 }
 
-/// Queue that the pong with this `number` tells of; `None` if it answers a ping.
+/// Decodes the queueing delay that a node announces in the `number` of a pong. Returns `None` if the pong is the answer
+/// to a ping.
 pub(super) fn queue_of(number: u64) -> Option<Duration> {
     (number & NOTICE != 0).then(|| Duration::from_millis(number & !NOTICE).min(MAX_QUEUE))
 }

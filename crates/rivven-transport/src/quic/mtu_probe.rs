@@ -1,8 +1,10 @@
 //! MTU probe: finds out whether a handshake fails because the path does not carry packets of QUIC's smallest size.
 //!
-//! QUIC forbids the fragmentation of its packets, and those of a handshake have 1,200 bytes (RFC 9000, section 14). The
-//! probe sends packets of that size with and without this ban. It learns nothing about a path that drops large packets
-//! without telling the sender, since the sender's host fragments none then.
+//! QUIC forbids the fragmentation of its packets, and its handshake packets have 1,200 bytes (RFC 9000, section 14).
+//! The probe sends packets of that size from two sockets. One socket allows fragmentation, and the other forbids it.
+//!
+//! The probe cannot detect a path that drops large packets without telling the sender. On such a path, the sender's
+//! host fragments no packets, so both sockets get the same result.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,23 +14,25 @@ use tokio::time::sleep;
 
 use super::version_probe::count_answers;
 
-/// Time after which a handshake is late enough for a probe.
+/// The probe starts if a handshake has not completed within this time.
 const DELAY: Duration = Duration::from_millis(400);
 
-/// Number of packets of each kind. Random loss is unlikely to drop all of one kind and none of the other.
+/// Number of probe packets that are sent with fragmentation allowed, and also with fragmentation forbidden. With this
+/// many, random loss is unlikely to drop all packets of one kind and no packet of the other.
 const PACKETS: u16 = 6;
 
-/// Interval of the packets.
+/// Interval between two probe packets.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits a moment, and returns whether `remote` answers large packets only if they may be fragmented. Takes 1.2 s.
+/// Waits for `DELAY`, and then probes the path to `remote`. Returns `true` if large packets get an answer only when
+/// they may be fragmented. Takes 1.2 s.
 pub(super) async fn is_too_small(local: SocketAddr, remote: SocketAddr) -> bool {
     sleep(DELAY).await;
     let sockets = tokio::try_join!(connect_udp_from(local, remote), connect_udp_from(local, remote));
     let Ok((fragmenting, whole)) = sockets else {
         return false;
     };
-    // Sets the options of a QUIC socket.
+    // Give the socket `whole` the options of a QUIC socket, which forbid fragmentation.
     if UdpSocketState::new((&whole).into()).is_err() {
         return false;
     }
@@ -36,7 +40,7 @@ pub(super) async fn is_too_small(local: SocketAddr, remote: SocketAddr) -> bool 
     tokio::join!(count(&fragmenting), count(&whole)) == (PACKETS, 0)
 }
 
-/// Cause and remedy of a failed handshake with `remote`, if [`is_too_small`].
+/// Returns the error message for a failed handshake with `remote`, for use when [`is_too_small`] has returned `true`.
 pub(super) fn cause(remote: SocketAddr) -> String {
     let needed = if remote.ip().to_canonical().is_ipv4() {
         "1,228"

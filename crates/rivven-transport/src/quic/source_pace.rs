@@ -1,8 +1,12 @@
-//! [`SourcePace`]: lets the handshakes of one source begin as fast as they complete.
+//! [`SourcePace`]: limits the concurrent handshakes of one source address, so that new handshakes begin only as fast as
+//! earlier ones complete.
 //!
-//! Many clients on one host share its processors. If all of its share began at once, each handshake would take so long
-//! that it counts as silent, and is replaced. A source that completes none is not paced, so silent strangers hold back
-//! clients at their address for no more than [`PACED_FOR`].
+//! Many clients on one host share the host's processors. If the host began all handshakes that it is allowed at once,
+//! each handshake would be very slow. The node would take the slow handshakes for unresponsive, and would replace them
+//! with newer handshakes.
+//!
+//! The limit applies only to a source that has recently completed a handshake. So strangers that begin handshakes and
+//! never complete them can delay real clients at the same address for at most [`PACED_FOR`].
 
 use std::{
     collections::BTreeMap,
@@ -13,22 +17,23 @@ use std::{
 use rivven_transport_rpc::{Source, internal::lock};
 use tokio::time::Instant;
 
-/// Number of concurrent handshakes of a paced source.
+/// Maximum number of concurrent handshakes of a source address that has recently completed a handshake.
 const PACED_HANDSHAKES: usize = 32;
 
-/// Time for which a completed handshake makes its source a paced one.
+/// After a source address has completed a handshake, the limit `PACED_HANDSHAKES` applies to it for this long.
 const PACED_FOR: Duration = Duration::from_secs(2);
 
-/// Sources with a handshake that runs, or has just completed.
+/// Source addresses that have a running handshake, or have recently completed a handshake.
 #[derive(Default)]
 pub(super) struct SourcePace(BTreeMap<Source, Arc<Progress>>);
 
-/// Time of the last completed handshake of a source. Each running handshake holds one handle.
+/// Time at which a source address last completed a handshake. Each running handshake holds an `Arc` of this value, so
+/// the reference count gives the number of running handshakes.
 #[derive(Default)]
 pub(super) struct Progress(Mutex<Option<Instant>>);
 
 impl SourcePace {
-    /// Counts a handshake until the result is dropped.
+    /// Counts a handshake of `source` as running, until the returned handle is dropped.
     pub(super) fn begin(&mut self, source: Source, now: Instant) -> Arc<Progress> {
         self.0
             .retain(|_, progress| running(progress) > 0 || progress.is_recent(now));

@@ -1,6 +1,7 @@
-//! Streams over TLS and TCP, for clients that cannot use UDP or want the cheaper carrier.
+//! Streams over TLS and TCP, for clients that cannot use UDP or want to spend less CPU time.
 //!
-//! They behave like those of QUIC and end with its errors, so hellos, calls, pings and guards are the same code on both.
+//! These streams behave like QUIC streams, and fail with QUIC's error types. The code for hello messages, calls, pings
+//! and limits is therefore the same for TCP and QUIC.
 
 pub(super) mod connection;
 mod frame;

@@ -1,8 +1,10 @@
-//! [`Limited`]: a deserializer of postcard that counts the levels which it enters.
+//! [`Limited`]: a postcard deserializer that limits the depth of nesting.
 //!
-//! postcard reads all plain values. Only the containers are read here, by section "Serde Data Model Types" of its
-//! specification. Wrapping postcard's own deserializer instead would need a wrapper of every visitor, and so double
-//! the generic code of each type.
+//! The postcard crate reads all primitive values. This module reads only the containers, following the section "Serde
+//! Data Model Types" of the postcard specification.
+//!
+//! The alternative is to wrap postcard's own deserializer. That would need a wrapper for every visitor, which would
+//! double the generic code for each type.
 
 use postcard::{Error, de_flavors::Slice};
 use serde::{
@@ -12,11 +14,11 @@ use serde::{
 
 use super::error::{DecodeError, MAX_DEPTH};
 
-/// Most stack that decoding may use: a quarter of a thread's default. Unoptimised code needs many KiB for one level
-/// of an enum with many variants, so a count of levels alone is no guarantee.
+/// Maximum stack space that decoding may use: a quarter of a thread's default stack. The limit on nesting alone does
+/// not protect the stack, because unoptimised code needs many KiB for one level of an enum with many variants.
 const MAX_STACK_BYTES: usize = 512 << 10;
 
-/// Number of elements without bytes, such as `()`, that the lists of a value may have in all.
+/// Number of zero-sized elements, such as `()`, that all lists of one value may have together.
 const MAX_EMPTY_ELEMENTS: usize = 1 << 16;
 
 /// Input that is being decoded.
@@ -25,10 +27,14 @@ pub(super) struct Limited<'de> {
     depth: usize,
     /// Address on the stack at which decoding began.
     stack_start: usize,
-    /// Number of elements that further lists and maps may have. An element takes at least one byte, unless it is
-    /// empty, so a claimed length cannot cost more time or memory than the bytes that were sent.
+    /// Number of elements that the remaining lists and maps may have together.
+    ///
+    /// Every element that is not zero-sized takes at least one byte, so the limit starts at the length of the input
+    /// plus `MAX_EMPTY_ELEMENTS`. A false length prefix therefore cannot cost time or memory out of proportion to the
+    /// bytes that were sent.
     elements_left: usize,
-    /// Set once a limit of depth was reached, for which postcard's error has no variant.
+    /// Whether decoding has reached the limit of nesting or of stack. This flag is needed because postcard's error type
+    /// has no variant for that failure.
     is_too_deep: bool,
 }
 
@@ -47,7 +53,7 @@ impl<'de> Limited<'de> {
         self.rest.len()
     }
 
-    /// Cause of `error`, which decoding this input has returned.
+    /// Converts an `error` from decoding this input into a `DecodeError` that names the real cause.
     pub(super) fn explain(&self, error: &Error) -> DecodeError {
         match self.is_too_deep {
             true => DecodeError::TooDeep,
@@ -55,7 +61,7 @@ impl<'de> Limited<'de> {
         }
     }
 
-    /// Lets postcard read a value that contains no other.
+    /// Reads a primitive value with postcard's own deserializer.
     fn plain<T>(
         &mut self,
         read: impl FnOnce(&mut postcard::Deserializer<'de, Slice<'de>>) -> Result<T, Error>,
@@ -96,7 +102,7 @@ impl<'de> Limited<'de> {
         Ok(())
     }
 
-    /// Leaves the level that [`Self::enter`] began, with its `value`.
+    /// Ends the level of nesting that [`Self::enter`] began, and returns `value` unchanged.
     const fn leave<T>(&mut self, value: T) -> T {
         self.depth -= 1;
         value
@@ -225,7 +231,7 @@ impl<'de> de::EnumAccess<'de> for &mut Limited<'de> {
     }
 }
 
-/// The fields of a variant are on the level of their enum.
+/// The fields of a variant add no level of nesting beyond the level of their enum.
 impl<'de> de::VariantAccess<'de> for &mut Limited<'de> {
     type Error = Error;
 
@@ -265,7 +271,8 @@ impl<'de> Elements<'_, 'de> {
         seed.deserialize(&mut *self.input).map(Some)
     }
 
-    /// Number of elements to allocate for. A length that the bytes cannot hold allocates nothing.
+    /// Number of elements for which the visitor may allocate in advance. `None` if the claimed number exceeds the
+    /// remaining bytes, so that a false length allocates nothing.
     fn plausible_count(&self) -> Option<usize> {
         (self.left <= self.input.remaining()).then_some(self.left)
     }

@@ -1,4 +1,4 @@
-//! [`DecodeError`], and the limit that it names.
+//! [`DecodeError`], and the limit on the depth of nesting.
 
 /// Deepest nesting of a value from a caller. Each enum, struct, tuple, list, map and `Some` is one level.
 pub const MAX_DEPTH: usize = 512;
@@ -13,10 +13,10 @@ pub enum DecodeError {
          a chain"
     )]
     TooDeep,
-    /// This number of bytes follows the value. Another release may have appended a field.
+    /// The input has this many bytes after the value. Another release may have appended a field to the type.
     #[error("{0} bytes follow its last known field")]
     TrailingBytes(usize),
-    /// The bytes are cut short, or belong to another type. The text is that of postcard.
+    /// The bytes are cut short, or belong to another type. Contains the error message of postcard.
     #[error("{0}")]
     Malformed(String),
 }

@@ -1,13 +1,14 @@
-//! [`Budget`]: memory that many holders share, and that none of them can use up for the others.
+//! [`Budget`]: memory that many clients share, in such a way that no client can use it all up.
 //!
-//! A *holder* is a client in one tier and for one purpose. A holder that has memory gets more only while it then has no
-//! more than is left free (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches").
-//! So one greedy holder ends at a half, two at a third each, and a newcomer always finds room.
+//! A *holder* is the combination of a client, a tier (core or service) and a purpose (requests or answers). A holder
+//! that already has memory gets more only if its new total is at most the memory that then remains free (Choudhury and
+//! Hahne, "Dynamic queue length thresholds for shared-memory packet switches"). One greedy holder thus gets at most
+//! half of the budget, two greedy holders settle at a third each, and a new holder always finds free memory.
 //!
-//! A holder without memory gets any amount while anything is free. So the largest call works on the smallest node, and
-//! the budget is exceeded by at most one such amount.
+//! A holder that has no memory yet gets any amount, as long as some memory is free. This lets the largest call run even
+//! on the smallest node. The budget is exceeded by at most one such amount.
 //!
-//! Services see only three quarters of the limit, which leaves the rest to the core.
+//! Calls to services may fill only three quarters of the limit. The last quarter is left for calls to the core.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +20,8 @@ use tokio::sync::oneshot;
 
 use crate::{method::declaration::Tier, mutex::lock};
 
-/// Use of memory. Each has its own share, or requests that wait for the memory of their answers could hold all of it.
+/// Purpose for which memory is reserved. Requests and answers have separate shares. Otherwise requests that wait for
+/// memory for their answers could hold a client's whole share, and leave nothing for the answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     Requests,
@@ -59,12 +61,13 @@ pub(super) struct Budget(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     ledger: Ledger,
-    /// Waiters of each holder that has any, by their numbers, which are in the order of arrival.
+    /// Queue of waiting reservations for each holder that has any. Each queue is keyed by a serial number, so it is in
+    /// order of arrival.
     queues: BTreeMap<Holder, BTreeMap<u64, Waiter>>,
     last_number: u64,
 }
 
-/// Bytes that are taken.
+/// Accounts of the reserved memory, in total and for each holder.
 struct Ledger {
     limit: usize,
     /// Sum of `held`.
@@ -102,7 +105,8 @@ impl Budget {
         }
     }
 
-    /// Waits for `bytes`, behind the earlier waiters of the same holder. Cancel safe.
+    /// Waits until `bytes` are reserved for `holder`. Reservations of the same holder are granted in order of arrival.
+    /// Cancel safe.
     pub(super) async fn take(&self, holder: Holder, bytes: usize) -> MemoryPermit {
         let mut permit = self.empty_permit(holder);
         if permit.try_grow_to(bytes) {
@@ -120,7 +124,7 @@ impl Budget {
             // Memory may have been released since the first try.
             state.grant();
         }
-        // The sender is dropped unused only with the permit.
+        // The result can be ignored: the channel closes without a grant only when `permit` is dropped.
         let _ = is_granted.await;
         permit.waiter = None;
         permit
@@ -128,14 +132,15 @@ impl Budget {
 }
 
 impl State {
-    /// Gives memory to the first waiters of each holder, as far as it reaches.
+    /// Grants the waiting reservations of each holder in order of arrival, as far as the free memory allows.
     fn grant(&mut self) {
         let ledger = &mut self.ledger;
         self.queues.retain(|holder, queue| {
             while let Some(first) = queue.first_entry()
                 && ledger.try_add(holder, first.get().bytes)
             {
-                // A waiter that has just been dropped releases the bytes with its permit.
+                // Sending fails if the waiter has just been dropped. Dropping its permit then releases these bytes
+                // again.
                 let _ = first.remove().granted.send(());
             }
             !queue.is_empty()
@@ -194,12 +199,13 @@ pub struct MemoryPermit {
     budget: Budget,
     holder: Holder,
     bytes: usize,
-    /// Number in the queue of the holder. The bytes are taken once the queue has no such number.
+    /// Serial number under which this permit waits in its holder's queue. Once that number has left the queue, the
+    /// bytes are reserved.
     waiter: Option<u64>,
 }
 
 impl MemoryPermit {
-    /// Sets the size, also beyond the limit: the memory is in use already.
+    /// Sets the size of the reservation. It may exceed the limit, because the memory is already in use.
     pub(super) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let mut state = lock(&self.budget.0);
@@ -211,7 +217,8 @@ impl MemoryPermit {
         }
     }
 
-    /// Raises the size to at least `bytes`, if that is allowed at once and passes no waiter.
+    /// Grows the reservation to at least `bytes`, and returns whether it is now that large. Fails if the budget does
+    /// not allow this at once, or if other reservations of the same holder are waiting.
     pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
         if bytes <= self.bytes {
             return true;

@@ -1,4 +1,4 @@
-//! [`Rates`]: the use of one quota by each client, by the generic cell rate algorithm.
+//! [`Rates`]: enforces one rate limit for each client, with the generic cell rate algorithm (GCRA).
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -6,24 +6,26 @@ use tokio::time::Instant;
 
 use crate::mutex::lock;
 
-/// Time for which a client may be ahead of its rate.
+/// Allowed burst: a client may use this much time's worth of its rate in advance, without waiting.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Longest time for which earlier calls make a client wait.
+/// Upper limit of the time for which a client's earlier calls can delay its next call.
 const MAX_DEBT: Duration = Duration::from_secs(3_600);
 
-/// Number of clients from which those that owe nothing are forgotten.
+/// Once the table has this many clients, adding a client first removes all clients whose past use no longer counts
+/// against their rate.
 const MAX_IDLE_CLIENTS: usize = 1_024;
 
-/// Time until which each client has used up its rate.
+/// For each client, the time until which its past calls have used up its allowed rate.
 #[derive(Default)]
 pub(super) struct Rates(Mutex<BTreeMap<String, Instant>>);
 
 impl Rates {
-    /// Counts `amount`, and returns the time until it has its turn. Counts nothing and returns `None` if that is more
-    /// than `longest_wait`.
+    /// Counts `amount` against the rate of `client`, and returns how long the call must wait. If the wait would exceed
+    /// `longest_wait`, counts nothing and returns `None`.
     ///
-    /// The wait depends only on earlier amounts, so one that exceeds the rate of a whole second has a turn too.
+    /// The wait depends only on the client's earlier calls, not on `amount`. So even an amount that exceeds the
+    /// allowance of a whole second is admitted.
     pub(super) fn take_turn(
         &self,
         client: &str,
@@ -51,7 +53,7 @@ impl Rates {
         Some(used_until.saturating_duration_since(now + BURST))
     }
 
-    /// Time until the next call of `client` has its turn at once.
+    /// Time until `client` can make its next call without waiting.
     pub(super) fn time_until_turn(&self, client: &str) -> Duration {
         let free_until = Instant::now() + BURST;
         let used_until = lock(&self.0).get(client).copied();
@@ -60,7 +62,7 @@ impl Rates {
         })
     }
 
-    /// Counts `amount`, which the client has got already.
+    /// Counts `amount` against the rate of `client` after the fact, for something that the client has already received.
     pub(super) fn charge(&self, client: &str, amount: usize, per_second: u64) {
         self.take_turn(client, amount, per_second, MAX_DEBT);
     }

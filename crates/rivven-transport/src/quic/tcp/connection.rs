@@ -1,6 +1,8 @@
 //! [`TcpConnection`]: moves the bytes of a [`Mux`] through TLS and a socket.
 //!
-//! A writer encrypts and sends on its own thread. One task reads, and sends what the socket had no room for.
+//! A task that writes to a stream also encrypts and sends the bytes itself, on its own thread. One *driver* task per
+//! connection reads from the socket. The driver also sends the bytes that did not fit into the socket's buffer at
+//! first.
 
 use std::{
     collections::BTreeMap,
@@ -37,11 +39,12 @@ use crate::quic::{
     limits::CLIENT_PACE,
 };
 
-/// Size of one read from the socket. The buffer is on the stack, so an idle connection has none.
+/// Size of the buffer for one read from the socket. The buffer is on the stack, so an idle connection holds no read
+/// buffer.
 const READ_BYTES: usize = 64 << 10;
 
-/// Time for which a closed connection is still read. Unread bytes would make the system reset it, and the peer might then
-/// miss the reason.
+/// Time for which the socket is still read after the connection was closed. If unread bytes remained, the operating
+/// system would reset the connection, and the peer might miss the reason for the close.
 const LINGER: Duration = Duration::from_millis(500);
 
 /// Connections of one endpoint.
@@ -49,7 +52,8 @@ const LINGER: Duration = Duration::from_millis(500);
 pub(in crate::quic) struct TcpConnections(Arc<Mutex<BTreeMap<usize, Weak<Inner>>>>);
 
 impl TcpConnections {
-    /// Takes over a socket whose handshake is complete. It is read by a task of `tasks`, on their runtime.
+    /// Takes over a socket whose TLS handshake is complete. Spawns a task in `tasks` that reads the socket, on the
+    /// runtime of that task group.
     pub(in crate::quic) fn adopt(
         &self,
         socket: TcpStream,
@@ -109,7 +113,7 @@ impl fmt::Debug for TcpConnection {
 
 impl TcpConnection {
     pub(in crate::quic) fn open(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
-        // The frame leaves with the first bytes of the stream.
+        // Do not flush here. The `Open` frame is sent together with the first bytes of the stream.
         let id = lock(&self.inner().state).mux.open()?;
         Ok(self.halves(id))
     }
@@ -249,9 +253,9 @@ struct Inner {
 struct State {
     mux: Mux,
     tls: rustls::Connection,
-    /// `None` until the driver runs, and after the last write.
+    /// Sending half of the socket. `None` before the driver task has started, and after the last write.
     output: Option<Output>,
-    /// Waker of the driver, unless that already waits for room in the socket.
+    /// Waker of the driver task. `None` while the driver already waits for the socket to become writable.
     driver: Option<Waker>,
     reads: u64,
 }
@@ -265,7 +269,8 @@ impl Inner {
         self.with(|state| state.mux.close(code, reason, ConnectionError::LocallyClosed));
     }
 
-    /// Runs `change`, and sends its frames. Tasks are woken after the lock is released, because they need it next.
+    /// Runs `change` under the lock, and sends the frames that it has queued. Wakes waiting tasks only after releasing
+    /// the lock, because those tasks need the lock next.
     fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.state);
         let result = change(&mut state);
@@ -282,11 +287,12 @@ impl Inner {
 }
 
 impl State {
-    /// Sends all that is unsent. Returns `false` if the socket has no room for it.
+    /// Writes all queued bytes to the socket. Returns `false` if the socket's buffer is full and bytes remain.
     fn flush(&mut self) -> bool {
         match self.try_flush() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
-            // The driver reads on to the end, because the peer may have told its reason before.
+            // After a write error, stop only the writing. The driver reads on to the end, because the peer may already
+            // have sent its reason for closing.
             Err(_) => self.output = None,
             Ok(()) if self.mux.closed.is_some() => self.output = None,
             Ok(()) => {}
@@ -312,7 +318,8 @@ impl State {
         }
     }
 
-    /// Lets the task of `cx` send the rest whenever the socket has room again.
+    /// Writes the queued bytes to the socket. If bytes remain, arranges for the task of `cx` to be woken when the
+    /// socket is writable again.
     fn flush_with(&mut self, cx: &mut Context<'_>) {
         while !self.flush() {
             let room = self
@@ -327,7 +334,8 @@ impl State {
         self.driver.get_or_insert_with(|| cx.waker().clone());
     }
 
-    /// Decrypts `bytes`, and whatever has arrived with the end of the handshake.
+    /// Decrypts `bytes`, and passes the plaintext to the stream multiplexer. Also passes on any data that arrived
+    /// together with the end of the TLS handshake.
     fn receive(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let now = Instant::now();
         while self.mux.closed.is_none() {
@@ -373,7 +381,8 @@ impl Write for Output {
     }
 }
 
-/// Task of a connection. However it ends, the socket is released and all streams fail.
+/// Task that reads and writes the socket of one connection. When the task ends for any reason, the socket is released
+/// and all streams fail.
 struct Driver {
     inner: Arc<Inner>,
     all: TcpConnections,
@@ -398,7 +407,7 @@ impl Driver {
     async fn read(&self, socket: std::net::TcpStream) -> io::Result<()> {
         let (mut input, output) = TcpStream::from_std(socket)?.into_split();
         self.inner.with(|state| {
-            // The mux limits what is unsent.
+            // TLS needs no buffer limit of its own, because the mux already limits the unsent bytes.
             state.tls.set_buffer_limit(None);
             state.output = Some(Output(output));
             state.receive(&[])
@@ -423,7 +432,7 @@ impl Driver {
                 state.receive(buffer.filled())
             })?;
             if buffer.remaining() == 0 {
-                // A peer that sends without a pause must let other tasks run.
+                // Yield after a full buffer, so that a peer that sends without a pause cannot starve other tasks.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -431,7 +440,8 @@ impl Driver {
         }
     }
 
-    /// Waits for a period without any byte. A client pings more often than that, so the connection is half-open then.
+    /// Completes once no byte has arrived for a whole idle timeout. A live client pings more often than that, so such a
+    /// silence means that the connection is half-open.
     async fn silence(&self) {
         loop {
             let before = lock(&self.inner.state).reads;

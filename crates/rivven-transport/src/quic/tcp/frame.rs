@@ -8,15 +8,16 @@ pub(super) enum Kind {
     Open = 0,
     /// `value` bytes of the stream follow.
     Data = 1,
-    /// The receiver may send `value` further bytes.
+    /// Grants flow-control credit: the receiver of this frame may send `value` more bytes on the stream.
     Credit = 2,
     /// The sender has sent all its data.
     Finish = 3,
-    /// The sender gives up its direction of the stream.
+    /// The sender of this frame aborts its sending direction of the stream.
     Reset = 4,
-    /// The sender reads no further.
+    /// The sender of this frame has stopped reading the stream.
     Stop = 5,
-    /// The connection ends with the code in `stream`. `value` bytes of a reason follow.
+    /// Closes the connection. The field `stream` holds the close code. The reason follows the header, and has `value`
+    /// bytes.
     Close = 6,
     /// Asks for [`Self::Echo`], to measure the round trip.
     Probe = 7,
@@ -37,7 +38,7 @@ impl Head {
         out.extend_from_slice(&self.value.to_be_bytes());
     }
 
-    /// `None` for an unknown kind.
+    /// Decodes a frame header. Returns `None` if the kind of frame is unknown.
     pub(super) fn decode([kind, a, b, c, d, value @ ..]: [u8; HEAD_LEN]) -> Option<Self> {
         use Kind::{Close, Credit, Data, Echo, Finish, Open, Probe, Reset, Stop};
         Some(Self {

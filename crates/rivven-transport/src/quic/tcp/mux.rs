@@ -1,7 +1,8 @@
-//! [`Mux`]: several streams in one sequence of bytes, without I/O.
+//! [`Mux`]: multiplexes several streams over one sequence of bytes. It does no I/O itself.
 //!
-//! Each stream has a window of its own, as in QUIC. So the connection can always be read, and a stream whose reader waits
-//! holds up neither the other streams nor the pings.
+//! Each stream has its own flow-control window, as in QUIC. The peer can send only what fits into these windows, so
+//! this side never has to stop reading the connection. A stream with a slow reader therefore blocks neither the other
+//! streams nor the pings.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,24 +17,28 @@ use tokio::time::Instant;
 use super::frame::{HEAD_LEN, Head, Kind};
 use crate::quic::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
 
-/// Unsent bytes from which a write waits.
+/// A write to a stream waits while the connection has at least this many unsent bytes.
 const MAX_UNSENT: usize = 64 << 10;
 
-/// Size up to which a write may use twice that, so that a ping does not compete with large answers.
+/// A write of at most this many bytes may fill the send buffer up to twice `MAX_UNSENT`. This keeps a ping from
+/// competing with large answers for buffer space.
 const SMALL_WRITE: usize = 64;
 
-/// Unsent bytes at which the connection ends. Only a peer that asks for frames and reads none gets there.
+/// The connection is closed if it has more unsent bytes than this. That happens only if the peer keeps sending frames
+/// that require a reply, and reads nothing.
 const MAX_BACKLOG: usize = 4 * MAX_UNSENT;
 
-/// Bytes that are read before the peer gets them back as credit. On a slow link that is also its only sign of life.
+/// Threshold for returning flow-control credit: once this many bytes of a stream have been read, a `Credit` frame is
+/// sent to the peer. On a slow link, these frames are also the only sign to the peer that this side is alive.
 const CREDIT_STEP: u32 = 32 << 10;
 
 const MAX_REASON: u32 = 1_024;
 
-/// Interval at which a client measures the round trip, if it writes at all.
+/// Interval at which a client measures the round-trip time. A probe is sent only along with a write, so an idle client
+/// sends no probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Rule that the peer has broken.
+/// Description of a protocol rule that the peer has broken.
 pub(super) type Violation = &'static str;
 
 pub(super) struct Mux {
@@ -43,7 +48,7 @@ pub(super) struct Mux {
     /// Streams that the peer has opened, and nobody has accepted yet.
     opened: VecDeque<u32>,
     acceptor: Option<Waker>,
-    /// Beginning of the next header, or of the reason of a close.
+    /// Bytes received so far of an incomplete frame header, or of the reason in a `Close` frame.
     partial: Vec<u8>,
     /// Frame whose body is arriving. Its `value` counts the missing bytes.
     arriving: Option<Head>,
@@ -70,7 +75,8 @@ struct Stream {
     incoming: Incoming,
     /// Bytes that were sent, and for which the peer has given no credit yet.
     in_flight: u32,
-    /// Whether the peer has stopped reading, and whether this side has ended its direction.
+    /// `is_stopped`: the peer has stopped reading the stream. `is_ended`: this side has finished or reset its sending
+    /// direction.
     is_stopped: bool,
     is_ended: bool,
     reader: Option<Waker>,
@@ -84,7 +90,7 @@ enum Incoming {
     Open,
     Finished,
     Reset,
-    /// This side reads no further.
+    /// This side has stopped reading the stream.
     Stopped,
 }
 
@@ -114,7 +120,7 @@ impl Mux {
         }
     }
 
-    /// Takes the next bytes of the peer, which may end anywhere.
+    /// Processes the next bytes received from the peer. The bytes need not end at a frame boundary.
     pub(super) fn handle_received(&mut self, now: Instant, mut bytes: &[u8]) -> Result<(), Violation> {
         while !bytes.is_empty() && self.closed.is_none() {
             let missing = self
@@ -165,14 +171,15 @@ impl Mux {
             .map_or(Poll::Pending, |id| Poll::Ready(Ok(id)))
     }
 
-    /// Up to `max` bytes of a stream; `None` after its last.
+    /// Reads up to `max` bytes of a stream. Returns `None` at the end of the stream.
     pub(super) fn poll_read(
         &mut self,
         id: u32,
         max: usize,
         waker: &Waker,
     ) -> Poll<Result<Option<Bytes>, ReadError>> {
-        // Requests that wait must not be served once this side has refused the peer.
+        // If this side has closed the connection, it may have refused the peer. Requests that are already buffered must
+        // then not be served.
         if self.closed == Some(ConnectionError::LocallyClosed) {
             self.check_open()?;
         }
@@ -190,7 +197,7 @@ impl Mux {
         }
         let bytes = match max < stream.received.len() {
             true => stream.received.split_to(max),
-            // An idle stream keeps no buffer.
+            // Hand over the whole buffer, so that an idle stream holds no memory.
             false => std::mem::take(&mut stream.received),
         };
         stream.consumed += narrow(bytes.len());
@@ -201,7 +208,7 @@ impl Mux {
         Poll::Ready(Ok(Some(bytes.freeze())))
     }
 
-    /// Takes bytes from the front of `chunks`, and returns the number of chunks that it has taken whole.
+    /// Queues bytes from the front of `chunks` for sending. Returns the number of chunks that were queued completely.
     pub(super) fn poll_write(
         &mut self,
         now: Instant,
@@ -246,7 +253,7 @@ impl Mux {
         Poll::Ready(Ok(chunks.iter().take_while(|chunk| chunk.is_empty()).count()))
     }
 
-    /// Ready once the peer reads a stream no further.
+    /// Returns `Ready` once the peer has stopped reading the stream, or the connection has closed.
     pub(super) fn poll_stopped(&mut self, id: u32, waker: &Waker) -> Poll<()> {
         match self
             .streams
@@ -261,7 +268,8 @@ impl Mux {
         }
     }
 
-    /// Ends this side's direction of a stream with [`Kind::Finish`] or [`Kind::Reset`]. The first call counts.
+    /// Ends this side's sending direction of a stream with [`Kind::Finish`] or [`Kind::Reset`]. Only the first call for
+    /// a stream has an effect.
     pub(super) fn end(&mut self, id: u32, kind: Kind) {
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_ended) {
             stream.is_ended = true;
@@ -290,7 +298,7 @@ impl Mux {
         }
     }
 
-    /// Ends all streams. The first error counts.
+    /// Ends all streams with `error`. If the connection has already failed, the earlier error is kept.
     pub(super) fn fail(&mut self, error: ConnectionError) {
         self.closed.get_or_insert(error);
         self.woken.extend(self.acceptor.take());
@@ -376,7 +384,10 @@ impl Mux {
         Ok(())
     }
 
-    /// A long sample may have waited behind data, so it counts an eighth. A short one is certain.
+    /// Updates the estimate of the round-trip time from the answer to a probe.
+    ///
+    /// A sample above the estimate gets a weight of only one eighth, because the probe may have waited behind data. A
+    /// sample below the estimate is reliable, and replaces the estimate.
     fn handle_echo(&mut self, now: Instant) {
         if let Probe::Sent(sent) = self.probe {
             let sample = now - sent;
@@ -411,7 +422,7 @@ impl Mux {
     }
 }
 
-/// Length that is bounded by a window or by the header of a frame.
+/// Converts a length to `u32`. The length always fits, because a flow-control window or a frame header bounds it.
 fn narrow(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
