@@ -23,8 +23,8 @@ pub struct Selection {
     /// Number of the backup to read from a directory. Default: the newest backup. If `until_ms` is set, the default is
     /// the first backup taken at or after that time.
     pub backup: Option<u64>,
-    /// Point in time to read up to, in milliseconds since 1970. Each partition is cut off before its first record with
-    /// this time or a later one.
+    /// Time at which reading stops, in milliseconds since 1970. In each partition, reading stops before the first
+    /// record whose timestamp is at or after this time.
     pub until_ms: Option<u64>,
 }
 
@@ -100,11 +100,11 @@ impl Archive {
         &self.manifest.topics
     }
 
-    /// Finds earlier backups with records that the selected backup lacks. Returns the number of such a backup for each
-    /// affected topic name.
+    /// Finds earlier backups that have records which the selected backup lacks. Maps the name of each affected topic to
+    /// the number of such a backup.
     ///
-    /// The earlier backup either has records that the cluster has since lost, or is the last backup before
-    /// [`Selection::until_ms`].
+    /// Two kinds of earlier backup are checked. The first is any backup with records that the cluster has since lost.
+    /// The second is the last backup before [`Selection::until_ms`].
     #[must_use]
     pub fn earlier_records(&self) -> BTreeMap<String, u64> {
         let mut found = BTreeMap::new();
@@ -154,8 +154,8 @@ impl Archive {
     /// Checks the selected files of a backup directory, and returns an error for each damaged file. Does nothing for a
     /// stream.
     ///
-    /// After this call, a restore from this archive does not fail on the reported damage. Instead, the restore marks
-    /// the records from the damage to the end of that file as lost.
+    /// After this call, a restore from this archive does not fail on the reported damage. Instead, the restore treats
+    /// the rest of each damaged file as lost records, starting at the damage.
     pub fn skip_damage(&mut self, progress: &Progress) -> Vec<ArchiveError> {
         let Source::Directory(directory) = &mut self.source else {
             return Vec::new();
@@ -197,8 +197,8 @@ impl fmt::Debug for Archive {
 impl Selection {
     /// Takes each topic from the newest manifest that contains it. `manifests` must be ordered newest first.
     ///
-    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time. Later backups may lack
-    /// more records, which were deleted in the meantime.
+    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time. A later backup may lack
+    /// old records that were deleted in the meantime.
     fn choose(
         &self,
         path: &Path,

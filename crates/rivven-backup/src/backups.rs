@@ -27,7 +27,7 @@ impl From<&Client> for Backups {
     }
 }
 
-/// The handle does not keep its node running.
+/// Creates a handle that works through this node. Holding the handle does not keep the node running.
 impl From<&Cluster> for Backups {
     fn from(cluster: &Cluster) -> Self {
         Self {

@@ -16,7 +16,7 @@ pub enum ArchiveError {
     /// A file or a stream cannot be read or written.
     #[error("{}: {cause}; {}", path.display(), remedy(cause))]
     Io {
-        /// File, directory, or name of the stream.
+        /// Path of the file or directory, or name of the stream.
         path: PathBuf,
         /// Error of the system.
         #[source]
@@ -25,7 +25,7 @@ pub enum ArchiveError {
     /// A file or a stream has been altered, is cut short, or is missing.
     #[error("{} is damaged: {cause}; use another copy of it", path.display())]
     Damaged {
-        /// File, or name of the stream.
+        /// Path of the file, or name of the stream.
         path: PathBuf,
         /// Place and kind of the damage.
         cause: String,
@@ -33,7 +33,7 @@ pub enum ArchiveError {
     /// The directory or stream lacks the requested backup or topic, or was written by a later release.
     #[error("{} has no {wanted}; name what `rivven-node records save` has written, which `records list` shows", path.display())]
     NotFound {
-        /// Directory, or name of the stream.
+        /// Path of the directory, or name of the stream.
         path: PathBuf,
         /// Missing backup or topic.
         wanted: String,
@@ -44,7 +44,7 @@ pub enum ArchiveError {
         /// Directory.
         path: PathBuf,
     },
-    /// The directory is the data directory or the store of a node.
+    /// The directory holds a node's own files: it is the node's data directory, or the directory of the node's records.
     #[error("{} has the data of a node; name a directory of its own, best on another disk", path.display())]
     OfNode {
         /// Directory.

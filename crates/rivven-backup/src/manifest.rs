@@ -7,7 +7,7 @@ use rivven_group::Offset;
 use rivven_log::Batch;
 use serde::{Deserialize, Serialize};
 
-/// Beginning of a stream and of each manifest: the name of the format, and its version.
+/// First line of a stream and of each manifest. It holds the name and the version of the format.
 pub(crate) const FORMAT: &str = "rivven-records 1\n";
 
 /// Committed offsets in one topic, by group and partition.
@@ -27,7 +27,7 @@ pub struct TopicInfo {
     pub name: String,
     /// Replicas of each partition.
     pub replication_factor: u16,
-    /// Settings of the topic itself, without those of the cluster.
+    /// Settings that are set on the topic itself. Cluster-wide settings are not included.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
 }
@@ -43,7 +43,7 @@ pub struct SavedTopic {
     /// Time of the backup, in milliseconds since 1970. The backup has all records that were acknowledged before this
     /// time.
     pub taken_ms: u64,
-    /// Partitions in their order.
+    /// Partitions, sorted by number.
     pub partitions: Vec<SavedPartition>,
     /// Committed offsets of consumer groups, by group and partition. The backup read these offsets before it read the
     /// end offsets of the partitions.
@@ -58,8 +58,8 @@ impl SavedTopic {
         counts.fold(0, u64::saturating_add)
     }
 
-    /// Whether this topic has records that `later` lacks. `later` is the topic of the same name in a later backup of
-    /// the same directory.
+    /// Whether this saved topic has records that a later backup lacks. `later` is the topic of the same name in that
+    /// backup. Both backups must be in the same directory.
     pub(crate) fn has_more_than(&self, later: &Self) -> bool {
         let mut pairs = self.partitions.iter().zip(&later.partitions);
         self.id != later.id && self.records() > 0 || pairs.any(|(own, later)| own.has_more_than(later))
@@ -81,8 +81,8 @@ pub struct SavedPartition {
     /// Time of the last record; 0 if there is none.
     #[serde(default)]
     pub(crate) time_ms: u64,
-    /// Consecutive files with the partition's records. The first file may also contain records before `offsets`. Empty
-    /// if the backup is a stream.
+    /// Files that hold the partition's records, in offset order. The first file may also contain records before
+    /// `offsets.start`. The list is empty if the backup is a stream.
     pub(crate) files: Vec<SavedFile>,
 }
 
@@ -104,8 +104,11 @@ impl SavedPartition {
         }
     }
 
-    /// Whether this saved partition has records that the later backup `later` lacks. That is assumed if the two begin
-    /// with different files, because a partition that has lost records is saved into new files.
+    /// Whether this saved partition has records that a later backup lacks. `later` is the same partition in that
+    /// backup.
+    ///
+    /// A partition that has lost records is saved into new files. So if the two backups begin with different files,
+    /// records are assumed to be missing.
     fn has_more_than(&self, later: &Self) -> bool {
         let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
         !self.offsets.is_empty()
@@ -113,8 +116,10 @@ impl SavedPartition {
     }
 }
 
-/// Offset after a record, with the epoch and time that identify the record. The epoch alone is not enough: if all disks
-/// of a cluster are rolled back, the cluster uses the same epochs again.
+/// End of a record: the offset after the record, and the record's leader epoch and timestamp.
+///
+/// The epoch and the timestamp together identify the record. The epoch alone would not, because a cluster reuses epochs
+/// if all its disks are rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct End {
     pub(crate) offset: u64,

@@ -27,8 +27,8 @@ pub struct RestoreTarget {
     /// Name of the target topic. The topic must have as many partitions as the saved topic, and must have the setting
     /// [`rivven_log::RESTORING_SETTING`].
     pub name: String,
-    /// Number of partitions, counted from partition 0, whose records keep their saved leader epochs
-    /// ([`RestoredEpochs::Saved`]). Default 0.
+    /// Number of partitions in which the restored records keep their original leader epochs
+    /// ([`RestoredEpochs::Saved`]). A value of n selects the first n partitions. Default 0.
     pub partitions_with_saved_epochs: u32,
     /// Whether the saved offsets of consumer groups are restored too. Default `true`.
     pub has_groups: bool,
@@ -63,8 +63,8 @@ type Key = (TopicId, u32);
 impl Backups {
     /// Restores the topics of `archive`. The n-th saved topic is restored into the n-th element of `targets`.
     ///
-    /// To continue after an error, call this method again with the same arguments. The targets serve clients once you
-    /// remove their [`rivven_log::RESTORING_SETTING`].
+    /// To continue after an error, call this method again with the same arguments. A target topic serves clients only
+    /// after you remove its [`rivven_log::RESTORING_SETTING`].
     ///
     /// # Errors
     /// Returns an [`ArchiveError`] if the restore fails. Existing records are never replaced.
@@ -172,7 +172,7 @@ impl Backups {
                 }
             }
         }
-        // A partition without records still needs one call, which restores the offset at which it begins.
+        // An empty partition still needs one call, to restore the partition's start offset.
         for (key, partition) in partitions {
             if partition.offsets.is_empty() {
                 calls.send(self, *key, partition, Vec::new()).await?;
@@ -224,7 +224,7 @@ enum Stage {
 }
 
 impl Partition {
-    /// Counts the partition's next `batches`, and returns the batches that have to be sent.
+    /// Adds `batches` to the restore progress of this partition. Returns those batches that must be sent to the leader.
     fn take(&mut self, mut batches: Vec<Batch>, until_ms: u64) -> Vec<Batch> {
         batches.retain(|batch| {
             if self.stage == Stage::Unread {
@@ -240,8 +240,8 @@ impl Partition {
                 self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
-            // Skip the batches that an earlier attempt has stored, except for the last. Resending that batch lets the
-            // leader check that the topic holds the same records as the backup.
+            // Skip the batches that an earlier attempt has stored, but send the last stored batch again. The leader
+            // uses that batch to check that the topic holds the same records as the backup.
             batch.end() >= self.stored_end
         });
         batches
@@ -302,10 +302,11 @@ impl Drop for Call {
 }
 
 /// Computes the offsets to write for each consumer group of the topic `id`. `restored` holds the range of restored
-/// offsets of each partition, and `present` holds the group offsets that the cluster already has.
+/// offsets of each partition. `present` holds the group offsets that the cluster already has.
 ///
-/// A `present` offset is kept, unless it lies before the restored records. It was restored with the backup of the keys
-/// and states, so it matches the data that the consumer has written to those keys and states.
+/// An offset in `present` comes from the backup of the key-value map and the replicated states. It therefore matches
+/// the data that the consumer has written there, and is kept. The exception is an offset that lies before the restored
+/// records.
 ///
 /// An offset beyond the end of its partition is lowered to that end. Otherwise the group would skip new records.
 pub(crate) fn changed_offsets(
@@ -331,7 +332,8 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
-                // The offset in the cluster refers to another topic of the same name, so replace the offset.
+                // The target topic has another id than the saved topic. The group's offset in the cluster therefore
+                // does not refer to the restored records, and is replaced.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =

@@ -33,8 +33,8 @@ use crate::{
 pub struct SaveOptions {
     /// Whether the given topics are all topics of the cluster. Default `false`.
     ///
-    /// If `true`, the backup skips topics that are being restored, and drops deleted topics. If `false`, the new backup
-    /// also carries over the other topics of the last backup, unchanged.
+    /// If `true`, the new backup leaves out deleted topics, and does not save topics that are being restored. If
+    /// `false`, the new backup also lists the topics that only the previous backup has, with their previous content.
     pub is_whole_cluster: bool,
     /// Number of backups that a directory keeps. Default: all.
     pub keep: Option<NonZeroUsize>,
@@ -71,8 +71,8 @@ pub struct Saved {
     pub number: Option<u64>,
     /// Topics that are saved.
     pub topics: Vec<SavedTopic>,
-    /// Error of each topic that could **not** be saved. For such a topic, the new backup keeps the content of the
-    /// previous backup.
+    /// Errors of the topics that could **not** be saved. For each of these topics, the new backup has the same records
+    /// as the previous backup.
     pub failures: Vec<ArchiveError>,
     /// Number of the previous backup, if it holds records that the cluster has since lost. Such a backup is never
     /// deleted automatically.
@@ -140,7 +140,8 @@ impl Backups {
         }
         let directory = Arc::clone(&directory);
         if topics.is_empty() && !failures.is_empty() {
-            // The first failure is the cause to report.
+            // Ignore an error in saving the progress, because the caller should get the error of the first failed
+            // topic.
             let _ = self.blocking(move || directory.store_heads()).await;
             return Err(failures.swap_remove(0));
         }
@@ -150,8 +151,8 @@ impl Backups {
             Kind::Incomplete
         };
         let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Drop deleted topics only if this backup is complete. An incomplete backup is replaced by the next backup, so
-        // it must still carry them.
+        // Leave out deleted topics only if this backup is complete. An incomplete backup is replaced by the next
+        // backup, so an incomplete backup must still list the deleted topics.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
         let other_history = directory.kept_previous();
@@ -233,8 +234,8 @@ impl Backups {
                     position = end;
                     has_written = true;
                 }
-                // Retention has removed records that were not saved yet. A saved partition must not have a gap, and the
-                // earlier records cannot be withdrawn from the stream, so fail.
+                // Retention has removed records before they were saved, which would leave a gap in the saved partition.
+                // The records before the gap are already in the stream and cannot be taken back, so the backup fails.
                 Next::Expired { .. } if has_written => return Err(source.changed()),
                 Next::Expired { start } => position.offset = start,
                 Next::End => return Ok(()),

@@ -1,7 +1,9 @@
 //! Scheduled backups of the records of all topics, taken by a node.
 //!
-//! The records are saved after each backup of the keys and states. This order ensures that no offset stored in the keys
-//! or states lies beyond the saved records. If the backup of the keys keeps failing, the records are saved anyway.
+//! The node first backs up the key-value map and the replicated states, and then saves the records. Consumers store
+//! offsets in that map and in those states. The order ensures that no such offset lies beyond the saved records.
+//!
+//! If the backup of the key-value map keeps failing, the records are saved anyway.
 
 use std::{
     num::NonZeroUsize,
@@ -153,7 +155,7 @@ impl Schedule {
 }
 
 struct Attempt {
-    /// Timestamp of the backup of the keys that was the latest when this attempt began, in seconds since 1970.
+    /// Time of the node's latest backup of the key-value map when this attempt began, in seconds since 1970.
     keys_s: Option<u64>,
     ended: Instant,
     has_failed: bool,

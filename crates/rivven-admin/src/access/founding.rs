@@ -1,6 +1,7 @@
-//! Header `Rivven-Founding`. Its value is the id of the cluster's founding, which identifies the cluster's history
-//! since it was created. A response names the founding that it comes from. A request can name the founding that it
-//! expects.
+//! Header `Rivven-Founding`, with which a caller can check that it still talks to the same cluster.
+//!
+//! A *founding* is the creation of a cluster, and has a unique id. In a response, the header holds the founding id of
+//! the answering node. In a request, the header holds the founding id that the caller expects.
 
 use hyper::{HeaderMap, Response, StatusCode, header::HeaderValue};
 use rivven_cluster::Cluster;
@@ -21,9 +22,10 @@ pub(crate) fn named(cluster: &Cluster, mut response: Response<Body>) -> Response
     response
 }
 
-/// Checks the header `Rivven-Founding` of a request, which identifies the cluster history that the caller expects.
-/// Accepts the node's current founding, and any earlier founding from which the cluster was recovered. Refuses all
-/// others.
+/// Checks that this node belongs to the cluster that the caller expects.
+///
+/// The request header `Rivven-Founding` holds the id that the expected cluster got when it was created. The check
+/// accepts the node's current id, and the ids that the cluster had before a recovery. It refuses all other ids.
 pub(crate) fn check(cluster: &Cluster, headers: &HeaderMap) -> Result<(), ApiError> {
     for value in headers.get_all(HEADER) {
         let Some(expected) = value.to_str().ok().and_then(|text| text.parse().ok()) else {

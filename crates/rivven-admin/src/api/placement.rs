@@ -1,7 +1,7 @@
 //! Plans and progress of rebalances.
 //!
 //! `ProgressBody` and `SizedPlanBody` add sizes to `RebalanceBody` and `PlanBody`, which cannot get new fields. In the
-//! OpenAPI document, the extended bodies keep the names of the original bodies.
+//! generated API schema, `ProgressBody` is named `RebalanceBody`, and `SizedPlanBody` is named `PlanBody`.
 
 use rivven_cluster::{
     NodeId,
@@ -16,7 +16,7 @@ pub struct RebalanceBody {
     pub rebalance: Option<RebalanceStateBody>,
 }
 
-/// Progress of a rebalance. Counts are in partitions.
+/// Progress of a rebalance. Each move in the counts is the move of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RebalanceStateBody {
     /// Id of the rebalance.
@@ -29,9 +29,10 @@ pub struct RebalanceStateBody {
     pub queued: u32,
     /// Moves in progress.
     pub active: u32,
-    /// Completed moves, without those that were undone.
+    /// Moves that are completed and have not been undone.
     pub done: u32,
-    /// Moves that were dropped because the partition changed in another way.
+    /// Moves that were abandoned or undone. A move is abandoned if its partition is deleted, or is repaired after a
+    /// failure.
     pub dropped: u32,
 }
 
@@ -51,8 +52,8 @@ pub struct ProgressBody {
     pub waits_for: Vec<AwaitedNodeBody>,
 }
 
-/// Node that moves of a rebalance wait for. The node either must receive a replica, or holds the last in-sync replica
-/// of a partition without a leader.
+/// Node for which a rebalance is waiting. Either a replica must be copied to this node, or a partition has no leader
+/// and this node holds its last in-sync replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AwaitedNodeBody {
@@ -64,8 +65,8 @@ pub struct AwaitedNodeBody {
     pub moves: u64,
 }
 
-/// Defines a body that has the counts of a plan, followed by further fields. This is a macro because the generated API
-/// schema cannot describe a flattened field.
+/// Defines a struct with the fields that all plan bodies share, followed by further fields. A macro is used because the
+/// generated API schema cannot describe a flattened field.
 macro_rules! plan_body {
     ($(#[$attribute:meta])* pub struct $name:ident { $($further:tt)* }) => {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -75,7 +76,7 @@ macro_rules! plan_body {
             /// Id of the started rebalance; missing for a plan that was not started, or if there is nothing to move.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub id: Option<u64>,
-            /// Generation of the assignments that the plan is based on.
+            /// Version (generation) of the partition assignments from which the plan was computed.
             pub against: u64,
             /// Number of partitions whose replicas or preferred leader change.
             pub partitions: u64,
@@ -101,7 +102,7 @@ macro_rules! plan_body {
 }
 
 plan_body! {
-    /// Answer of `GET /v1/rebalance/plan`, and of `POST /v1/rebalance` with the plan that was started.
+    /// Answer of `GET /v1/rebalance/plan` and `POST /v1/rebalance`. The `POST` returns the plan that it has started.
     pub struct PlanBody {}
 }
 
@@ -112,8 +113,8 @@ plan_body! {
         /// Bytes that the plan copies, and the time that this takes; missing if no node reports sizes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub sizes: Option<PlanSizes>,
-        /// Id of an earlier rebalance that is still running. This plan assumes that the moves of that rebalance are
-        /// done.
+        /// Id of an earlier rebalance that is still running. This plan starts from the placement that the earlier
+        /// rebalance will produce.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub under_way: Option<u64>,
     }

@@ -163,7 +163,7 @@ pub struct AppendedBody {
     pub records: Vec<PlaceBody>,
 }
 
-/// Offset in a partition.
+/// Partition and offset of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PlaceBody {
@@ -185,7 +185,8 @@ pub struct RecordsBody {
     pub end: Option<u64>,
     /// Value to pass as the parameter `offset` in the next request.
     pub next_offset: u64,
-    /// Value to pass as the parameter `epoch` in the next request. It lets the server report if the log was truncated.
+    /// Value to pass as the parameter `epoch` in the next request. The server uses it to detect that the log has been
+    /// truncated between the two requests.
     pub next_epoch: u64,
 }
 
@@ -211,8 +212,10 @@ pub struct TopicOffsetsBody {
     pub bytes: Option<u64>,
     /// All partitions, in order.
     pub partitions: Vec<PartitionOffsetsBody>,
-    /// Up to 100 groups that read the topic. Groups with members come first, and within that order the largest lag
-    /// comes first. `None` if the groups cannot be read in time, for example without a quorum.
+    /// Up to 100 groups that read the topic. Groups with members come before groups without members. Each of the two
+    /// parts is sorted by descending lag.
+    ///
+    /// `None` if the groups cannot be read in time, for example without a quorum.
     pub groups: Option<Vec<TopicGroupBody>>,
     /// Number of groups that read the topic but are not listed in `groups`.
     pub more_groups: u64,
@@ -262,7 +265,7 @@ pub struct TopicGroupBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GroupsBody {
-    /// Groups with members or offsets, by name.
+    /// Groups that have members or offsets, sorted by name.
     pub groups: Vec<GroupSummaryBody>,
 }
 
@@ -279,7 +282,7 @@ pub struct GroupSummaryBody {
     /// Number of records that the group has not committed. `None` if the group works on shards, if a partition's leader
     /// does not answer, or if an offset is beyond the end of its partition.
     pub lag: Option<u64>,
-    /// Reason why the keys of this group cannot be read, with the remedy. The other figures are then incomplete.
+    /// Error message and remedy, if the stored data of this group cannot be read. The other fields are then incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -295,13 +298,14 @@ pub struct GroupBody {
     /// Number of records that the group has not committed. `None` if the group works on shards, if a partition's leader
     /// does not answer, or if an offset is beyond the end of its partition.
     pub lag: Option<u64>,
-    /// Partitions or shards with an owner or an offset.
+    /// Progress in each partition or shard that has an owner or an offset. The other partitions of the same topics are
+    /// listed too.
     pub partitions: Vec<GroupPartitionBody>,
     /// Topics that appear in `partitions`, but to which no member of the group subscribes. These topics do not count in
     /// `lag`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_topics: Vec<String>,
-    /// Host, certificate and state of each of the `members`. Empty if the answering node runs a release up to 0.1.3.
+    /// Host, certificate and state of each of the `members`. Empty if the answering node runs release 0.1.3 or earlier.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub member_details: Vec<GroupMemberBody>,
 }
@@ -318,7 +322,8 @@ pub struct GroupMemberBody {
     pub certificate: Option<String>,
     /// Number of partitions or shards that the member owns.
     pub partitions: u64,
-    /// `false` if the member has stopped, and its partitions are kept for a new process that joins under the same name.
+    /// Whether the member is running. If `false`, the group keeps the member's partitions for a new process that joins
+    /// under the same name.
     pub is_running: bool,
 }
 
@@ -328,8 +333,8 @@ pub struct GroupMemberBody {
 pub struct EvictedBody {
     /// Name of the member.
     pub member: String,
-    /// Whether the member has left the group. If `false`, the member still has its partitions, at most until its
-    /// session ends.
+    /// Whether the member has left the group. If `false`, the member still owns its partitions. It loses them at the
+    /// latest when its session ends.
     pub has_left: bool,
 }
 
@@ -348,7 +353,7 @@ pub struct GroupPartitionBody {
     /// Offset after the newest record; `None` if the leader does not answer within two seconds.
     pub end: Option<u64>,
     /// Number of records after the committed offset, including deleted records. If there is no committed offset, the
-    /// number of records in the partition.
+    /// lag is the number of records in the partition.
     pub lag: Option<u64>,
     /// Member that owns the partition or shard.
     pub owner: Option<String>,
@@ -390,12 +395,13 @@ pub struct DeletedGroupBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeletedGroupsBody {
-    /// Groups that were deleted. If the request names a `topic`, the groups whose offsets in that topic were deleted.
+    /// Groups that were deleted. If the request names a `topic`, this field lists the groups whose offsets in that
+    /// topic were deleted.
     pub deleted: Vec<String>,
     /// Total number of offsets that were deleted.
     pub offsets: u64,
-    /// Groups that were kept because they have members. If the request names a `topic`, the groups that were kept
-    /// because a member subscribes to that topic.
+    /// Groups that were not deleted, because they have members. If the request names a `topic`, this field lists the
+    /// groups whose offsets were kept, because a member subscribes to that topic.
     pub in_use: Vec<String>,
     /// Value of `start_after` for the next request, if further groups may match.
     pub next: Option<String>,

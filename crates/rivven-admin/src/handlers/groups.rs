@@ -106,8 +106,10 @@ pub(super) fn topics_of(group: &GroupInfo, map: &PartitionMap) -> BTreeSet<Strin
         .collect()
 }
 
-/// Builds the row of one group in a listing. A client may write the keys of its own group, and so can make that group
-/// unreadable. Such a group gets an error in its row, so that it does not hide the other groups.
+/// Builds the row of one group in a listing.
+///
+/// A group is stored in the key-value map, where a client can overwrite its own group with invalid data. The row of
+/// such a group shows an error, so that the other groups can still be listed.
 fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummaryBody {
     let topics = topics_of(&group, map);
     let lag_in = |name: &String| {
@@ -285,7 +287,7 @@ enum Target {
     TimeMs(u64),
 }
 
-/// Takes the name of the group from the path. A request that changes a group needs the permission for the keys below
+/// Takes the name of the group from the path. To change the group, the caller must have permission for the key prefix
 /// `rivven/groups/NAME/`.
 fn changed_group(params: &mut Params<'_>) -> Result<String, ApiError> {
     let name = params.name()?;
@@ -330,11 +332,11 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
     })
 }
 
-/// Records in the group how many partitions each topic in `moves` has now, unless the group has begun that topic
-/// earlier.
+/// Stores the current partition count of each topic in `moves` with the group. Skips a topic that the group has already
+/// begun to read.
 ///
-/// After a reset of a single partition, the topic's other partitions may have no offset. Without this record, they
-/// could not be distinguished from partitions that are added later.
+/// After a reset of a single partition, the topic's other partitions may have no offset. The stored count distinguishes
+/// those partitions from partitions that are added later.
 async fn begin_topics(
     api: &Api,
     group: &Group,
@@ -372,7 +374,8 @@ async fn plan(
         )));
     }
     for topic in topics {
-        // Check the caller's permission here, because leaders on other nodes see only this node's identity.
+        // Check the caller's permission here. A partition leader on another node cannot check it, because that leader
+        // sees this node as the caller.
         check_keys(&format!("rivven/topics/{topic}/"), false)?;
         let logs = match partition {
             Some(partition) => vec![client.partition(&topic, partition).await?],

@@ -1,8 +1,8 @@
 //! Long polls: reads that wait for a change, for clients that cannot read server-sent events.
 //!
-//! Each poll begins with a linearizable read, which fails on a node that is cut off from the cluster. A watch alone
-//! needs seconds to notice that its node is cut off. Without the read, such a node would answer every shorter poll with
-//! "no change", for ever.
+//! Each poll begins with a linearizable read, which fails on a node that is cut off from the cluster. A watch needs
+//! seconds to notice that its node is cut off, and a short poll ends before that. Without the read, a node that is cut
+//! off would therefore answer every short poll with "no change".
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
     pieces::Writer,
 };
 
-/// Advice in the error for a poll whose start revision is compacted or lies in the future.
+/// Remedy that the error message gives if a poll asks for a compacted revision or a future revision.
 const BEGIN_AGAIN: &str = "list the keys with GET /v1/kv, and continue after the revision of that listing";
 
 /// Time for which a request waits for a change.
@@ -37,8 +37,8 @@ impl Wait {
         self.0.is_zero()
     }
 
-    /// Waits for `change`, and holds one of the permits for watches meanwhile. Returns `None` on timeout, or if the
-    /// permit is revoked in favour of another caller.
+    /// Waits for `change`. The wait counts against the limit on concurrent watches, so it holds a watch permit. Returns
+    /// `None` on timeout, or if the permit is revoked to admit another caller.
     pub(super) async fn until<T>(
         self,
         api: &Api,

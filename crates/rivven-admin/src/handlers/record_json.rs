@@ -19,7 +19,7 @@ use crate::api::{HeaderBody, RecordBody};
 /// larger.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 
-/// [`AppendBody`](crate::AppendBody) whose records are checked as they are parsed.
+/// Parsed form of an [`AppendBody`](crate::AppendBody). Each record is validated as soon as it is parsed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Append {
@@ -65,7 +65,8 @@ impl<'de> Visitor<'de> for CheckedRecords {
     }
 }
 
-/// [`RecordsBody`](crate::RecordsBody) whose headers are converted as they are written.
+/// Page of records that serializes like a [`RecordsBody`](crate::RecordsBody). The record headers are converted to JSON
+/// one at a time, during serialization.
 #[derive(Serialize)]
 pub(super) struct Page {
     records: Vec<PageRecord>,
@@ -88,8 +89,9 @@ fn headers<S: Serializer>(headers: &[(String, Bytes)], out: S) -> Result<S::Ok, 
 }
 
 impl Page {
-    /// Builds a page from the first records of `fetched`, which were read at `from`. The page has at most `limit`
-    /// records. Its size is at most [`PAGE_BYTES`], unless its only record is larger.
+    /// Builds a page from the first records of `fetched`. `from` is the position at which the read began.
+    ///
+    /// The page has at most `limit` records. The page exceeds [`PAGE_BYTES`] only if it consists of a single record.
     pub(super) fn new(partition: u32, from: Position, fetched: Fetched, limit: usize) -> Self {
         let mut records = Vec::new();
         let mut next = from;

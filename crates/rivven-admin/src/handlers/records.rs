@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// A request is retried for this long while no leader serves it.
+/// Timeout for retrying a request while no partition leader serves it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default and maximum number of records in one read. The limit bounds the size of the JSON response.
@@ -33,8 +33,7 @@ pub(super) fn client(api: &Api) -> LogClient {
     LogClient::from(&api.cluster).with_timeout(TIMEOUT)
 }
 
-/// Takes the name of the topic from the path. The request then needs the permission for the keys below
-/// `{prefix}{topic}/`.
+/// Takes the name of the topic from the path. The caller must have permission for the key prefix `{prefix}{topic}/`.
 fn topic(params: &mut Params<'_>, prefix: &str) -> Result<String, ApiError> {
     let topic = params.name()?;
     params.rules.keys = format!("{prefix}{topic}/");
@@ -168,8 +167,8 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
         };
         let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {
-            // Thousands of polls may wake at once. So this read only waits for new records, and discards them. The poll
-            // reads the records again once it has been granted the memory for them.
+            // This read only waits for new records, and discards its result. Thousands of long polls may wake at once,
+            // so each poll must be granted memory before it holds records. The poll then reads the records again.
             let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
             if idle(wait.until(&api, Box::pin(news)))
                 .await?

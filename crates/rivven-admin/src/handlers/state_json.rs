@@ -14,7 +14,7 @@ use crate::{
     query::bad_parameter,
 };
 
-/// Takes the name of the state from the path. A request for a state needs the permission for the keys below
+/// Takes the name of the state from the path. To use the state, the caller must have permission for the key prefix
 /// `rivven/states/NAME/`.
 fn name(params: &mut Params<'_>) -> Result<String, ApiError> {
     let name = params.name()?;

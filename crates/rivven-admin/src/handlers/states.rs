@@ -1,5 +1,5 @@
-//! Endpoints with which an operator skips a command of a `rivven-state` state, or deletes a state. `/v1/health` lists
-//! the states.
+//! Operator endpoints for the replicated states of `rivven-state`. One endpoint skips a command, and the other deletes
+//! a state. `/v1/health` lists the states.
 
 use super::{Params, Prepared, answer};
 use crate::api::ChangedStateBody;

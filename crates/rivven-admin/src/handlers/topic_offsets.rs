@@ -23,8 +23,8 @@ use crate::{
 /// Maximum number of groups that a response lists.
 const MAX_GROUPS: usize = 100;
 
-/// Timeout of the second step of a request. The first step queries the leaders, and the second queries the groups and
-/// the replicas. A replica that does not answer uses up 2 s of this timeout.
+/// Timeout for querying the consumer groups and the replicas. A request does this in its second step, after it has
+/// queried the partition leaders. A replica that does not answer uses up 2 s of this timeout.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
@@ -118,8 +118,8 @@ async fn with_groups(
     Ok(body)
 }
 
-/// Records `group` as the slowest group in each partition where its lag is the largest so far. Returns the group's row,
-/// with its total lag.
+/// Computes the lag of `group` in each partition, and returns the group's row with the total lag. If the group has the
+/// largest lag so far in a partition, it becomes the `slowest_group` of that partition.
 fn add_lag(group: GroupInfo, id: TopicId, partitions: &mut [PartitionOffsetsBody]) -> TopicGroupBody {
     let mut sum = Some(0);
     for of in partitions {

@@ -12,10 +12,11 @@ use crate::error::ApiError;
 /// would cost more than the work.
 const LARGE_BYTES: usize = 32 << 10;
 
-/// Threads for conversions.
+/// Runs large JSON conversions on blocking threads, using at most half of the cores. Further conversions wait in a
+/// queue.
 ///
-/// If hundreds of callers each ran a conversion of some milliseconds on the async runtime, heartbeats and key-value
-/// calls would wait for all of them. So large conversions queue here, and use at most half of the cores.
+/// One conversion can take some milliseconds. If hundreds of them ran on the async runtime, they would delay heartbeats
+/// and key-value calls.
 #[derive(Debug)]
 pub(crate) struct Workers {
     permits: Arc<Semaphore>,
@@ -29,7 +30,8 @@ impl Workers {
         Self { permits, tasks }
     }
 
-    /// Runs the conversion `work`, whose input has about `bytes`. A small conversion runs inline.
+    /// Runs the JSON conversion `work`. `bytes` is the approximate size of its input. A small conversion runs directly
+    /// on the calling task.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -39,7 +41,7 @@ impl Workers {
             return work();
         }
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        // The closure owns the permit, because it keeps running if the caller is cancelled.
+        // Move the permit into the closure, because the closure keeps running even if the caller is cancelled.
         let converted = self.tasks.blocking(move || {
             let _permit = permit;
             work()

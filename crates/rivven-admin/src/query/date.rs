@@ -25,10 +25,10 @@ pub fn date_ms(text: &str) -> Option<u64> {
 /// timestamp in a finer unit would be misread as later than all records.
 ///
 /// # Errors
-/// The timestamp seems to be in another unit. The message suggests the value in milliseconds. It writes `prefix` before
-/// each number, so that the number appears as the user has to type it.
+/// The timestamp seems to be in another unit. The message suggests the value in milliseconds. Each number in the
+/// message follows `prefix`, such as `time_ms=`, so that the user sees what to type.
 pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
-    // In milliseconds, the years from 1973 to 5138 have 12 to 14 digits.
+    // A timestamp in milliseconds has 12 to 14 digits if it lies between the years 1973 and 5138.
     let (unit, time_ms) = match number.checked_ilog10().map_or(1, |log| log + 1) {
         9..=11 => ("seconds", number * 1_000),
         15..=17 => ("microseconds", number / 1_000),

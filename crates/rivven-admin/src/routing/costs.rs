@@ -36,7 +36,7 @@ pub(super) const SERVICE_WRITE: Cost = Cost::WRITE;
 #[cfg(feature = "states")]
 pub(super) const STATE_READ: Cost = Cost::READ;
 
-/// Cost of applying a command to a state. The command is in memory three times: as JSON, decoded, and encoded for the
-/// log.
+/// Cost of applying a command to a replicated state. The request needs a multiple of its size in memory, because the
+/// command is held in three forms: as JSON, as a decoded value, and as a log entry.
 #[cfg(feature = "states")]
 pub(super) const STATE_WRITE: Cost = Cost::WRITE.expanding(16);

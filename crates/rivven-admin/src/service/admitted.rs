@@ -93,8 +93,7 @@ fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
         return error;
     }
     let wait = match api.admission.time_until_turn(cost) {
-        // The quota of key-value requests is counted by Raft, and not by admission control. So if admission control
-        // reports no wait, ask Raft.
+        // Admission control reports no wait, so ask Raft. Raft keeps its own quota for key-value requests.
         Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
         wait => wait,
     };

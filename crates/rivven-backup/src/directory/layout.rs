@@ -59,8 +59,8 @@ impl Kind {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Heads {
     pub(super) cluster_id: String,
-    /// Number of the last manifest that was written, or 0 if there is none. Readers use it to notice that this manifest
-    /// was deleted.
+    /// Number of the last manifest that was written, or 0 if there is none. With this number, a reader can detect that
+    /// the newest manifest has been deleted.
     pub(super) last_backup: u64,
     /// Records that are saved and synced so far, by topic id and partition.
     pub(super) topics: BTreeMap<u64, BTreeMap<u32, SavedPartition>>,
@@ -102,8 +102,10 @@ impl Layout {
         Ok(found)
     }
 
-    /// Names of the manifests that should exist, or an error if there is none. Includes the last written manifest even
-    /// if its file is missing, so that an older backup is not mistaken for the newest.
+    /// Returns the names of the manifests that should exist. Fails if the directory has no backup.
+    ///
+    /// The result includes the most recently written manifest even if its file is missing. Otherwise an older backup
+    /// would be mistaken for the newest.
     pub(crate) fn expected_manifests(&self) -> Result<Vec<ManifestName>, ArchiveError> {
         let number = self.heads().ok().flatten().map_or(0, |heads| heads.last_backup);
         let mut names = match disk::is_dir(&self.root) {

@@ -19,7 +19,7 @@ use crate::{
 /// Size of the read buffer, so that one system call reads many small batches.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Damage of a file.
+/// Damage that was found in a backup file.
 pub(crate) struct Damage {
     /// First offset that cannot be trusted.
     pub(crate) from: u64,
@@ -44,7 +44,8 @@ pub(crate) fn check(
 /// parallel.
 pub(crate) struct DirectoryReader {
     pub(crate) layout: Layout,
-    /// For each damaged file, by name: the offset from which its batches are replaced by placeholders.
+    /// Maps the name of each damaged file to the first offset that is lost. From that offset on, the reader returns a
+    /// placeholder instead of the file's batches.
     pub(crate) lost_from: BTreeMap<String, u64>,
     partitions: VecDeque<PartitionReader>,
 }
@@ -133,7 +134,7 @@ struct FileReader {
     file: SavedFile,
     /// Opened by the first read.
     input: Option<BufReader<Sequential>>,
-    /// `offset` is the first record offset of the next batch. `position` is that batch's byte position in the file.
+    /// Offset of the first record of the next batch. The field `position` holds the byte position of that batch.
     offset: u64,
     position: u64,
     checksum: u32,
@@ -163,7 +164,8 @@ impl FileReader {
             Ok(batch) if self.offset < self.file.offsets.end || self.checksum == self.file.crc32c => {
                 return Ok(batch);
             }
-            // Every batch is intact, but the file's checksum is wrong, so the batches belong to another file.
+            // Each batch has passed its own check, but the checksum of the whole file is wrong. The file therefore
+            // holds valid batches that are not the saved ones.
             Ok(_) => (
                 self.file.offsets.start,
                 "it has other batches than were saved".to_owned(),

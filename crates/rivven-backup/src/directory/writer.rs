@@ -39,13 +39,13 @@ const SYNC_BYTES: usize = 8 << 20;
 /// since the last save.
 const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A backup leaves part of the volume free, because a node on the same volume may need the space. That part is the
-/// volume's size divided by this number, but at most [`MAX_RESERVE_BYTES`].
+/// Divisor of the volume's size that gives the space which a backup leaves free. That space is capped at
+/// [`MAX_RESERVE_BYTES`]. It is left free because a node on the same volume may need it.
 const RESERVE_SHARE: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
-/// A directory that contains one of these files is the data directory or the store of a node, and is refused for
-/// backups.
+/// Files by which a node's data directory or records directory is recognized. A backup is never written to a directory
+/// that contains one of these files.
 const NODE_FILES: [&str; 2] = ["identity.json", "owner.json"];
 
 pub(crate) struct DirectoryWriter {
@@ -133,12 +133,13 @@ impl DirectoryWriter {
                 previous,
             }),
         };
-        // Prune before the backup as well as after it, so that lowering `keep` frees space on a full disk.
+        // Delete old backups before this backup, and not only after it. On a full disk, an operator can then free space
+        // by lowering `keep`.
         writer.prune()?;
         Ok(writer)
     }
 
-    /// Records of a partition that earlier runs have saved.
+    /// Returns the offsets and files that earlier backups have saved for a partition.
     pub(crate) fn head(&self, topic: TopicId, partition: u32) -> Option<SavedPartition> {
         lock(&self.state)
             .heads
@@ -175,10 +176,11 @@ impl DirectoryWriter {
         (name.kind == Kind::OtherHistory).then_some(name.number)
     }
 
-    /// Returns a writer for the records of a partition from `start` on.
+    /// Returns a writer that saves the records of a partition, beginning at the offset `start`.
     ///
-    /// `head` describes what earlier runs have saved. The writer continues those files if they contain the record at
-    /// `start`, and none of them is missing or cut short. Otherwise the writer begins new files.
+    /// `head` lists the files that earlier backups have saved for the partition. The writer appends to those files if
+    /// they contain the record at `start`, and if no file is missing or truncated. Otherwise the writer begins new
+    /// files.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -208,8 +210,8 @@ impl DirectoryWriter {
 
     /// Writes the manifest of `topics`, and returns the number of the new backup.
     ///
-    /// If a topic of the previous backup is not in `topics`, `is_carried` gets its name and decides whether the new
-    /// manifest keeps the topic.
+    /// The previous backup may have topics that are not in `topics`. The new manifest keeps such a topic if
+    /// `is_carried` returns `true` for the topic's name.
     pub(crate) fn finish(
         &self,
         mut topics: Vec<SavedTopic>,

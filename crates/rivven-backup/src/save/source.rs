@@ -177,8 +177,8 @@ impl Source {
             .first()
             .zip(batches.last())
             .ok_or_else(|| self.changed())?;
-        // A leader never changes records that it has written. So the log can have diverged from the saved records only
-        // if the leader epoch has changed, and only then is the check needed.
+        // Check for divergence from the saved records only if the leader epoch has changed. Within one epoch the log
+        // cannot diverge, because a leader never changes records that it has written.
         let is_new_epoch = position.epoch != Position::EMPTY.epoch && first.epoch() != position.epoch;
         if first.offset() != position.offset || is_new_epoch && !self.continues(position).await? {
             return Err(self.changed());

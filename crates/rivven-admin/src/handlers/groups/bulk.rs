@@ -24,7 +24,7 @@ struct Topic {
     id: TopicId,
 }
 
-/// Group that the request selects, either to delete the group or to delete its offsets in one topic.
+/// Group that matches the request. The request deletes either the whole group, or the group's offsets in one topic.
 struct Candidate {
     name: String,
     offsets: u64,
