@@ -24,7 +24,7 @@ const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two lookups of an unknown topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(250);
 
-/// Handle through which a protocol makes its calls, both on nodes and in clients. Create it with
+/// Handle for making calls to nodes, with the same API on a node and in a client. Create it with
 /// `Requester::from(&cluster)` or `Requester::from(&client)`. Cheap to clone.
 ///
 /// A requester keeps the connections of a client open, but does not keep a node running.
@@ -101,9 +101,9 @@ impl Requester {
 
     /// On a node, calls method `M` of that node itself. In a client, calls any node, like [`Client::call_any`].
     ///
-    /// A client retries the call on one node after the other, so a request that crashes a node could crash them all. If
-    /// the input of a request might crash a node, use this method only to get a node id. Then send the request itself
-    /// with [`Self::call`] inside [`Self::retry`].
+    /// A client retries the call on one node after the other, so a request that crashes a node could crash them all. Do
+    /// not send such a request with this method. Use this method only for a harmless call that returns a node id. Then
+    /// send the risky request to that node, with [`Self::call`] inside [`Self::retry`].
     ///
     /// # Errors
     /// As [`Client::call_any`].
@@ -134,8 +134,8 @@ impl Requester {
             .await
     }
 
-    /// Like [`Self::call_leader`], but waits only `grace` for the answer of a leader that has been replaced. See
-    /// [`Client::call_leader_with_grace`].
+    /// Like [`Self::call_leader`], but with a chosen grace period. If the leader is replaced during the call, the call
+    /// waits at most `grace` for the old leader's answer. See [`Client::call_leader_with_grace`].
     ///
     /// # Errors
     /// As [`Client::call_leader`].
@@ -157,11 +157,12 @@ impl Requester {
         }
     }
 
-    /// Runs `attempt` until it succeeds, `retry` allows no further attempt, or this node or client has stopped.
+    /// Runs `attempt` until it succeeds. Gives up if `retry` allows no further attempt, or if this node or client has
+    /// stopped.
     ///
-    /// The retries also stop once two nodes are lost during the call, because a request that crashes one node would
-    /// crash the next node too. A node counts as lost if two things hold: it has left an attempt unanswered, and it has
-    /// since restarted or does not answer a ping within a second.
+    /// Also gives up once two nodes seem to have crashed during the call, because the request may be what crashes them.
+    /// A node is suspected if it has left an attempt unanswered. A suspected node counts as crashed if it has since
+    /// restarted, or if it does not answer a ping within a second.
     ///
     /// # Errors
     /// The error of the last attempt. [`Retry::outcome`] says whether any attempt may have had an effect.
@@ -228,7 +229,8 @@ impl Requester {
         }
     }
 
-    /// Number of partitions of `topic`, as far as this process knows; 0 if the topic with this `id` was deleted.
+    /// Number of partitions of `topic`, as far as this process knows. Returns 0 if the topic with this `id` was
+    /// deleted.
     ///
     /// # Errors
     /// A client does not know the topic, or no node has answered the client.

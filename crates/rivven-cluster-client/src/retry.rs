@@ -84,8 +84,9 @@ impl Retry {
         self
     }
 
-    /// Lets [`Requester::retry`](crate::Requester::retry) keep retrying, no matter how many nodes are lost during the
-    /// call. Use this for requests that cannot crash a node, and that must survive a restart of the whole cluster.
+    /// Lets [`Requester::retry`](crate::Requester::retry) keep retrying, even if several nodes crash or stop answering
+    /// during the call. Use this only for a request that cannot itself crash a node, and that must survive a restart of
+    /// the whole cluster.
     pub const fn despite_lost_nodes(mut self) -> Self {
         self.stops_at_lost_nodes = false;
         self
@@ -103,7 +104,8 @@ impl Retry {
         may_repeat.then(|| self.next_pause())?
     }
 
-    /// Whether any failed attempt may have had an effect. The last error alone does not tell that.
+    /// Whether any of the failed attempts may have had an effect. The last error is not enough to decide this, because
+    /// it describes only the last attempt.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         self.outcome

@@ -20,8 +20,8 @@ use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 /// Maximum number of nodes that are asked at a time. Each node is asked for one page of sizes at a time.
 const MAX_AT_ONCE: usize = 64;
 
-/// Answers of the nodes. A node appears in neither field if it runs an earlier release, or if its data plane reports no
-/// sizes.
+/// Replica sizes that the nodes have reported, and the nodes that have not answered. A node is left out entirely if it
+/// runs an earlier release, or if its data plane reports no sizes.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     pub(crate) usage: Usage,
@@ -45,7 +45,8 @@ pub(crate) async fn ask(
     let nodes: Vec<NodeId> = map.nodes().filter(runs).map(Node::id).collect();
     let ask_node = |node| async move {
         let mut question = Question { detail, after: None };
-        // Allow one extra page, for replicas that the node has not closed yet.
+        // Allow one page more than the partition count requires. A node may also report old replicas that it has not
+        // closed yet.
         for _ in 0..=map.partition_count().div_ceil(MAX_PAGE_REPLICAS) {
             let answer = context
                 .transport

@@ -1,11 +1,12 @@
 //! Keeps a client from switching to another cluster unnoticed.
 //!
-//! A *founding* is the creation of a cluster by its first nodes, and has an id. A client stays with the founding that
-//! first served it. If a recovery replaces that founding, the client follows to the new founding.
+//! A *founding* is the creation of a cluster by its first nodes, and has an id. A client remembers the founding id of
+//! the first node that serves it, and refuses nodes of other foundings. If a recovery gives the cluster a new founding
+//! id, the client adopts the new id.
 //!
 //! If nodes start with empty data directories and their old certificates, they create a new cluster. Its keys,
-//! revisions and fencing tokens are unrelated to those of the first cluster. To detect this, a client asks a node for
-//! its founding before the first call, and again after each restart of the node.
+//! revisions and fencing tokens are unrelated to those of the first cluster. To detect a new cluster, a client asks
+//! each node for its founding id before the first call. The client asks again after each restart of the node.
 
 use std::{
     collections::BTreeMap,
@@ -36,9 +37,9 @@ methods! {
 /// A node's answer about its founding, which identifies the cluster that the node belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundingAnswer {
-    /// Id of the founding.
+    /// Id of the founding, which is the creation of the cluster by its first nodes.
     pub id: InstanceId,
-    /// Ids of the earlier foundings of this cluster, which recoveries have replaced.
+    /// Ids that this cluster had earlier. Each recovery gives the cluster a new id.
     pub predecessors: Vec<InstanceId>,
     /// Whether the node knows a Raft leader, and currently accepts requests from applications.
     pub serves: bool,
@@ -50,7 +51,8 @@ impl FoundingAnswer {
     }
 }
 
-/// Registers the handler that tells clients this node's founding. The handler gets the founding from `answer`.
+/// Registers the handler that tells clients which cluster this node belongs to. The handler calls `answer` for each
+/// request.
 pub fn serve_founding(router: &Router, answer: impl Fn() -> Option<FoundingAnswer> + Send + Sync + 'static) {
     router.register::<AskFounding, _, _>(move |_caller, ()| std::future::ready(Ok(answer())));
 }
@@ -69,10 +71,10 @@ pub fn not_sent(node: NodeId, error: CallError) -> CallError {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Founding of the cluster that this client uses; `None` until a node has served the client.
+    /// Identity of the cluster that this client uses; `None` until a node has served the client.
     own: Option<FoundingAnswer>,
-    /// For each node with a certificate, the identity of its latest process and the founding that it reported. The
-    /// founding is `None` if the node runs an earlier release.
+    /// Cached answer of each node about the cluster that it belongs to, with the identity of the process that answered.
+    /// The answer is `None` if the node runs an earlier release. Only nodes with a certificate can have an entry.
     nodes: BTreeMap<NodeId, (PeerIdentity, Option<FoundingAnswer>)>,
 }
 
@@ -83,17 +85,18 @@ impl Known {
         if is_next && theirs.serves {
             self.own = Some(theirs.clone());
         }
-        // If this client could adopt the node's founding but the node does not serve yet, do not cache the answer. The
-        // node is then asked again before the next call.
+        // This client adopts a node's cluster as its own only while the node serves requests. If the adoption must wait
+        // for that, do not cache the answer, so that the node is asked again before the next call.
         if !is_next || theirs.serves {
             self.nodes.insert(peer.node, (peer, Some(theirs.clone())));
         }
     }
 
-    /// Fails if `node`, whose founding is `theirs`, belongs to another cluster than this client.
+    /// Fails if `node` belongs to a different cluster than this client. `theirs` is the node's answer about its
+    /// cluster.
     ///
-    /// A node that still has the founding from before a recovery passes this check. The search for the leader avoids
-    /// such nodes instead.
+    /// A node that has missed a recovery of the client's cluster passes this check. It is the search for the Raft
+    /// leader that avoids such nodes.
     fn judge(&self, node: NodeId, theirs: &FoundingAnswer) -> Result<(), CallError> {
         let is_other =
             |own: &&FoundingAnswer| own.id != theirs.id && !own.succeeds(theirs) && !theirs.succeeds(own);
@@ -109,7 +112,8 @@ impl Known {
     }
 }
 
-/// Makes `transport` refuse calls to nodes of another founding.
+/// Makes `transport` refuse calls to nodes that belong to a different cluster than the one that first served this
+/// client.
 pub(super) fn keep(transport: &Transport) {
     let known = Arc::<Mutex<Known>>::default();
     transport.check_callees(move |transport, node, method, deadline| {

@@ -44,8 +44,8 @@ pub(super) trait Backend: fmt::Debug + Send + Sync {
 
     fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
 
-    /// Answers a predecessor query. Returns `None` if the node cannot answer it, so that the caller has to list the
-    /// keys.
+    /// Finds the key of a range that was created last before a given key. Returns `None` if the node cannot answer this
+    /// query. The caller must then list the keys instead.
     fn predecessor<'a>(
         &'a self,
         query: &'a PredecessorQuery,

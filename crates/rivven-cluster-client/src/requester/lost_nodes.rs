@@ -15,20 +15,20 @@ use tokio::time::Instant;
 
 use crate::client::AskLeaders;
 
-/// A call is no longer retried once this many nodes were lost while handling it.
+/// A call is no longer retried once this many nodes seem to have crashed while handling it.
 const MAX_LOST_NODES: usize = 2;
 
 /// Timeout of the ping that checks whether a node still runs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Nodes that have left an attempt of one call unanswered. Each node maps to the identity that its process had at that
-/// time, if known.
+/// Nodes that have not answered an attempt of one call. For each node, the map holds the identity of the process that
+/// was called, if known.
 #[derive(Default)]
 pub(super) struct LostNodes(BTreeMap<NodeId, Option<PeerIdentity>>);
 
 impl LostNodes {
-    /// Records that `node` has left an attempt unanswered. Fails if so many nodes are lost that the call must not be
-    /// retried.
+    /// Records that `node` has left an attempt unanswered. Fails if so many nodes seem to have crashed during the call
+    /// that it must not be retried.
     pub(super) async fn add(
         &mut self,
         transport: &Transport,

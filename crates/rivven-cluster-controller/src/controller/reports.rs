@@ -14,13 +14,15 @@ use tokio::{
 
 use crate::usage::{self, wire::Detail};
 
-/// Timeout of a call that asks a node for its replica sizes. If a node does not answer in time, it counts as having
-/// unlimited capacity, so that the rebuild of a replica does not wait for that node.
+/// Timeout of a call that asks a node for its replica sizes.
+///
+/// The rebuild of a replica must not wait for a node that does not answer. After this timeout, the controller therefore
+/// continues, and assumes that the node has unlimited capacity.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Minimum time for which fetched sizes are reused.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// Fetched sizes are reused for at least the duration of their fetch multiplied by this factor.
+/// Fetched sizes are cached for at least this many times as long as the fetch took.
 const LIFETIME_FACTOR: u32 = 10;
 
 #[derive(Debug, Default)]

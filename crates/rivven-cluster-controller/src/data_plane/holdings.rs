@@ -15,8 +15,8 @@ use crate::duty::PartitionKey;
 /// Name of the file in the data directory.
 pub(super) const FILE: &str = "holdings";
 
-/// End position recorded for a replica that had an unknown amount of data. No replica reaches this position, so the
-/// replica always counts as lacking data.
+/// End position that is recorded if it is unknown how much data a replica should have. No real position is this high,
+/// so the replica always counts as lacking data.
 const UNKNOWN_END: Position = Position::new(LeaderEpoch(u64::MAX), u64::MAX);
 
 /// Positions up to which one replica holds data. Returned by `DataPlane::extent`.
@@ -41,14 +41,14 @@ impl Extent {
     }
 }
 
-/// Record of the storage and its replicas, as of the last process of this node that asked to register with the cluster.
+/// Record of which storage this node uses, and of how much data each replica has there. The record comes from the last
+/// process of this node that asked to register with the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holdings {
     store: StoreId,
-    /// Whether the extents were recorded at a clean shutdown. If not, the replicas may have grown since they were
-    /// recorded.
+    /// Whether `extents` was recorded at a clean shutdown. If not, the replicas may have received more data afterwards.
     is_final: bool,
-    /// For each replica, the data that it is known to have at least.
+    /// For each replica, the positions up to which it is known to have data. The replica may have more.
     extents: BTreeMap<PartitionKey, Extent>,
     /// Replicas that have less data than they should. A replica stays listed until it is in sync again.
     lacking: BTreeMap<PartitionKey, Lack>,
@@ -58,9 +58,9 @@ pub(super) struct Holdings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lack {
     extent: Extent,
-    /// Id of the storage in which the replica may have grown beyond `extent`.
+    /// Id of the storage that may hold more of the replica's data than `extent` says.
     grown_in: Option<StoreId>,
-    /// Boot epoch of the first process that found the data missing.
+    /// Boot epoch (restart counter) of the process that first found the data missing.
     since: BootEpoch,
 }
 
@@ -71,24 +71,25 @@ pub(super) struct Found<'a> {
     pub(super) store: StoreId,
     /// End position of each replica that has data, sorted by partition.
     pub(super) positions: &'a [(PartitionKey, Position)],
-    /// Replicas that were repaired, and may have lost their last data in the repair.
+    /// Replicas that were repaired, and may have lost their newest data in the repair.
     pub(super) incomplete: &'a [PartitionKey],
-    /// Whether the process that is registered with the cluster has crashed, or the node's data has changed since that
-    /// process ran.
+    /// Whether the data may have changed since this node last registered with the cluster. That is the case if the
+    /// registered process has crashed, or if the node's data was modified after that process ran.
     pub(super) has_changed: bool,
 }
 
 impl Holdings {
-    /// Whether any extent that the data plane has reported is still on record.
+    /// Whether this record says for any replica how much data the replica should have.
     pub(super) fn has_extents(&self) -> bool {
         !self.extents.is_empty() || !self.lacking.is_empty()
     }
 
-    /// Compares the recorded extent of each `held` replica with the data that was `found` at startup. Returns whether
-    /// the set of replicas that lack data has changed.
+    /// Checks at startup that each replica in `held` still has its recorded data. `found` describes the data that is in
+    /// the storage now. Returns whether the set of replicas that lack data has changed.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        // If the whole storage is missing, even replicas that were empty count as lacking data. Otherwise they would
-        // accept new data, which would be hidden once the original storage is back.
+        // If the whole storage is missing, treat even the replicas that were empty as lacking data. Otherwise those
+        // replicas would write new data to the wrong storage. That data would be hidden once the original storage is
+        // back.
         let is_missing = found.positions.is_empty() && !self.extents.is_empty();
         let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
@@ -102,14 +103,14 @@ impl Holdings {
             if !is_end_known && found.incomplete.contains(&key) {
                 lack.extent.end = UNKNOWN_END;
             }
-            // A storage that has data but no id may be the original storage whose label file was lost. So only a
-            // storage with an id can count as a different storage.
+            // Only a storage that has an id can count as a different storage. A storage with data but without an id may
+            // be the original storage, which has merely lost the file with its id.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
             let position = found.position(key);
             let end = lack.extent.end;
-            // If all data of a replica has expired, the replica may know only its offset and no epoch. Compare only the
-            // offsets then.
+            // A replica whose data has all expired may know its offset but not its epoch. In that case, compare only
+            // the offsets.
             let is_shorter = if position.epoch.0 == 0 {
                 position.offset < end.offset
             } else {
@@ -127,18 +128,18 @@ impl Holdings {
         !before.keys().eq(self.lacking.keys())
     }
 
-    /// Stops counting a replica as lacking data if the node no longer holds it, or if it has been in sync since the
-    /// data went missing.
+    /// Removes a replica from the list of replicas that lack data, if the replica has been in sync since the loss. Also
+    /// removes the replicas that are no longer assigned to this node.
     ///
-    /// `in_sync` returns `None` for a replica that the node no longer holds. Otherwise it returns the boot epoch under
-    /// which the replica is recorded as in sync, if any.
+    /// `in_sync` returns `None` for a replica that is no longer assigned to this node, and `Some(None)` for a replica
+    /// that is not in sync. Otherwise it returns the boot epoch of the process whose replica is recorded as in sync.
     pub(super) fn settle(&mut self, in_sync: impl Fn(PartitionKey) -> Option<Option<BootEpoch>>) {
         self.lacking
             .retain(|key, lack| in_sync(*key).is_some_and(|start| start < Some(lack.since)));
         self.extents.retain(|key, _| in_sync(*key).is_some());
     }
 
-    /// Records the current extents of replicas. Set `is_final` if the extents will not change any more.
+    /// Records how much data each replica has now. Set `is_final` if the replicas will not change any more.
     pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
         self.is_final = is_final;
         for (key, Extent { acknowledged, end }) in extents {
@@ -152,7 +153,8 @@ impl Holdings {
         }
     }
 
-    /// Replicas that lack data, each with the position up to which its data is known to have been acknowledged.
+    /// Lists the replicas that lack data. Each replica comes with the last position that is known to have been
+    /// acknowledged.
     pub(super) fn lacking(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
         self.lacking
             .iter()

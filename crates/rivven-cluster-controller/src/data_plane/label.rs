@@ -16,20 +16,20 @@ use crate::duty::PartitionKey;
 const FILE: &str = "owner.json";
 
 /// Suffix of the marker file `TOPIC_ID-PARTITION.incomplete`. The file says that the replica was repaired, and may have
-/// lost its last data.
+/// lost its newest data.
 const INCOMPLETE: &str = ".incomplete";
 
-/// Name of the marker file which says that all replicas may have lost their last data in a repair.
+/// Name of a marker file. The file says that a repair may have removed the newest data of any replica.
 const ALL_INCOMPLETE: &str = "all.incomplete";
 
 /// Maximum size of the label file that is read, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
 
-/// Maximum number of data directories that a label lists.
+/// Maximum number of data directories that the label file lists as users of the storage.
 const MAX_DATA_DIRECTORIES: usize = 16;
 
-/// Id of a storage, which is the identity of the process that found the storage empty. `None` if the storage already
-/// had data before it got a label.
+/// Id of a storage. The id is the identity of the process that first used the empty storage. It is `None` if the
+/// storage already had data before its owner was recorded.
 pub(super) type StoreId = Option<Start>;
 
 /// Owner of a storage.
@@ -54,7 +54,7 @@ struct Sealed {
 pub(super) struct Store {
     dir: PathBuf,
     found: Option<Label>,
-    /// Label that the storage gets once this process has accepted it.
+    /// Owner label that this process writes to the storage after it has accepted the storage.
     own: Label,
     me: Start,
     /// Replicas that are marked as [`INCOMPLETE`].
@@ -110,12 +110,14 @@ impl Store {
         Some(self.refusal(format_args!("belongs to {found}")))
     }
 
-    /// Returns an error message with cause and remedy if the stored data, which ends at `positions`, was not written in
-    /// the history of the cluster that `state` describes.
+    /// Checks that the stored data was written in the cluster that `state` describes. If it was not, returns an error
+    /// message with cause and remedy. `positions` holds the end position of each stored replica.
     ///
-    /// The partition map lists every data directory that a node has had, across replacements, recoveries and restores.
-    /// A labelled storage is accepted only if its label names one of these directories. The node thus keeps its storage
-    /// through those events, but cannot bring it into an unrelated cluster.
+    /// The label file of a storage lists the data directories that have used the storage. The partition map lists every
+    /// data directory that this node has had. If there is a label file, the two lists must have a directory in common.
+    ///
+    /// The list in the partition map survives replacements, recoveries and restores, so the node keeps its storage
+    /// through those events. The node cannot bring its storage into an unrelated cluster.
     pub(super) fn of_other_history(
         &self,
         state: &PartitionState,
@@ -130,7 +132,7 @@ impl Store {
                 })
         };
         match &self.found {
-            // An empty storage has no data that could be mixed with the data of another history.
+            // Accept an empty storage, because it cannot contain data of another cluster.
             _ if positions.is_empty() || rivven_types::internal::is_planted("any-store") => return None,
             Some(found) if !found.data_directories.iter().any(is_known) => {
                 let dir = self.dir.join(FILE);
@@ -163,7 +165,8 @@ impl Store {
         ))
     }
 
-    /// Writes the label durably, unless the storage already has this label. Blocks.
+    /// Durably writes the label file, which names this node as the owner of the storage. Does nothing if the file is up
+    /// to date. Blocks.
     pub(super) fn claim(&self) -> io::Result<()> {
         if self.found.as_ref() == Some(&self.own) {
             return Ok(());

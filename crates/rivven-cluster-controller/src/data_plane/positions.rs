@@ -21,7 +21,8 @@ methods! {
 }
 
 impl PlaneHost {
-    /// Extent of this node's replica of the partition `key`, or `None` if the data plane does not report it.
+    /// Positions up to which this node's replica of the partition `key` has data. Returns `None` if the data plane does
+    /// not report them.
     pub fn extent(&self, key: PartitionKey) -> Option<Extent> {
         self.restart.is_recorded().then(|| self.plane.extent(key))?
     }
@@ -38,7 +39,8 @@ impl PartitionManager {
     /// Asks the running replicas of a partition where their data ends. In an [unclean election](Self::elect_unclean),
     /// choosing the replica with the greatest position loses the least data.
     ///
-    /// A node is left out if it is down, does not answer within 2 s, or its data plane has no `DataPlane::extent`.
+    /// A node is left out if it is down, or if it does not answer within 2 s. It is also left out if its data plane
+    /// does not implement `DataPlane::extent`.
     ///
     /// # Errors
     /// [`WriteError`]: the partition does not exist, or this node does not run.

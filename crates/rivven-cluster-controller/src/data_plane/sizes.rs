@@ -15,8 +15,10 @@ use crate::usage::{
 };
 
 impl PlaneHost {
-    /// Answers the calls for replica sizes. Also reads the sizes periodically, so that even the first caller gets the
-    /// rate at which replicas are being copied to this node.
+    /// Registers the handler that reports the sizes of this node's replicas.
+    ///
+    /// Also samples the sizes periodically. The rate at which data is copied to this node is thus already known when
+    /// the first caller asks.
     pub fn serve_usage(
         self: &Arc<Self>,
         router: &Router,
@@ -29,8 +31,8 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            // Refresh the sizes only for a first page. A request for a single topic starts after partition `u32::MAX`
-            // of the previous topic, so such a request counts as a first page too.
+            // Refresh the sizes only when a caller asks for its first page. A caller that wants a single topic begins
+            // after partition `u32::MAX` of the previous topic, so that position also marks a first page.
             let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
             if is_first_page {
                 reader.refresh().await;

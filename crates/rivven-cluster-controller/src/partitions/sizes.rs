@@ -59,10 +59,10 @@ impl PartitionManager {
         self.plan_by(planner).await
     }
 
-    /// For each node, the size of its replicas and the bytes that still have to be copied to it. The copies are those
-    /// of replicas that are being moved, rebuilt or refilled. Needs no quorum.
+    /// For each node, returns the size of its replicas and the bytes that still have to be copied to the node. Data is
+    /// copied when a replica is moved or rebuilt, or when its missing or damaged data is replaced. Needs no quorum.
     ///
-    /// A node is left out if it does not answer within 0.75 s, or its data plane reports no sizes.
+    /// A node is left out if it does not answer within 0.75 s, or if its data plane reports no sizes.
     pub async fn progress(&self) -> Vec<NodeProgress> {
         match self.source() {
             Ok(source) => source.progress().await,
@@ -73,8 +73,8 @@ impl PartitionManager {
     /// For each node, the number of replica moves in the running rebalance that are waiting for that node. The counts
     /// come from the local copy of the partition map.
     ///
-    /// A move waits for the nodes that must fill a replica. If the partition has no leader, the move waits for the
-    /// nodes that hold its last in-sync replicas.
+    /// A move waits for the nodes to which a replica must be copied. If the partition has no leader, the move waits for
+    /// the nodes that hold its last in-sync replicas.
     pub async fn awaited_nodes(&self) -> BTreeMap<NodeId, u64> {
         let Ok(source) = self.source() else {
             return BTreeMap::new();
@@ -94,10 +94,11 @@ impl PartitionManager {
 }
 
 impl DutySource {
-    /// Plans the rebalance that an operator could start now, and returns the plan's sizes for the health report. Needs
-    /// no quorum.
+    /// Plans the rebalance that an operator could start now, and returns the plan's byte counts for the health report.
+    /// Needs no quorum.
     ///
-    /// If planning takes long, it continues in the background, and this call returns the sizes of the previous plan.
+    /// If planning takes long, it continues in the background, and this call returns the byte counts of the previous
+    /// plan.
     pub async fn offered_plan(self: &Arc<Self>) -> Option<PlanSizes> {
         let state = self.published.read(PartitionState::clone);
         if state.map().rebalance().is_some() {

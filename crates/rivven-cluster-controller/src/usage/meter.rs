@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 use super::wire::{Detail, MAX_PAGE_REPLICAS, Page, Question, Row};
 
-/// Time over which the fill rate is measured.
+/// Time window over which the rate of copying data to this node is measured.
 const WINDOW: Duration = Duration::from_secs(20);
-/// Minimum time between two samples of the fill rate.
+/// Minimum time between two samples of the number of bytes copied to this node.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Once the sizes of all replicas are read, they are reused for this duration multiplied by the number of replicas.
-/// Reading the sizes thus takes only a small share of one thread, however many replicas there are.
+/// Time per replica for which the replica sizes are cached. The cache lifetime grows with the number of replicas, so
+/// that reading all sizes always takes only a small share of one thread.
 const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 
 /// Size and sync state of one replica, as last read.
@@ -22,11 +22,12 @@ const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 pub(crate) struct Reading {
     pub(crate) row: Row,
     pub(crate) is_in_sync: bool,
-    /// Whether the replica's partition is not moving, and all its replicas are in sync.
+    /// Whether all replicas of this partition are in sync, and no replica is being moved.
     pub(crate) is_settled: bool,
 }
 
-/// Sample of the fill rate: the total bytes that were copied to this node up to some time.
+/// Total number of bytes that had been copied to this node at one moment. The copy rate is computed from two such
+/// samples.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     at: Instant,
@@ -39,7 +40,7 @@ pub(crate) struct Meter {
     readings: Vec<Reading>,
     bytes: u64,
     last: Option<Mark>,
-    /// Samples within the window, oldest first.
+    /// Samples of the copied bytes within the last `WINDOW`, oldest first.
     marks: VecDeque<Mark>,
 }
 

@@ -16,7 +16,7 @@ methods! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Detail {
     Nothing,
-    /// Replicas of partitions that are moving, or have a replica out of sync.
+    /// Replicas of those partitions that are being moved, or that have an out-of-sync replica.
     Unsettled,
     All,
 }
