@@ -18,13 +18,14 @@ const MIN_TRAFFIC: u64 = 32 << 10;
 /// Mbit/s. Above this rate, a measurement reflects the speed of the processor as much as that of the link.
 const MAX_RATE: u64 = 16_000_000;
 
-/// A link counts as full if its measured rate is at most this multiple of the node's traffic. The margin is needed
-/// because a measurement shares the link with the traffic, and the traffic uses only some of the connections and
-/// directions.
+/// A link counts as full if its measured rate is at most this many times the node's traffic.
+///
+/// The factor is above 1 for two reasons. A measurement shares the link with the traffic. Also, the traffic uses only
+/// some of the node's connections, and not always both directions.
 const FULL: u64 = 3;
 
-/// Pause before a measurement that confirms a low rate or retries a failed measurement. The pause is shorter than the
-/// interval between observations, so the measurement starts at the next observation.
+/// Pause before a measurement is repeated, after it has failed or has found an unusually low rate. The node checks its
+/// link less often than this, so in practice the next check repeats the measurement.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
 /// Number of consecutive failed measurements that are retried after [`CONFIRM_PAUSE`].
@@ -53,8 +54,8 @@ const MEMORY: Duration = Duration::from_secs(60);
 ///
 /// - A *symptom* is a queue on the path to a quorum, a slow write, or a late renewal of the lease.
 /// - A link is *full* if its measured rate is below [`MAX_RATE`], and at most [`FULL`] times its traffic.
-/// - The *usual* rate is one that most voters reach when they measure their own links.
-/// - A rate is *low* if the usual rate is [`FASTER`] times as high.
+/// - The *usual* rate is the rate that a majority of the voters reach when they measure their own links.
+/// - This node's rate is *low* if the usual rate is at least [`FASTER`] times as high.
 ///
 /// # Rule
 ///
@@ -67,19 +68,20 @@ const MEMORY: Duration = Duration::from_secs(60);
 /// | one | `Suspect` | after [`CONFIRM_PAUSE`] |
 /// | two or more | `Slow` | every [`WATCH_PAUSE`], even without a symptom |
 ///
-/// A link stays slow until it reaches more than half of the usual rate, or has not been full for [`MEMORY`].
+/// A link stops counting as slow once it reaches more than half of the usual rate. It also stops counting as slow once
+/// it has not been full for [`MEMORY`].
 ///
 /// # Reasons
 ///
-/// Traffic shows only that a link is full. Only a measurement shows whether the link of another node would carry more.
-/// A measurement takes bandwidth from the traffic, so a healthy node does not measure.
+/// Observing the traffic can show that a link is full, but not whether another node has a faster link. That takes a
+/// measurement. A measurement takes bandwidth from the traffic, so a healthy node does not measure.
 ///
-/// Leaderships are moved away from a slow node, which ends its symptoms although its link is still slow. The link must
-/// therefore keep counting as slow after the symptoms have ended.
+/// The controller moves leaderships away from a slow node. The node's symptoms then end, although its link is still
+/// slow. The link must therefore keep counting as slow after the symptoms have ended.
 #[derive(Debug)]
 pub(crate) struct LinkWatch {
-    /// Bytes per second that the node sends and receives. The value is a decaying peak, because large messages come in
-    /// bursts.
+    /// Bytes per second that the node sends and receives. Large messages come in bursts, so the value follows each peak
+    /// at once, and then decays gradually.
     traffic: u64,
     /// Value of `traffic` at the last measurement.
     measured_traffic: u64,
@@ -88,19 +90,20 @@ pub(crate) struct LinkWatch {
     symptoms: u32,
     /// Whether the last observation found packets waiting in a queue on the network path.
     has_queue: bool,
-    /// Last measurement, if the link was full or its rate was low.
+    /// Result of the last measurement. Set only if the link was full, or much slower than the links of the other
+    /// voters.
     found: Option<Bandwidth>,
     speed: Speed,
     /// Number of measurements in a row that have failed.
     failures: u32,
     /// Time of the last measurement that found the link full.
     was_full: Instant,
-    /// Rate that most voters reach. It is forgotten once this node's speed is normal, so that a later fault is not
-    /// judged by an outdated rate.
+    /// Rate that most voters reach on their own links. The value is cleared once this node's link counts as normal, so
+    /// that a later measurement is not compared with an outdated rate.
     usual: Option<UsualRate>,
     /// Earliest time of the next measurement.
     next: Instant,
-    /// Pause that will follow the next measurement, unless that measurement finds a low rate.
+    /// Pause that will follow the next measurement, if that measurement finds the link's speed normal.
     pause: Duration,
 }
 
@@ -114,7 +117,7 @@ enum Speed {
     Slow,
 }
 
-/// Rate that most voters reach.
+/// Rate that most voters reach on their own links, with the time of the measurement.
 #[derive(Clone, Copy, Debug)]
 struct UsualRate {
     bytes_per_second: u64,
@@ -153,14 +156,15 @@ impl LinkWatch {
         if self.speed != Speed::Normal {
             return now >= self.next;
         }
-        // The symptom has ended. Reset the finding and the backoff, so that the next symptom starts afresh.
+        // The delays have ended. Forget the last measurement and reset the backoff, so that new delays are investigated
+        // from scratch.
         if self.symptoms == 0 && now >= self.next {
             self.found = None;
             self.pause = MIN_PAUSE;
             self.failures = 0;
         }
-        // Cut a long pause short if the link may have changed. Halved traffic suggests that the link has become slower,
-        // and an emptied queue suggests that it is no longer full.
+        // Measure again soon if the link may have changed. If the traffic has halved, the link may have become slower.
+        // If the queue has emptied, the link may no longer be full.
         if self.traffic < self.measured_traffic / 2 || (has_queue_emptied && self.found.is_some()) {
             self.next = self.next.min(now + MIN_PAUSE);
             self.pause = MIN_PAUSE;
@@ -177,7 +181,8 @@ impl LinkWatch {
         }
     }
 
-    /// Whether the other voters must measure their links before the rate `own` can be judged.
+    /// Whether the other voters must be asked to measure their links, so that this node's rate `own` can be compared
+    /// with their rates.
     pub(crate) fn needs_comparison(&self, now: Instant, own: u64) -> bool {
         self.may_be_limited(own)
             && self
@@ -185,8 +190,8 @@ impl LinkWatch {
                 .is_none_or(|usual| now >= usual.measured + USUAL_MEMORY)
     }
 
-    /// Records the rate that most voters reach. `usual` is `None` if that rate is unknown, or not much higher than this
-    /// node's rate.
+    /// Records the rate that most voters reach on their own links. `usual` is `None` if that rate is unknown, or if it
+    /// is not much higher than this node's rate.
     pub(crate) fn compared(&mut self, now: Instant, usual: Option<u64>) {
         self.usual = usual.map(|bytes_per_second| UsualRate {
             bytes_per_second,
@@ -238,8 +243,8 @@ impl LinkWatch {
         if is_full {
             self.was_full = now;
         }
-        // A link that is already slow stays slow at half the factor. This hysteresis keeps a link near the threshold
-        // from switching back and forth.
+        // A link that already counts as slow is judged with half the factor, so it must become clearly faster to
+        // recover. This hysteresis keeps a link near the threshold from switching back and forth.
         let factor = u64::from(match self.speed {
             Speed::Normal | Speed::Suspect => FASTER,
             Speed::Slow => FASTER / 2,
@@ -258,13 +263,13 @@ impl LinkWatch {
         });
     }
 
-    /// Whether the rate `own` should be compared with the rates of the other voters. That is the case if the link is
-    /// full, or if its previous rate was low.
+    /// Whether this node's measured rate `own` should be compared with the rates of the other voters. That is the case
+    /// if the link is full, or if the previous measurement was much lower than their rates.
     fn may_be_limited(&self, own: u64) -> bool {
         own < MAX_RATE && (self.is_full(own) || self.speed != Speed::Normal)
     }
 
-    /// Returns the last measurement while the link is full, or much slower than the links of the other voters.
+    /// Returns the last measurement if the link is full, or if it is much slower than the links of the other voters.
     pub(crate) fn bandwidth(&self) -> Option<Bandwidth> {
         self.found
             .filter(|found| found.of_others.is_some() || self.is_full(found.own))

@@ -10,8 +10,8 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of samples that are kept.
 const SAMPLES: usize = 15;
 
-/// Number of the longest wake-up delays that are left out of the mean, because isolated pauses do not mean that the
-/// process is starved of CPU time.
+/// Number of outliers that are left out of the mean timer delay. The longest delays are left out, because isolated
+/// pauses do not mean that the process is starved of CPU time.
 const PAUSES: usize = 2;
 
 /// A process counts as starved of CPU time once its timers fire this late on average. On a machine that is merely busy,
@@ -23,18 +23,20 @@ pub(crate) const STARVED: Duration = Duration::from_millis(40);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
-    /// Duration of a write to the disk: the lower quartile of the last 3 s.
+    /// Duration of a disk write. The value is the 25th percentile of the samples of the last 3 s.
     pub sync: Duration,
-    /// Mean delay with which the timers of the process have fired. If a longer stall of the process has made its link
-    /// look slow, this is the length of that stall instead.
+    /// Mean delay with which the timers of the process have fired.
+    ///
+    /// A stall of the process can make a bandwidth measurement look slow. If that has happened, and the stall was
+    /// longer than the mean delay, this field holds the length of the stall.
     pub late: Duration,
     /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
     /// voters.
     pub bandwidth: Option<Bandwidth>,
     /// Whether writes through the node wait for a second or more, or are held back because links or disks are busy.
     pub are_writes_slow: bool,
-    /// Whether the node, while it was the controller, has recently found that its own link keeps failing and returning.
-    /// The next controller has not seen those outages, and learns of them from this flag.
+    /// Whether this node has recently found, as the controller, that its own link is flapping. The next controller has
+    /// not seen those outages, and learns of them from this flag.
     pub has_flapped: bool,
 }
 
@@ -59,7 +61,7 @@ impl Condition {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasuredLink {
     pub(crate) bandwidth: Bandwidth,
-    /// Longest stall of the process, if stalls explain the low rate; otherwise zero.
+    /// Longest stall of the process during the measurement. Zero unless stalls explain the low measured rate.
     pub(crate) stall: Duration,
 }
 
@@ -95,8 +97,10 @@ impl Samples {
     /// Adds `sample`, and drops the oldest sample.
     ///
     /// The disk starts to count as slow once three quarters of the samples reach `slow_sync`. It stops counting as slow
-    /// once three quarters of the samples are below `slow_sync`. The two conditions differ because a disk that stalls
-    /// periodically still looks fast for the writes at the end of each stall.
+    /// once three quarters of the samples are below `slow_sync`.
+    ///
+    /// This hysteresis is needed for a disk that stalls periodically. On such a disk, the writes near the end of each
+    /// stall still look fast.
     pub(crate) fn push(&mut self, sample: Sample, slow_sync: Duration) {
         self.all.pop_front();
         self.all.push_back(sample);

@@ -2,10 +2,11 @@
 //! its lease.
 //!
 //! Each node observes itself (`disk`, `renewals`). The controller asks all nodes for their observations, and compares
-//! them (`judge`). The controller treats an unfit node like a dead node. If the fault lies with the controller itself,
-//! it hands over Raft leadership. None of these steps needs a working disk.
+//! them (`judge`). The controller treats an unfit node like a dead node. If the controller itself has the fault, the
+//! controller hands over Raft leadership. None of these steps needs a working disk.
 //!
-//! A node that can serve, but performs worse than the others, only loses its leaderships (`ranking`).
+//! A node that can serve, but performs worse than the others, is not unfit. Such a node only loses its leaderships
+//! (`ranking`).
 
 pub(crate) mod disk;
 pub(crate) mod judge;

@@ -29,13 +29,13 @@ pub enum Reason {
     /// The leader is being drained. The new leader must be connected to at least as many nodes as the current leader,
     /// so that no node is cut off.
     Drained,
-    /// The leader is shutting down. The voter that is connected to the most nodes takes over. If no other voter does, a
-    /// drained voter may take over.
+    /// The leader is shutting down. The voter that is connected to the most nodes is asked first. As a last resort, a
+    /// drained or slow voter may take over.
     Stopping,
     /// Some running nodes cannot renew their leases with the leader. The new leader must be connected to more nodes
     /// than the current leader.
     LinksCut,
-    /// The disk, the process or the link of the leader is clearly worse than those of most voters.
+    /// The leader's disk, process or network link performs clearly worse than those of most voters.
     Slow,
     /// The leader's round trip to a quorum is too long for the election timeout. The new leader must have a short round
     /// trip to a quorum.
@@ -106,8 +106,8 @@ impl Peers {
         }
     }
 
-    /// Waits until this node has no connection to `to`, and then returns the error with which the transfer to `to`
-    /// fails.
+    /// Waits until this node has no connection to the node `to`. Then returns the error that aborts the leadership
+    /// transfer to that node.
     async fn disconnected(&self, to: NodeId) -> rivven_raft::TransferError {
         let begun = Instant::now();
         loop {
@@ -136,8 +136,8 @@ impl HandOver<'_> {
         let reason = self.reason;
         let mut result = HandedOver::default();
         let node_id = self.peers.context.local.node;
-        // These reasons mean that clients are waiting. So if the connection to a successor is lost, abandon that
-        // transfer at once and try the next successor.
+        // `LinksCut` and all more urgent reasons mean that clients are waiting. In an urgent transfer, a successor that
+        // disconnects is given up at once, and the next successor is tried.
         let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
             if is_urgent {

@@ -17,7 +17,8 @@ use crate::{
 };
 
 methods! {
-    /// Asks how many nodes are connected with the receiver in both directions. The count includes the receiver itself.
+    /// Asks the receiver how many nodes it is connected to. Only connections that work in both directions count. The
+    /// count includes the receiver itself.
     CountLinks = 0x0221, "cluster.count-links", Control, 0 => 16, () => u64;
 }
 
@@ -48,8 +49,8 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
     ranked(peers, voters, None, |_, _| true).await
 }
 
-/// Returns the `voters` that are connected to more nodes than this node, the best connected first. An equal number is
-/// not enough, because leadership would then be passed around endlessly.
+/// Returns the `voters` that are connected to more nodes than this node, the best connected first. A voter with the
+/// same number of connections is left out, because such voters would pass leadership around endlessly.
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
     ranked(peers, voters, Some(local), |links, own| links > own).await
@@ -67,8 +68,9 @@ pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec
     .await
 }
 
-/// Returns the `voters` whose round trip to a quorum is well within the limit, the shortest round trip first. If all
-/// links are slow, the result is empty, and leadership does not move.
+/// Returns the `voters` whose round trip to a quorum is well below the maximum that the election timeout allows. The
+/// voter with the shortest round trip comes first. If all links are slow, the result is empty, and leadership does not
+/// move.
 pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let transport = &peers.context.transport;
     let near_ms = peers.context.config.max_round_trip_ms() * 2 / 3;
@@ -86,8 +88,8 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
     near.into_iter().map(|(_, voter)| voter).collect()
 }
 
-/// Returns the `voters` that pass `qualify`, the best connected first. `qualify` gets the number of nodes that the
-/// voter is connected to, and the same number for `leader`.
+/// Returns the `voters` for which `qualify` returns `true`, the best connected first. The arguments of `qualify` are
+/// the number of nodes connected to the voter, and the number of nodes connected to `leader`.
 async fn ranked(
     peers: &Peers,
     voters: Vec<NodeId>,
@@ -98,7 +100,8 @@ async fn ranked(
     let own = async { links_of(peers, leader?).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
-    // A voter that does not answer comes last, even after the voters whose release cannot count connections.
+    // Sort a voter that does not answer last. It comes even after the voters that run a release too old to count
+    // connections.
     others.sort_unstable_by_key(|&(voter, links)| (links == Some(0), Reverse(links), voter));
     others.into_iter().map(|(voter, _)| voter).collect()
 }
@@ -126,13 +129,14 @@ async fn count_links(peers: &Peers) -> u64 {
     1 + linked.into_iter().map(u64::from).sum::<u64>()
 }
 
-/// Timeout for a node to call back when a connection is checked in both directions. A node that needs longer could
-/// hardly renew its lease.
+/// Timeout for the return call with which a peer shows that a connection works in both directions. A peer that needs
+/// longer would hardly be able to renew its lease.
 fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
 }
 
-/// Returns the registered process of each node that has not been removed.
+/// For each node that has not been removed, returns the identity of the process that is registered in the partition
+/// map.
 pub(crate) fn registered(published: &Published) -> Vec<Start> {
     published.read(|state| {
         let nodes = state

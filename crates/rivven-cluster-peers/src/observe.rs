@@ -19,11 +19,15 @@ use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 pub use self::controller::as_controller;
 use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
 
-/// A lapsed lease is reported only after more than this many consecutive observations have found it lapsed. The delay
-/// avoids a false report after an outage, when the quorum returns a moment before the lease is renewed.
+/// Number of consecutive checks that may find the lease expired before the node reports a problem. The next such check
+/// reports it.
+///
+/// After an outage, the quorum returns a moment before the lease is renewed. The tolerance avoids a false report in
+/// that moment.
 const LAPSES: u32 = 2;
 
-/// Irregular intervals at which a busy node samples its condition, in percent of the usual interval.
+/// Irregular intervals at which a busy node samples the delays of its disk and its process. Each value is a percentage
+/// of `SAMPLE_INTERVAL`.
 const BUSY_INTERVALS: [u32; 5] = [60, 120, 80, 110, 70];
 
 /// A node counts as busy for this long after a write to its Raft log.
@@ -91,9 +95,9 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
 async fn sample(peers: &Peers, node: &RaftNode<ClusterState>) {
     for share in BUSY_INTERVALS.into_iter().cycle() {
         let is_busy = node.log_activity().idle_for().is_some_and(|idle| idle < BUSY_FOR);
-        // A CPU quota throttles the process periodically. With regular sampling, the process might happen to run at
-        // every sample, and the throttling would go unnoticed. A busy node therefore samples at irregular times. An
-        // idle node samples when its other timers fire, to save wake-ups.
+        // A busy node samples at irregular times, because a CPU quota throttles a process at regular intervals. Regular
+        // samples could all fall between the throttled periods, and miss the throttling. An idle node samples together
+        // with its other timers, to save wake-ups.
         let due = match is_busy {
             true => Instant::now() + SAMPLE_INTERVAL * share / 100,
             false => peers.context.transport.ticks().after(SAMPLE_INTERVAL),

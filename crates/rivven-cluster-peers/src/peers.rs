@@ -107,15 +107,16 @@ impl Peers {
         nodes.into_iter().map(summary).collect()
     }
 
-    /// Nodes that should lead nothing, because they are clearly worse than the others. Known only to the controller.
+    /// Nodes that should not be leaders, because they perform clearly worse than the others. Only the controller knows
+    /// these nodes.
     pub fn avoided(&self) -> BTreeSet<NodeId> {
         let conclusions = self.conclusions.borrow();
         let avoided = conclusions.ranks.iter().filter(|(_, rank)| rank.is_avoided);
         avoided.map(|(node, _)| *node).collect()
     }
 
-    /// Applies `field` to the report of each member that this node calls regularly. Returns the values that are not
-    /// `None`.
+    /// Extracts one value per member, by calling `field` with this node's report on that member. Covers only the
+    /// members that this node checks regularly. Leaves out a member for which `field` returns `None`.
     pub fn collect<T>(&self, field: impl Fn(PeerReport) -> Option<T>) -> BTreeMap<NodeId, T> {
         let called = self.contacts.called().into_iter();
         called
@@ -134,7 +135,7 @@ impl Peers {
         nodes.map(|node| (node, self.liveness_of(node))).collect()
     }
 
-    /// Liveness according to gossip, or according to the connection if gossip does not know the node.
+    /// Liveness of `node` according to gossip. If gossip does not know the node, the state of the connection decides.
     pub fn liveness_of(&self, node: NodeId) -> Liveness {
         if node == self.context.local.node {
             return Liveness::Alive;
@@ -142,8 +143,8 @@ impl Peers {
         self.report(node).liveness()
     }
 
-    /// Whether `node` is alive or merely suspected by gossip. A suspected node counts too, because most suspicions are
-    /// refuted within a second.
+    /// Whether gossip considers `node` alive or suspect. A suspect node counts as possibly alive, because most
+    /// suspicions are refuted within a second.
     pub fn may_be_alive(&self, node: NodeId) -> bool {
         matches!(self.liveness_of(node), Liveness::Alive | Liveness::Suspect)
     }
@@ -156,7 +157,7 @@ impl Peers {
         active && self.may_be_alive(node)
     }
 
-    /// Whether neither gossip nor calls reach `node`.
+    /// Whether `node` is unreachable both by gossip and by direct calls.
     pub fn is_gone(&self, node: NodeId) -> bool {
         node != self.context.local.node && self.report(node).is_gone(self.age())
     }
@@ -172,7 +173,8 @@ impl Peers {
         self.contacts.steady_leader(raft)
     }
 
-    /// Calls each other member whose regular check is due. Returns `true` if all called members have answered.
+    /// Sends the periodic check call to each other member that is due for one. Returns `true` if all called members
+    /// have answered.
     pub async fn call_members(&self, raft: &RaftStatus) -> bool {
         self.contacts.ask(&self.context.transport, raft).await
     }

@@ -1,12 +1,15 @@
-//! Adds missing details to the actions of all findings, and removes each action that another finding forbids.
+//! Completes the actions that health findings suggest to the operator. Adds missing details, and removes each action
+//! that another finding makes unsafe.
 
 use rivven_cluster_runtime::{ActionKind, ProblemKind};
 use rivven_types::NodeId;
 
 use super::{HealthFinding, survey::Survey};
 
-/// Adjusts the actions of `findings`, so that an operator can safely take them one by one. Call this function before
-/// the findings that are only symptoms are merged into the findings that cause them.
+/// Adjusts the suggested actions of `findings`, so that an operator can safely take them one by one.
+///
+/// A later step merges each finding that is only a symptom into the finding of its cause. Call this function before
+/// that step.
 pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     let all = findings.iter().flat_map(|finding| &finding.actions);
     let kept_running = all.filter(|action| action.kind == ActionKind::KeepRunning);
@@ -14,8 +17,8 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     for finding in findings {
         withhold_stops(finding, &kept_running);
         add_data_dirs(survey, finding);
-        // A finding about several nodes combines the actions of all these nodes, so sort the actions and remove
-        // duplicates.
+        // Put the last-resort actions at the end, and remove duplicates. Both are needed because a finding about
+        // several nodes combines the actions of all these nodes.
         finding.actions.sort_by_key(|action| action.is_last_resort);
         finding.actions.dedup();
     }
@@ -23,8 +26,9 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
 
 /// Removes the actions that would endanger the nodes in `kept_running`.
 ///
-/// Such a node holds the last copy of some records only in open files. The records are lost if the node stops, or if
-/// the node loses its quorum before they are copied to another replica.
+/// Such a node holds the last copy of some records, and can reach that copy only through files that it has open. Until
+/// the records are copied to another replica, the node must neither stop nor lose its quorum. Otherwise the records are
+/// lost.
 fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
     if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {
         return finding

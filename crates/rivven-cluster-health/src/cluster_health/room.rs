@@ -13,7 +13,8 @@ pub(super) fn is_short(survey: &Survey) -> bool {
         || unwarned(survey).next().is_some()
 }
 
-/// Nearly full nodes that raise no warning themselves, because their data plane reports no store in the status.
+/// Nodes that are nearly full, but do not warn about it themselves. A node does not warn if its data plane reports no
+/// storage figures in the status.
 fn unwarned(survey: &Survey) -> impl Iterator<Item = &NodeProgress> {
     let has_no_store = |node| {
         survey
@@ -59,7 +60,7 @@ pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
 }
 
 fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
-    // Advise waiting for the running moves only if they take more than 5 % of the node's bytes to other nodes.
+    // Advise waiting for the running replica moves only if they remove more than 5 % of the node's data.
     let leaving = survey
         .progress
         .iter()

@@ -1,4 +1,5 @@
-//! Lets each service of this node derive findings from the reports that the same service has made on all members.
+//! Cluster-wide findings of services. Each service on this node receives the reports of its instances on all members,
+//! and derives findings from those reports.
 
 use rivven_cluster_runtime::{ServiceFinding, ServiceReport, ServiceSurvey};
 

@@ -26,12 +26,12 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A volume with this much free space never counts as nearly full.
 ///
-/// The value equals the maximum size of the ballast, a file that holds space for the node until the disk is full.
-/// Releasing the ballast therefore does not free enough space to clear the problem.
+/// The node reserves space in a *ballast* file, and releases that space when the disk is full. This threshold equals
+/// the maximum size of that file, so that releasing the space does not clear the warning.
 const AMPLE_BYTES: u64 = 256 << 20;
 
-/// Number of files that the process must be able to open at once, or else `open-files-exhausted` is raised. If the
-/// check opened only one file, the problem would flap.
+/// Number of files that the check for free descriptors opens at once. If that fails, the node raises
+/// `open-files-exhausted`. With only one file, the problem would be raised and cleared repeatedly.
 const SPARE_DESCRIPTORS: usize = 4;
 
 /// Latest measurement of the disk.
@@ -49,8 +49,8 @@ impl DiskMonitor {
         Arc::new(Self { dir, latest })
     }
 
-    /// Periodically measures the free space of the data directory, and maintains its ballast (a file that holds space
-    /// for the node). Never returns.
+    /// Periodically measures the free space of the data directory. Also maintains the *ballast* file, which reserves
+    /// disk space for the node. Never returns.
     ///
     /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
     pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
@@ -83,7 +83,8 @@ impl DiskMonitor {
         problems.note(ProblemKind::OpenFilesExhausted, self.lack_of_descriptors());
     }
 
-    /// Message about a nearly full disk. It omits the current free space, because each change of the text is logged.
+    /// Message about a nearly full disk. The message omits the current free space. Otherwise its text would keep
+    /// changing, and the node logs every change.
     fn lack_of_space(&self) -> Option<String> {
         let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
         Some(format!(

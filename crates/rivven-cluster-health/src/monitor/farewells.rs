@@ -25,7 +25,8 @@ methods! {
     Farewell = 0x020b, "cluster.farewell", Control, 4 << 10 => 0, String => ();
 }
 
-/// For each node with a certificate, the latest reason that it gave for stopping, and the process that sent the reason.
+/// Latest reason that each node has given for stopping, with the identity of the process that sent it. Only nodes with
+/// a certificate can have an entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Farewells(Arc<Mutex<BTreeMap<NodeId, (PeerIdentity, String)>>>);
 

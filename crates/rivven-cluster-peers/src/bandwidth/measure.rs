@@ -18,7 +18,8 @@ use crate::{condition::MeasuredLink, distance, peers::Peers};
 /// Interval at which the node observes its traffic and its delays, to decide whether to measure its link.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// If the round-trip time to a quorum exceeds its remembered minimum by this much, packets count as waiting in a queue.
+/// The node assumes that packets are queueing if its round trip to a quorum is this much longer than the shortest round
+/// trip that it remembers.
 const QUEUE: Duration = Duration::from_millis(10);
 
 /// Amount by which the remembered minimum round-trip time rises with each observation. The minimum thus adapts when the
@@ -37,8 +38,8 @@ const PIECES: usize = 16;
 const TIME_LIMIT: Duration = Duration::from_millis(1_500);
 
 methods! {
-    /// Returns its request unchanged. Its traffic class has priority over the log entries and proposals that are
-    /// waiting for the link.
+    /// Returns the request unchanged. The call is sent with a higher priority than the log entries and proposals that
+    /// are waiting for the link.
     Echo = 0x0224, "cluster.echo", Control, 65 << 10 => 65 << 10, Bytes => Bytes;
     /// Asks the receiver to measure its rate to all voters except the caller. The answer is in bytes per second.
     AskBandwidth = 0x0225, "cluster.bandwidth", Control, 0 => 16, () => Option<u64>;
@@ -56,14 +57,15 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
     });
 }
 
-/// Keeps the bandwidth figure in this node's `Condition` up to date. Never returns.
+/// Measures this node's bandwidth when necessary, and stores the result for the node's reports. Never returns.
 pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
     let mut watch = LinkWatch::new(Instant::now());
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
-        // Traffic is counted only during the pause, so that this node's own echoes are left out.
+        // Count the traffic only during the pause between measurements, so that this node's own echo calls are not
+        // counted.
         let begun = Instant::now();
         let before = context.transport.traffic();
         context.pause(INTERVAL).await;
@@ -107,8 +109,10 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Returns the rate that most voters reach, if that rate is at least twice `own`. The voters are asked one after the
-/// other, so that their measurements do not disturb each other.
+/// Asks the other voters to measure their links, and returns the rate that a majority of the voters reach. Returns
+/// `None` unless that rate is at least twice this node's rate `own`.
+///
+/// The voters are asked one after the other, so that their measurements do not disturb each other.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
     let status = node.status();
     let mut rates = Vec::new();
@@ -121,8 +125,8 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
             .filter(|voter| *voter != status.node_id)
     };
     for (asked, voter) in others().enumerate() {
-        // Each measurement costs bandwidth. Stop once a majority of the voters has proved fast enough, or once too few
-        // voters are left for such a majority.
+        // Stop asking as early as possible, because each measurement costs bandwidth. The result is known once a
+        // majority of the voters has proved fast enough, or once such a majority has become impossible.
         let unasked = others().count() - asked;
         if rates.len() == needed || rates.len() + unasked < needed {
             break;
@@ -136,8 +140,9 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
 /// Measures the rates from this node to all voters except `skipped` concurrently, and returns their sum. Returns `None`
 /// if no rate can be measured. `shortest` is the round-trip time to a quorum when no packets are queued.
 ///
-/// The measurement stops as soon as the sum reaches `sufficient`. Otherwise the echoes to a voter with a slow link
-/// would fill that link for a long time, and would delay the measurement that the slow voter has asked for.
+/// The measurement stops as soon as the sum reaches `sufficient`. Without this early stop, the echo calls to a voter
+/// with a slow link would fill that link for a long time. If that voter has requested this measurement, it would also
+/// wait longer for the result.
 async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
@@ -157,10 +162,11 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     sum
 }
 
-/// Measures the rate to `node` in bytes per second. Sends ever larger bursts of echoes, until a burst takes about
-/// `enough` longer than an empty round trip.
+/// Measures the rate to `node` in bytes per second, by sending ever larger bursts of echo calls. The measurement ends
+/// once a burst takes about the time `enough`, not counting the round-trip time.
 ///
-/// Returns `None` if the node does not answer, or if it is so far away that a short burst says nothing about the link.
+/// Returns `None` if the node does not answer. Also returns `None` if the round trip is so long that a short burst says
+/// nothing about the link.
 async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
@@ -177,13 +183,13 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    // On a slow link, even a few senders build up a queue, which lengthens the round trip as a long distance would. So
-    // count the node as too far away only if the round trip without a queue, `shortest`, is long too.
+    // Give up if the node is too far away. A long `round_trip` alone does not prove that, because on a slow link even a
+    // few senders build up a queue. So give up only if `shortest`, the round trip without a queue, is long too.
     let path = [round_trip, shortest]
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;
-    // A connection that is still ramping up its sending rate needs a few round trips for a burst of any size. So let a
-    // burst last at least three round trips.
+    // Let a burst last at least three round trips. A connection that is still ramping up its sending rate needs a few
+    // round trips even for a small burst, so a shorter burst would not measure the link.
     let enough = enough.max(path * 3);
     let mut bytes = MIN_BURST;
     loop {
@@ -196,8 +202,8 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
             Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
             Err(_) => return None,
         }
-        // Each burst delays log entries, so grow the size quickly to need few bursts. Cap it at the size that should
-        // take `enough`, judging by the last burst.
+        // Each burst delays Raft log entries, so use few bursts and increase their size quickly. The next burst should
+        // not take longer than `enough`, so limit its size by the rate of the last burst.
         let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
         bytes = MAX_BURST
             .min(bytes * 4)

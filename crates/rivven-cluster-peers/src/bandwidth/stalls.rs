@@ -1,6 +1,6 @@
 //! Detects whether a bandwidth measurement was slowed down by a lack of CPU time rather than by the link.
 //!
-//! Even a CPU quota that suffices for the usual load can stop the process in the middle of a burst of echoes.
+//! A CPU quota can pause the process in the middle of a measurement, even if the quota suffices for the usual load.
 
 use std::{pin::pin, time::Duration};
 
@@ -11,8 +11,8 @@ use crate::condition::STARVED;
 /// Interval at which a measurement checks whether the process has stalled.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// Runs `work`, and returns its result along with a stall time. If this process was stalled for at least half of the
-/// run, the stall time is the length of the longest stall. Otherwise it is zero.
+/// Runs `work`, and checks meanwhile whether this process stalls. Returns the result of `work` and the length of the
+/// longest stall. The returned length is zero if all stalls together took less than half of the run.
 pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let began = Instant::now();
     let mut work = pin!(work);

@@ -1,4 +1,5 @@
-//! [`Clocks`]: tracks the wall clocks of the other members, so that a single wrong clock cannot determine the time.
+//! [`Clocks`]: tracks the wall clocks of the other members. The node uses the median of all clocks, so that a single
+//! wrong clock cannot distort the time.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -8,8 +9,8 @@ use tokio::time::Instant;
 /// Maximum age at which a reading of another member's clock is still used.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The local wall clock counts as having jumped if its elapsed time differs from that of the monotonic clock by this
-/// much or more.
+/// Threshold for detecting a jump of the local wall clock. The wall clock has jumped if it has advanced by at least
+/// this much more, or less, than the monotonic clock.
 const MAX_DRIFT: Duration = Duration::from_secs(1);
 
 /// One moment, as read from both the monotonic clock and the wall clock of this node.

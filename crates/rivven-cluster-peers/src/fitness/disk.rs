@@ -16,8 +16,9 @@ use rivven_raft::{LogActivity, SimulatedDisk};
 use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
 
-/// Number of latency samples that are kept. The samples span twice the timeout of one write. A disk on which every
-/// write is too slow thus does not count as recovered between two writes.
+/// Number of latency samples that are kept. Together, the samples cover twice the write timeout.
+///
+/// With a shorter window, a disk on which every write is too slow could seem to recover between two writes.
 const SAMPLES: usize = 16;
 
 /// Observations of the disk of the data directory.
@@ -28,13 +29,13 @@ pub(crate) struct DiskWatch {
     /// Time at which the running probe began.
     probing: Mutex<Option<Instant>>,
     probed: Mutex<Option<Probed>>,
-    /// Error of the last probe, if the disk has refused it.
+    /// Error with which the disk has refused the last test write, if any.
     refusal: Mutex<Option<String>>,
-    /// For each recent sample, how long the disk operation in progress had been running.
+    /// Recent latency samples. Each sample is the time for which the unfinished disk operation had been running.
     samples: Mutex<[Duration; SAMPLES]>,
 }
 
-/// Timing of the last probe (a test write) that the disk has not refused.
+/// End time and duration of the last test write that the disk did not refuse.
 #[derive(Clone, Copy, Debug)]
 struct Probed {
     ended: Instant,
@@ -84,7 +85,7 @@ impl DiskWatch {
         probing.max(log.writing_for()).max(last).unwrap_or_default()
     }
 
-    /// Error of the last probe, if the disk has refused it.
+    /// Error with which the disk has refused the last test write, if any.
     pub(crate) fn refusal(&self) -> Option<String> {
         lock(&self.refusal).clone()
     }

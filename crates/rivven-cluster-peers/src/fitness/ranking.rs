@@ -16,21 +16,25 @@ use self::history::{DECAY, Gap, History, MIN_CALM, Presence, Returned, SLOW};
 use super::limits::{FASTER, Limits};
 use crate::condition::{Condition, STARVED};
 
-/// Time for which the highest median delay of the voters is remembered. When a fault that affects all nodes ends, one
-/// node is the last to report its recovery. Without this memory, that node would look slower than the others.
+/// Time for which a peak of the voters' median delay is remembered. Each node's delay is compared with this baseline.
+///
+/// When a fault that affects all nodes ends, one node is the last to report its recovery. If the baseline dropped at
+/// once, that node would look slower than the others.
 const USUAL_MEMORY: Duration = Duration::from_secs(5);
 
-/// If outages of several followers end within this time and are blamed on the controller, they count as a single outage
-/// of the controller.
+/// Time window for merging outages. One outage of the controller looks like an outage of each follower. If such outages
+/// end within this window, they count only once against the controller.
 const SAME_OUTAGE: Duration = Duration::from_secs(1);
 
 /// The controller's assessment of the speed and reliability of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rank {
-    /// Respect in which the node currently performs worse than the others, if any.
+    /// Kind of fault that currently makes the node perform worse than the others, if any.
     pub(crate) slowness: Option<Slowness>,
-    /// Whether leaderships should be kept away from the node. The flag stays set for up to 33 s after the fault has
-    /// ended. If the node was slow, it stays set for at least 17 s.
+    /// Whether leaderships should be kept away from the node.
+    ///
+    /// After a fault has ended, the flag stays set for up to 33 s. After slowness, as opposed to outages, it stays set
+    /// for at least 17 s.
     pub(crate) is_avoided: bool,
     /// Whether bulk writers should slow down so that this node can keep up.
     pub(crate) sets_pace: bool,
@@ -46,8 +50,8 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Minimum time without answers that counts as an outage of this node. The time grows with the round trip, because
-    /// a distant node answers every check late.
+    /// Minimum time for which this node must fail to answer before that period counts as an outage. The minimum grows
+    /// with the round-trip time, because a distant node answers every check late.
     fn shortest_outage(&self, limits: Limits) -> Duration {
         limits.interval() + self.round_trip * 2
     }
@@ -57,18 +61,20 @@ impl Seen {
 ///
 /// # Terms
 ///
-/// - A *gap* is a time in which a node does not answer the controller.
-/// - An *outage* is a gap that is longer than one check, and at most [`MAX_OUTAGE`](history::MAX_OUTAGE).
-/// - The *usual* sync time and wake-up delay are the medians of the voters, at their worst within [`USUAL_MEMORY`].
-/// - A disk or process *stands out* if its delay reaches a fixed threshold, and is [`FASTER`] times the usual one.
+/// - A *gap* is a period in which a node does not answer the controller.
+/// - An *outage* is a gap that is longer than the interval between two checks, and at most
+///   [`MAX_OUTAGE`](history::MAX_OUTAGE).
+/// - The *usual* disk sync time is the median of the voters. The highest median of the last [`USUAL_MEMORY`] counts.
+///   The usual timer delay is defined in the same way.
+/// - A disk or process *stands out* if its delay reaches a fixed threshold, and is [`FASTER`] times the usual delay.
 /// - A node is *slow* once it has stood out for [`SLOW_AFTER`](history::SLOW_AFTER), or once it reports a link that
 ///   is much slower than the links of the others.
-/// - A node is *avoided* while its score is high. It then leads nothing that another node can lead.
+/// - A node is *avoided* while its penalty score is high. It then leads only if no other node can.
 /// - A node *flaps* if it is avoided, and its outages have not stopped yet.
 ///
 /// # Rule
 ///
-/// Each node has a score, which decays with the time constant [`DECAY`].
+/// Each node has a penalty score, which decays with the time constant [`DECAY`].
 ///
 /// | Event | Effect on the score |
 /// |---|---|
@@ -95,8 +101,8 @@ impl Seen {
 /// # Reasons
 ///
 /// Moving leaders away helps only if another node is better, so every threshold is also relative to the other voters.
-/// A move also interrupts clients, so a single outage moves no leader. For the same reason, the gap between
-/// [`HIGH`](history::HIGH) and [`LOW`](history::LOW) keeps leaders from moving back and forth.
+/// Moving a leader also interrupts clients, so a single outage is not enough to trigger a move. For the same reason,
+/// the hysteresis between [`HIGH`](history::HIGH) and [`LOW`](history::LOW) keeps leaders from moving back and forth.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     local: NodeId,
@@ -157,8 +163,9 @@ impl Ranking {
                 .is_some_and(|gap| gap.length >= seen.shortest_outage(limits));
             let slowness_by = |thresholds| slowness(seen.condition?, usual, thresholds);
             let lasting_slowness = history.observe_speed(now, slowness_by(thresholds));
-            // Bulk writers that wait for a node are slowed to its speed. So they stop waiting for the node early, at
-            // half the thresholds at which it counts as slow.
+            // The leader throttles large Raft proposals so that every node with `sets_pace` can keep up. A node that is
+            // becoming slow would slow down these proposals. So clear `sets_pace` early, once the node reaches half the
+            // thresholds for counting as slow.
             let is_nearly_slow = slowness_by(thresholds.halved()).is_some();
             let rank = Rank {
                 slowness: lasting_slowness.or(history.flaps(now).then_some(Slowness::Flapping)),
@@ -171,7 +178,7 @@ impl Ranking {
         ranks
     }
 
-    /// Adds each outage that has ended to the score of the node that has caused it.
+    /// Finds the outages that have just ended. Adds each outage to the penalty score of the node that caused it.
     fn observe_outages(&mut self, limits: Limits, voters: &BTreeSet<NodeId>, seen: &BTreeMap<NodeId, Seen>) {
         let local = self.local;
         let now = self.now;
@@ -187,12 +194,13 @@ impl Ranking {
             let is_controller = *node == local;
             let history = self.nodes.entry(*node).or_default();
 
-            // A queue on the controller's own link delays its heartbeats. Missing answers then say nothing about the
-            // other nodes, so their outages are excused.
+            // If packets queue on the controller's own link, the controller's heartbeats are delayed. Missing answers
+            // then say nothing about the other nodes, so do not count outages against those nodes.
             let is_excused = match own_link {
                 OwnLink::Free => false,
-                // Keep counting the outages of a follower that is known to flap, as long as the other followers answer
-                // in time. A queue on the controller's link would delay their answers too.
+                // Although the controller's link is full, keep counting the outages of a follower that is known to
+                // flap. Do so only while the other followers answer in time, which shows that the full link is not the
+                // cause.
                 OwnLink::Full => !(at_most_one_follower_has_gap && !is_controller && history.flaps(now)),
                 OwnLink::Slow => true,
             };
@@ -200,8 +208,9 @@ impl Ranking {
                 history.forget_outages(now);
             }
 
-            // A new controller starts with an empty ranking. If the previous controller handed over because its own
-            // link was flapping, only that node knows of those outages, so take them from its report.
+            // The previous controller may have handed over leadership because its own link was flapping. A new
+            // controller starts with an empty ranking, and has not seen those outages. So take the flapping from that
+            // node's own report.
             let reports_flapping = seen.condition.is_some_and(|condition| condition.has_flapped);
             if !is_controller && !history.is_high && reports_flapping {
                 history.score = SLOW;
@@ -226,12 +235,12 @@ impl Ranking {
         self.blame(voters, ended_outages);
     }
 
-    /// Adds each outage to a score: that of the node which was silent, or that of the controller if it is the likely
-    /// cause.
+    /// Adds each ended outage to the penalty score of the node that was silent. If the controller is the likely cause,
+    /// adds the outage to the controller's score instead.
     fn blame(&mut self, voters: &BTreeSet<NodeId>, ended_outages: Vec<(NodeId, Gap)>) {
         let now = self.now;
-        // If most voters have recently been silent, even at different times, the controller's own link is losing their
-        // answers.
+        // If most voters have recently failed to answer, assume that the controller's own link is losing their answers.
+        // The voters need not have been silent at the same time.
         let most_voters_have_gaps = self.followers_with_gap(voters) > voters.len() / 2;
         for (node, outage) in ended_outages {
             let is_avoided = self.nodes.get(&node).is_some_and(|history| history.is_high);
@@ -241,7 +250,8 @@ impl Ranking {
                 node
             };
             let history = self.nodes.entry(culprit).or_default();
-            // One outage of the controller shows as an outage of each follower, and must count only once.
+            // When the controller is cut off once, it sees one outage for each follower. Count these outages as a
+            // single outage of the controller.
             let is_counted_already = culprit != node
                 && history
                     .returned
@@ -252,7 +262,7 @@ impl Ranking {
         }
     }
 
-    /// Number of the other voters for which a period without answers has ended within the last [`MIN_CALM`].
+    /// Number of other voters that have resumed answering within the last [`MIN_CALM`], after a period of silence.
     fn followers_with_gap(&self, voters: &BTreeSet<NodeId>) -> usize {
         let followers = voters.iter().filter(|voter| **voter != self.local);
         let gap_ends = followers.filter_map(|follower| self.nodes.get(follower)?.last_gap);
@@ -260,8 +270,8 @@ impl Ranking {
     }
 }
 
-/// Ensures that at most half of the voters are avoided as leaders. If more were avoided, the remaining voters could not
-/// take over their work.
+/// Ensures that at most half of the voters are avoided as leaders. Otherwise too few voters would be left to take over
+/// the leaderships.
 fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>) {
     let avoids_most_voters = |ranks: &BTreeMap<NodeId, Rank>| {
         let avoided = ranks
@@ -269,13 +279,13 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
             .filter(|(node, rank)| rank.is_avoided && voters.contains(node));
         avoided.count() > voters.len() / 2
     };
-    // First stop avoiding the nodes whose fault has already ended.
+    // If too many voters are avoided as leaders, first stop avoiding the nodes whose fault has already ended.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided &= rank.slowness.is_some();
         }
     }
-    // If most voters still have a fault, no voter is worse than the others, so avoid no node.
+    // If most voters still have a fault, none of them is worse than the majority. So do not avoid any node as a leader.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided = false;
@@ -287,7 +297,7 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
 #[derive(Clone, Copy, Debug)]
 enum OwnLink {
     Free,
-    /// The link is full, and the links of the other voters are not known to be faster.
+    /// The link is saturated, but there is no evidence that the other voters have faster links.
     Full,
     /// The link is much slower than the links of most voters.
     Slow,
@@ -303,8 +313,8 @@ impl OwnLink {
     }
 }
 
-/// Median of a delay that the voters report: a majority of the voters stays at or below it. Returns `None` if too few
-/// voters have reported.
+/// Median of the delays that the voters report. A majority of the voters has at most this delay. Returns `None` if too
+/// few voters have reported.
 fn median_of_voters(
     voters: &BTreeSet<NodeId>,
     seen: &BTreeMap<NodeId, Seen>,
@@ -340,15 +350,17 @@ impl RecentWorst {
     }
 }
 
-/// Median sync time and wake-up delay of the voters, against which each node is compared. A field is `None` if too few
-/// voters have reported. No node counts as slow by that delay then.
+/// Median disk sync time and median timer delay of the voters. Each node is compared with these medians.
+///
+/// If too few voters have reported a value, its field is `None`, and that value cannot make a node count as slow.
 #[derive(Clone, Copy, Debug)]
 struct Usual {
     sync: Option<Duration>,
     late: Option<Duration>,
 }
 
-/// Sync time and wake-up delay below which a node never counts as slow, however fast the other nodes are.
+/// Minimum disk sync time and minimum timer delay at which a node can count as slow. Below these thresholds, a node is
+/// not slow even if the other nodes are much faster.
 #[derive(Clone, Copy, Debug)]
 struct Thresholds {
     sync: Duration,
@@ -364,7 +376,8 @@ impl Thresholds {
     }
 }
 
-/// Returns the respect in which a node with this `condition` is currently much slower than most voters, if any.
+/// Checks whether a node with this `condition` is currently much slower than most voters. If so, returns whether its
+/// process, its disk or its link is the cause.
 fn slowness(condition: Condition, usual: Usual, thresholds: Thresholds) -> Option<Slowness> {
     let stands_out = |delay: Duration, usual: Option<Duration>, threshold| {
         delay >= threshold && usual.is_some_and(|usual| delay / FASTER >= usual)

@@ -17,7 +17,7 @@ const LOCK: &str = "lock";
 /// Interval at which the node checks that its files still exist.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Raises [`ProblemKind::FilesMissing`] while a file that once existed is absent at two checks in a row. Never returns.
+/// Raises [`ProblemKind::FilesMissing`] if two checks in a row miss a file that existed earlier. Never returns.
 ///
 /// One check is not enough, because the journal file is absent for a moment while the Raft log is reopened. `is_open`
 /// tells whether Raft has its log open.
@@ -30,8 +30,8 @@ pub(super) async fn watch(context: &Context, tasks: &TaskGroup, is_open: impl Fn
             .await
             .unwrap_or_default(),
     );
-    // `seen` lists the files that have existed at any check. `absent` lists the seen files that were missing at the
-    // last check.
+    // `seen` lists the files that any check so far has found. `absent` lists those files in `seen` that the last check
+    // did not find.
     let mut seen: Vec<&str> = Vec::new();
     let mut absent: Vec<&str> = Vec::new();
     loop {

@@ -1,5 +1,5 @@
-//! Rehearsals of lease renewals. A node that has no lease yet shows that it could renew one, by catching up with the
-//! controller's Raft log.
+//! Trial renewals of the leader lease, called *rehearsals*. A node that has no lease yet catches up with the
+//! controller's Raft log. If that succeeds in time, the node has shown that it could renew a lease.
 
 use std::sync::atomic::Ordering;
 
@@ -14,8 +14,8 @@ use crate::{
     peers::Peers,
 };
 
-/// Periodically catches up with the controller's log, as a rehearsal of a lease renewal, until the node has a lease.
-/// The rehearsals may overlap, so that a slow rehearsal does not delay the next.
+/// Until this node has a lease, periodically tests whether it could renew a lease. Each test catches up with the
+/// controller's Raft log. The tests may overlap, so that a slow test does not delay the next.
 pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
     let published = &peers.published;
@@ -30,7 +30,7 @@ pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
                 let asked = Instant::now();
                 let within = Limits::current(published).renewal;
                 next = context.transport.ticks().after(within / REHEARSALS);
-                // The last rehearsal has succeeded, so this one can be skipped.
+                // Skip this trial renewal if a recent one has succeeded.
                 if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
                     continue;
                 }

@@ -39,8 +39,8 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
-/// Number of times that the controller reassesses the nodes between two rounds of requests. Reassessing more often than
-/// asking lets an answer take effect soon.
+/// Number of times that the controller assesses the nodes for each round of requests that it sends to them. The extra
+/// assessments shorten the time until a node's answer takes effect.
 const CONCLUSIONS: u32 = 2;
 
 /// Minimum time between two assessments of the nodes. It equals the interval of this node's other periodic checks.
@@ -54,8 +54,10 @@ methods! {
     /// Asks a node for its observations about itself. This is the older form of the request, which earlier releases
     /// use.
     AskFitness = 0x0220, "cluster.fitness", Control, 0 => 64, () => SelfReport;
-    /// Asks a node for its observations about itself. The request is `true` if writes are slow and the node lags behind
-    /// the Raft log. The node then measures its link, which may be the cause.
+    /// Asks a node for its observations about itself.
+    ///
+    /// The controller sends `true` if writes are slow and the receiver lags behind the Raft log. The receiver's link
+    /// may then be the cause, so the receiver measures the link's bandwidth.
     AskCondition = 0x0223, "cluster.condition", Control, 16 => 256, bool => (SelfReport, Condition);
 }
 
@@ -119,7 +121,7 @@ struct Answer {
     condition: Option<Condition>,
 }
 
-/// Latest condition of a node.
+/// Latest report of a node about its own speed, with the time at which the report arrived.
 struct DatedCondition {
     received: Instant,
     condition: Condition,
@@ -156,8 +158,9 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
-        // The backoff is meant for a node that becomes slow only under the load of leading. A node that is slow from
-        // the start of its term was already slow as a follower, so it hands over at once.
+        // If this node is already slow at the start of its term, it hands over leadership without waiting for the
+        // backoff. Such a node was slow as a follower too. The backoff is meant only for a node that the load of
+        // leading makes slow.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();
@@ -237,8 +240,8 @@ impl Survey<'_> {
         let fitness = self.judge.verdicts();
         node.pace_by(pace_setters(&fitness, &ranks));
         let own = ranks.get(&local).copied().unwrap_or_default();
-        // Remember that this node's link flaps. The next controller starts with an empty ranking, and learns of the
-        // flapping from this node's reports.
+        // Remember that this node's link flaps, so that the node can report it to the next controller. The next
+        // controller starts with an empty ranking, and would not know otherwise.
         if own.slowness == Some(Slowness::Flapping) {
             *lock(&peers.flapped) = Some(now);
         }
@@ -276,8 +279,8 @@ fn is_behind(peers: &Peers, node: NodeId) -> bool {
         .is_some_and(|raft| raft.stored_indexes().get(&node).copied() < raft.status().commit_index)
 }
 
-/// Returns the nodes that bulk writers slow down for. Such a node has a lease that it could lose by falling behind, and
-/// is about as fast as the others.
+/// Returns the nodes whose speed limits the rate of large Raft proposals. A node qualifies if it is about as fast as
+/// the others, and has a lease that it could lose by falling behind.
 fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet<NodeId> {
     let leased = fitness
         .iter()
@@ -311,7 +314,8 @@ async fn ask(peers: &Peers, node: NodeId, within: Duration) -> Option<Answer> {
     })
 }
 
-/// Hands Raft leadership to one of `voters`, if any of them would do better. Then waits until another attempt is due.
+/// Transfers Raft leadership to one of `voters`, if any of them would be a better leader. Then sleeps until the next
+/// attempt is allowed.
 async fn give_way(peers: &Peers, reason: Reason, voters: Vec<NodeId>) {
     let context = &peers.context;
     let published = &peers.published;

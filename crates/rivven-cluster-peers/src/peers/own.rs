@@ -13,8 +13,8 @@ use crate::{
     fitness::{disk::Latency, judge::SelfReport, limits::Limits},
 };
 
-/// Delay before a lapsed lease is reported as a problem. After this delay, the node knows whether a lost quorum is the
-/// cause.
+/// Delay before an expired lease is reported as a problem. The delay gives the node time to find out whether the
+/// cluster has lost its quorum, which would explain the expiry.
 const PROBLEM_DELAY: Duration = Duration::from_millis(1_500);
 
 /// A write counts as slow once it has waited this long, in milliseconds.
@@ -23,8 +23,8 @@ const SLOW_WRITE_MS: u64 = 1_000;
 /// Time for which this node acts on the controller's notice that writes are slow.
 const SLOW_WRITES_NEWS: Duration = Duration::from_secs(1);
 
-/// Time for which a former controller keeps reporting that its link has flapped. The time must last until the new
-/// controller gets a report, so it covers an election and one more outage.
+/// Time for which a former controller keeps reporting that its link has flapped. The report must reach the new
+/// controller, so this time is long enough for an election and one more outage of the link.
 const FLAPPING_NEWS: Duration = Duration::from_secs(4);
 
 impl Peers {
@@ -40,13 +40,14 @@ impl Peers {
         }
     }
 
-    /// Returns the latency of the disk if the disk is currently too slow for this node's timeouts.
+    /// Returns the latency of the disk, but only while that latency is too high for this node's timeouts.
     pub fn slow_disk(&self) -> Option<Duration> {
         lock(&self.samples).slow_disk
     }
 
     /// Latency at which this node starts to consider its own disk slow. The threshold is derived from the node's own
-    /// election timeout. The cluster's lease length would not do, because it grows when disks are slow.
+    /// election timeout. It is not derived from the cluster's lease length, because that length grows when disks are
+    /// slow.
     fn slow_sync(&self) -> Duration {
         let lease_ms = self.context.config.election_timeout_ms.end * 5 / 4;
         Limits::new(lease_ms, lease_ms).slow_sync()
@@ -68,13 +69,13 @@ impl Peers {
         lock(&self.writes_were_slow).is_some_and(|at| at.elapsed() < SLOW_WRITES_NEWS)
     }
 
-    /// Whether the last renewal of this node's lease is overdue, which it is after about one lease length.
+    /// Whether this node's lease has not been renewed for about one lease length.
     pub(crate) fn is_lease_late(&self) -> bool {
         self.renewals.age() > Some(Limits::current(&self.published).recent())
     }
 
-    /// Records that this node has a lease. The node stops rehearsing renewals, so from now on only real
-    /// [renewals](Self::renewed) are recorded.
+    /// Records that this node has obtained a lease. Until now, the node has only tested whether it could renew a lease.
+    /// From now on, only real [renewals](Self::renewed) are recorded.
     pub fn begin_lease(&self) {
         self.renewals.begin_lease();
     }

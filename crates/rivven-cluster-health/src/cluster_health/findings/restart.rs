@@ -9,19 +9,19 @@ use rivven_types::NodeId;
 
 use crate::cluster_health::{HealthFinding, survey::Survey};
 
-/// A node counts as just started for this many seconds. After that, its findings get their normal titles and commands.
-/// `status` detects every fault within this time.
+/// A node counts as just started for this many seconds, and findings about the node advise waiting. Afterwards, the
+/// findings get their normal titles and suggested commands. `status` detects every fault within this time.
 const STARTED_S: u64 = 5;
 
-/// Rewords each finding in `causes` that the recent start of a node may explain, so that the finding advises waiting.
+/// Finds the entries of `causes` that may be due only to a node's recent start, and rewords them to advise waiting.
 pub(super) fn advise_waiting(survey: &Survey, causes: &mut [HealthFinding]) {
     let is_new = |node: &&NodeId| {
         survey
             .report(**node)
             .is_some_and(|report| report.age_s < STARTED_S)
     };
-    // If all nodes have just started, a finding cannot be due to failed calls to a previous process, or to missed log
-    // entries. Leave the findings as they are.
+    // If all nodes have just started, leave the findings unchanged. No node can then have missed log entries, or
+    // remember failed calls to a peer's previous process.
     if survey.reports().all(|(_, report)| report.age_s < STARTED_S) {
         return;
     }
@@ -47,7 +47,7 @@ fn suspects(cause: &HealthFinding) -> &[NodeId] {
     match (cause.kind(), cause.nodes.as_slice()) {
         (Some(ProblemKind::FollowerStalled | ProblemKind::PeerUnreachable), node @ [_]) => node,
         (Some(ProblemKind::MemberUnreachable), ends_of_link @ [_, _]) => ends_of_link,
-        // If a finding covers several broken links, its first node is the end that all these links share.
+        // A finding about several broken links lists first the node that all these links have in common.
         (Some(ProblemKind::MemberUnreachable), [first, ..]) => std::slice::from_ref(first),
         _ => &[],
     }

@@ -29,8 +29,8 @@ const GIVES_WAY: &str =
 
 /// Adds findings about slow processes, disks and links.
 ///
-/// Some of the findings explain why the controller ranks a node as slower than the others. The rest report faults that
-/// most voters share, which such a ranking does not reveal.
+/// Some findings explain why the controller ranks a node as slower than the others. Other findings report a fault that
+/// affects most voters. The ranking cannot reveal such a fault, because it only compares the nodes with each other.
 pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
@@ -46,8 +46,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         is_starved,
         |first| format!("Its timers fire {} ms late.", ms(first.condition.late)),
     );
-    // Also use the controller's ranking. A node with longer timeouts than the controller may not consider its own disk
-    // slow, but the controller still takes its partitions away.
+    // A disk also counts as slow if only the controller ranks it as slow. That can happen if the node has longer
+    // timeouts than the controller. The controller takes the node's partitions away regardless of the node's own view.
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
@@ -55,8 +55,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         let sync = ms(first.condition.sync);
         format!("A sync in {dir} takes {sync} ms.")
     });
-    // If some node has a slow link, do not also report the leader's link as full. Writers are then waiting for the slow
-    // follower, and the backlog for that follower is sent in bursts.
+    // If some node has a slow link, do not also report the leader's link as full. The leader's link then only looks
+    // full: writers wait for the slow follower, and the leader sends that follower's backlog in bursts.
     let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
         let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
@@ -83,8 +83,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         };
         findings.push(explain(titled(survey, kind, &[node]), &facts));
     }
-    // Take these findings from the controller's ranking, because a flapping or slow link may lose the node's own
-    // report.
+    // Take the findings about flapping and slow links from the controller's ranking. The affected node's own report may
+    // get lost on such a link.
     findings.extend(survey.answers.keys().filter_map(|&node| {
         let kind = match slowness(node)? {
             Slowness::Flapping => ProblemKind::LinkFlapping,
@@ -98,8 +98,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
 /// Returns sentences that describe the failed calls to and from `node`, which has a slow link. Returns an empty string
 /// if no calls fail.
 ///
-/// The failures are attributed to the slow link. They are still mentioned, because they would look the same if the link
-/// were also blocked.
+/// The slow link is assumed to cause the failures. The report mentions the failures anyway, because blocked traffic
+/// would cause the same failures.
 fn failed_calls(survey: &Survey, node: NodeId) -> String {
     let fails = |from: NodeId, to: NodeId| {
         survey
@@ -119,13 +119,13 @@ fn failed_calls(survey: &Survey, node: NodeId) -> String {
     )
 }
 
-/// Returns the respect in which the controller ranks `node` as clearly worse than the other nodes, if any.
+/// If the controller ranks `node` as clearly worse than the other nodes, returns the kind of slowness.
 pub(super) fn slowness(survey: &Survey, group: &Group, node: NodeId) -> Option<Slowness> {
     survey.report(group.leader?)?.peers.get(&node)?.slowness
 }
 
-/// Nodes that are slower than the others. Partition leaders may continue without such a node, so it cannot be counted
-/// on to replace a node that fails.
+/// Nodes that are slower than the others. Partition leaders may stop waiting for such a node. The cluster therefore
+/// cannot rely on a slow node when another node fails.
 pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
     let is_ranked = |node| slowness(survey, group, node).is_some();
     let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
@@ -143,8 +143,7 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let Some(leader) = group.leader.filter(|_| !has(&OUTAGES)) else {
         return;
     };
-    // Ignore impaired nodes other than the leader. Such a node reports that it is not ready, so callers use other
-    // nodes.
+    // Ignore slow nodes, except for the leader. A slow node reports that it is not ready, so callers use other nodes.
     let serving = || running(survey).filter(|(node, _)| *node == leader || !group.impaired.contains(node));
     let failing: Vec<_> = serving()
         .filter_map(|(node, report)| Some((node, fails(report)?)))
@@ -210,8 +209,10 @@ fn has_delayed_writes(report: &NodeReport) -> bool {
     wait_ms(report) >= SLOW_MS || report.outcomes.writes.interrupted > 0
 }
 
-/// Lower bound on the number of writes that were refused as overloaded, according to `reports`. The leader's count
-/// includes some of the writes that its followers count too, so the two are not added.
+/// Lower bound on the number of writes that were refused with `overloaded`, according to `reports`.
+///
+/// The leader and a follower may both count the same write. The result is therefore the larger of the leader's count
+/// and the followers' total.
 fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &Group) -> u64 {
     let mut by_leader = 0;
     let mut by_others = 0_u64;
@@ -235,7 +236,8 @@ fn wait_ms(report: &NodeReport) -> u64 {
     writes.waiting_ms.max(writes.longest_ms).max(overdue)
 }
 
-/// If most writes or most reads through a node fail, returns the name of that kind of request and its outcomes.
+/// Checks whether most writes, or most reads, through a node fail. If so, returns `"writes"` or `"reads"`, with the
+/// outcomes of those requests.
 fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     let kinds = [
         ("writes", report.outcomes.writes),
@@ -245,11 +247,11 @@ fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     kinds.find(|(_, outcomes)| outcomes.failed >= MIN_FAILED && outcomes.failed > outcomes.answered)
 }
 
-/// Adds one finding that covers all nodes for which `have` reports a fault. The message uses the `facts` of the first
-/// of these nodes.
+/// Adds a finding for all nodes for which `have` returns `true`. The message uses the `facts` of the first such node.
 ///
-/// Nodes whose fault is already explained by one of `findings` go into a second finding. That finding is shown as a
-/// mere effect of its cause, so it would hide the unexplained nodes if it included them.
+/// If an entry of `findings` already explains the fault of some of these nodes, those nodes get a separate finding. The
+/// separate finding is displayed only as an effect of its cause. The other nodes must stay out of it, or their
+/// unexplained fault would be hidden.
 fn add_shared(
     survey: &Survey,
     findings: &mut Vec<HealthFinding>,

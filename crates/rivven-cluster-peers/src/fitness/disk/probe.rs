@@ -20,7 +20,8 @@ const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 /// Unix error number for an input/output error.
 const EIO: i32 = 5;
 
-/// Number of probes that an idle disk gets within the timeout of one write.
+/// Number of test writes to an idle disk per write timeout. The interval between test writes is the timeout divided by
+/// this number.
 const PROBES: u32 = 3;
 
 impl DiskWatch {
@@ -36,8 +37,8 @@ impl DiskWatch {
         loop {
             let interval = limit() / PROBES;
             let idle = node.log_activity().idle_for().filter(|idle| *idle < interval);
-            // Skip the probe if the log has written recently. If the disk refused the last probe, probe anyway, because
-            // only a probe can clear that refusal.
+            // Skip the test write if the Raft log has written recently. If the disk refused the last test write, do not
+            // skip, because only another test write can clear that error.
             if let Some(idle) = idle.filter(|_| self.refusal().is_none()) {
                 sleep(interval.saturating_sub(idle)).await;
                 continue;
@@ -65,11 +66,11 @@ impl DiskWatch {
         lock(&self.probing).get_or_insert_with(Instant::now);
     }
 
-    /// Records the result of a probe.
+    /// Records the result of a test write.
     ///
-    /// An error counts as a refusal by the disk only if the next write of the Raft log would fail in the same way. The
-    /// log's files are open and have space reserved. The log is therefore not affected by a full disk, a lack of file
-    /// descriptors, or an inaccessible directory.
+    /// An error counts against the disk only if the next write of the Raft log would fail in the same way. A full disk,
+    /// a lack of file descriptors and an inaccessible directory do not count. They do not affect the Raft log, whose
+    /// files are already open and have space reserved.
     fn end_probe(&self, failed: Option<Failed>) {
         let refusal = match failed {
             Some(Failed::Open(error) | Failed::Write(error))
@@ -84,8 +85,8 @@ impl DiskWatch {
             Some(Failed::Open(_)) => self.refusal(),
             Some(Failed::Write(_)) | None => None,
         };
-        // A refused probe keeps counting as in progress. Its duration thus keeps growing, until the disk counts as
-        // hung.
+        // If the disk has refused the test write, treat that write as still running. Its duration then keeps growing,
+        // until the disk counts as hung.
         if refusal.is_none() {
             let since = lock(&self.probing).take();
             *lock(&self.probed) = since.map(|since| Probed {

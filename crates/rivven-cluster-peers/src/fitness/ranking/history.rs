@@ -6,40 +6,41 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Time in which a score decays to 37 %.
+/// Time constant of the exponential decay of a node's penalty score. In this time, the score falls to 37 %.
 pub(super) const DECAY: Duration = Duration::from_secs(20);
 
-/// A node is avoided as a leader once its score reaches this value. Each outage adds 1, so four outages within 12 s
-/// reach it despite the decay.
+/// A node is avoided as a leader once its penalty score reaches this value. Each short outage adds 1 to the score. The
+/// score also decays, so it takes four such outages within 12 s to reach this value.
 pub(super) const HIGH: f64 = 3.0;
 
-/// Score below which an avoided node may lead again.
+/// A node that is avoided as a leader may lead again once its penalty score falls below this value.
 pub(super) const LOW: f64 = 1.5;
 
-/// Amount that is added to the score of a node when it becomes slow. While the node stays slow, its score does not fall
-/// below this value.
+/// Penalty that is added to the score of a node when the node becomes slow. While the node stays slow, its score does
+/// not fall below this value.
 pub(super) const SLOW: f64 = 3.5;
 
-/// Upper limit of a score. A score at this limit decays to [`LOW`] in 33 s.
+/// Upper limit of a node's penalty score. A score at this limit decays to [`LOW`] in 33 s.
 const MAX: f64 = 8.0;
 
-/// A disk or process counts as slow only after it has been much slower than the others for this long. When a fault hits
-/// all nodes, one node is the first to report it. Without this delay, that node would look slower than the others.
+/// A node's disk or process counts as slow only after it has been much slower than those of the other nodes for this
+/// long. When a fault hits all nodes, one node is the first to report it. Without this delay, that node would look
+/// slower than the others.
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// Longest outage that adds to the score of a node. A node that is silent for longer counts as down, and the controller
-/// delays the return of such a node anyway.
+/// Longest outage that adds to the penalty score of a node. A node that is silent for longer counts as down. It needs
+/// no penalty, because the controller waits anyway before it uses such a node again.
 pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(8);
 
-/// An outage of at least this length adds [`LONG_WEIGHT`] to the score instead of 1, because the node loses its
-/// partitions in such an outage.
+/// An outage of at least this length adds [`LONG_WEIGHT`] to the node's penalty score, instead of 1. A long outage
+/// weighs more because the node loses its partitions during it.
 const LONG_OUTAGE: Duration = Duration::from_secs(1);
 pub(super) const LONG_WEIGHT: f64 = 1.5;
 
 /// Minimum time that a link must go without an outage before it stops counting as flapping. See [`Returned::calm`].
 pub(super) const MIN_CALM: Duration = Duration::from_secs(3);
 
-/// Respect in which a node performs clearly worse than most voters.
+/// Kind of fault that makes a node perform clearly worse than most voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Slowness {
@@ -61,14 +62,15 @@ pub enum Slowness {
 pub(super) enum Presence {
     Present,
     Away {
-        /// Whether the silence is blamed on this node, because the other end of the link is known to work.
+        /// Whether this node is blamed for the missing answers. It is blamed if the other end of the link is known to
+        /// work.
         is_own_fault: bool,
     },
 }
 
 impl Presence {
-    /// Presence of the controller itself. The controller counts as away once no follower answers it, and as present
-    /// again once most followers answer. If the controller is the only voter, it has no followers and is never away.
+    /// Decides whether the controller itself counts as cut off (`Away`). It is cut off once no follower answers it. It
+    /// stays cut off until most followers answer again. A controller that is the only voter is never cut off.
     pub(super) const fn of_controller(was_away: bool, answering_followers: usize, voters: usize) -> Self {
         let followers = voters.saturating_sub(1);
         let too_few = if was_away { followers / 2 } else { 0 };
@@ -79,9 +81,11 @@ impl Presence {
         }
     }
 
-    /// Presence of a node other than the controller. A silent node is blamed for its silence if some follower still
-    /// answers the controller. If the controller is the only voter, there is no follower to compare with, and the node
-    /// is always blamed.
+    /// Decides whether a node other than the controller is reachable, and whether a missing answer is that node's
+    /// fault.
+    ///
+    /// It is the node's fault if some follower still answers the controller. If the controller is the only voter, there
+    /// is no follower to compare with, and it is always the node's fault.
     pub(super) const fn of_other(answers: bool, answering_followers: usize, voters: usize) -> Self {
         if answers {
             return Self::Present;
@@ -96,18 +100,19 @@ impl Presence {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gap {
     since: Instant,
-    /// Time from `since` to the last observation at which the node was away.
+    /// Length of the period so far, measured from `since` to the last check that the node did not answer.
     pub(super) length: Duration,
-    /// Whether the silence was blamed on this node at every observation during the gap.
+    /// Whether every check in this period blamed the missing answers on the node itself, rather than on the other end
+    /// of the link.
     pub(super) is_own_fault: bool,
 }
 
-/// End of a node's last outage.
+/// Time at which a node answered again after its last outage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returned {
     pub(super) at: Instant,
-    /// Time after the outage for which the link still counts as flapping. It is twice the time between the last two
-    /// outages, but at least [`MIN_CALM`] and at most [`DECAY`].
+    /// Time for which the link still counts as flapping after the outage. The value is twice the interval between the
+    /// last two outages. It is clamped to the range from [`MIN_CALM`] to [`DECAY`].
     pub(super) calm: Duration,
 }
 
@@ -115,7 +120,8 @@ pub(super) struct Returned {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
     pub(super) score: f64,
-    /// Whether the score has reached [`HIGH`], and has not fallen below [`LOW`] since.
+    /// Whether the penalty score counts as high. The flag is set when the score reaches [`HIGH`], and is cleared when
+    /// the score falls below [`LOW`].
     pub(super) is_high: bool,
     /// Whether the node was slow at the last observation.
     was_slow: bool,
@@ -129,8 +135,10 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Tracks the periods in which the node does not answer. Returns such a period if it has just ended. A period is
-    /// ignored if it is so short that the round trip explains it, or so long that the node was down.
+    /// Tracks the periods in which the node does not answer. Returns such a period if it has just ended.
+    ///
+    /// A very short period is ignored, because the round-trip time explains it. A very long period is ignored too,
+    /// because it means that the node was down.
     pub(super) fn observe_gap(
         &mut self,
         now: Instant,
@@ -186,15 +194,15 @@ impl History {
             .returned
             .take()
             .is_some_and(|returned| now < returned.at + DECAY);
-        // Keep the score of a slow node. That score comes from the node's own reports, so the controller's link does
-        // not explain it.
+        // Reset the penalty score only if the node is not slow. A slow node's score comes from its own reports, so a
+        // fault of the controller's link cannot have caused that score.
         if had_recent_outage && !self.was_slow {
             self.score = 0.0;
         }
     }
 
-    /// Updates the score with the node's `present` slowness. The slowness counts only once it has lasted long enough,
-    /// and is returned only then.
+    /// Updates the penalty score with the kind of slowness that the node shows now, given as `present`. Returns
+    /// `present` once the slowness has lasted long enough to count, and `None` before that.
     pub(super) fn observe_speed(&mut self, now: Instant, present: Option<Slowness>) -> Option<Slowness> {
         self.stands_out_since = present.map(|_| self.stands_out_since.unwrap_or(now));
         // A slow link counts at once, because the node has already measured the link twice before reporting it.
@@ -215,12 +223,13 @@ impl History {
         present.filter(|_| is_slow)
     }
 
-    /// Whether the node's link counts as flapping: the score is high, and the last outage is still recent.
+    /// Whether the node's link counts as flapping. It does if the node's penalty score is high, and its last outage is
+    /// still recent.
     pub(super) fn flaps(&self, now: Instant) -> bool {
         let calm_until = match self.away {
             None => now,
-            // The time without outages ended when the current gap began, although that gap is not counted as an outage
-            // yet.
+            // The node is silent right now, so its time without outages ended when the silence began. This holds even
+            // though the silence has not been counted as an outage yet.
             Some(gap) if gap.length <= MIN_CALM => gap.since,
             // The node has been silent for so long that it is down rather than flapping.
             Some(_) => return false,
