@@ -15,10 +15,10 @@ use crate::{
 
 pub use crate::fitness::ranking::Slowness;
 
-/// Time that gossip gets after startup to discover the nodes that this node is connected to.
+/// After startup, gossip has this long to discover the nodes that this node is connected to.
 ///
-/// While discovery is pending within this time, the node is not ready. A program that waits for readiness therefore
-/// finds the members. If discovery takes longer, gossip counts as blocked, and no longer delays readiness.
+/// Until gossip has discovered them, this node is not ready. A program that waits for readiness therefore finds the
+/// members. After this grace period, gossip counts as blocked and no longer delays readiness.
 pub const GOSSIP_GRACE: Duration = Duration::from_secs(3);
 
 /// Observations of one peer.
@@ -28,17 +28,19 @@ pub struct PeerReport {
     pub(crate) gossip: Option<MemberView>,
     /// Whether this node has a connection to the peer.
     pub(crate) is_connected: bool,
-    /// Results of the regular calls; `None` if this node does not call the peer.
+    /// Results of this node's periodic calls to the peer; `None` if this node does not call the peer.
     pub answers: Option<Answers>,
     /// Result of the controller's failure detector for the peer. `None` unless this node is the controller.
     pub(crate) reach: Option<Reach>,
-    /// Whether the peer's disk and lease work, compared with those of the other nodes. Set only on the controller.
+    /// Whether the peer's disk responds and the peer renews its lease. The controller judges this by comparison with
+    /// the other nodes. Set only on the controller.
     pub(crate) fitness: Option<Judged>,
-    /// Rank of the peer by its speed and its outages, compared with the other nodes. Set only on the controller.
+    /// Whether the peer is slower or less reliable than the other nodes. Set only on the controller.
     pub(crate) rank: Rank,
 }
 
-/// Fitness of one process of a node. After the node restarts, this fitness no longer applies.
+/// Fitness of a node: whether its disk and its lease work. It applies only to the process `start`, and so becomes
+/// obsolete when the node restarts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Judged {
     pub(crate) start: Start,
@@ -55,10 +57,11 @@ pub struct PeerSummary {
     /// Largest UDP payload that is known to reach the peer, in bytes.
     packet_bytes: Option<u16>,
     clock_ahead_ms: Option<i64>,
-    /// The controller's assessment of the peer. The same holds for the fields below.
+    /// Result of the controller's failure detector for the peer. Only the controller fills in this field and the fields
+    /// below.
     reach: Option<String>,
     fitness: Option<String>,
-    /// Respect in which the controller ranks the peer as clearly worse than the other nodes, if any.
+    /// Kind of slowness, if the controller finds the peer clearly slower or less reliable than the other nodes.
     pub slowness: Option<Slowness>,
     is_avoided: bool,
 }
@@ -98,8 +101,8 @@ impl PeerReport {
     pub(crate) fn is_gone(&self, age: Duration) -> bool {
         match self.liveness() {
             Liveness::Dead | Liveness::Left => true,
-            // After a restart of the whole cluster, gossip never discovers the nodes that did not return. So an unknown
-            // peer counts as gone once the grace period is over.
+            // After a restart of the whole cluster, gossip never discovers the nodes that stayed down. Their liveness
+            // remains unknown, so count them as gone after the grace period.
             Liveness::Unknown => age >= GOSSIP_GRACE,
             Liveness::Alive | Liveness::Suspect => self
                 .answers
@@ -108,13 +111,13 @@ impl PeerReport {
         }
     }
 
-    /// Liveness of the registered process `start`, as the controller sees it. For the controller, a node is alive only
-    /// if it can also serve.
+    /// Liveness of a node as the controller sees it. The controller counts a node as alive only if the node can also
+    /// serve.
     ///
-    /// `leads` says whether the node leads partitions. If `grace_over` is set, a process that gossip has never seen
-    /// counts as dead.
+    /// `start` identifies the node's registered process. `leads` says whether the node leads partitions. If
+    /// `grace_over` is set, a process that gossip has never seen counts as dead.
     pub fn service(&self, start: Start, status: NodeStatus, leads: bool, grace_over: bool) -> Liveness {
-        // Ignore the gossip state and the fitness if they still describe an earlier process of the node.
+        // Ignore observations that were made before the node restarted.
         let view = self.gossip.as_ref();
         let view = view.filter(|view| view.instance == start.instance && view.boot_epoch >= start.boot_epoch);
         let judged = self.fitness.filter(|judged| judged.start == start);
@@ -136,8 +139,9 @@ enum Evidence {
     Gone(Liveness),
 }
 
-/// Reachability that is assumed for a node that the controller has not checked, which leaves the decision to gossip. A
-/// joining node is assumed to answer, so that gossip has time to learn of it.
+/// Default reachability of a node that the controller has not checked. The default is `Unreachable`, which lets gossip
+/// decide whether the node is dead. The exception is a joining node: it is assumed to answer, because gossip may not
+/// know it yet.
 const fn unchecked(status: NodeStatus) -> Reach {
     match status {
         NodeStatus::Joining => Reach::Answers,
@@ -158,10 +162,10 @@ const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
     }
 }
 
-/// Downgrades the liveness `seen` according to the node's fitness, so that only a node that can serve counts as alive.
+/// Downgrades the liveness `seen` if the node may be unable to serve, because of its disk or its lease.
 ///
-/// A node that is marked as down must prove that it is fit before it counts as alive again. It therefore stays down
-/// under a new controller, which does not know its fitness yet.
+/// A node that is marked as down counts as alive again only once its fitness is `Fit`. A new controller does not know
+/// the fitness yet, so a change of controller does not bring such a node back.
 const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bool) -> Liveness {
     match (seen, fitness, status) {
         (Liveness::Dead | Liveness::Left, ..) | (_, Fitness::Fit, _) => seen,
@@ -170,8 +174,8 @@ const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bo
         (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Suspect, NodeStatus::Down) => {
             Liveness::Dead
         }
-        // A node that has just returned is only suspect. It gets no leaderships yet, but remains an in-sync replica of
-        // the partitions whose leaders have admitted it.
+        // A node that has just recovered counts as suspect, not as dead. It does not become a leader yet. But if a
+        // leader has added it to the in-sync replicas, it stays among them.
         (_, Fitness::Suspect, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Fitness::Unknown, _) => seen,
     }

@@ -1,5 +1,5 @@
-//! [`StateList`]: lists the replicated states (`rivven-state`) of a cluster, with the facts on which all replicas of a
-//! state must agree.
+//! [`StateList`]: lists the replicated states (`rivven-state`) of a cluster. For each state, it holds the metadata on
+//! which all replicas must agree.
 //!
 //! Each state has its own Raft group. The list is stored outside those groups, so that an operator can change it even
 //! while a state's group has stopped.
@@ -9,23 +9,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivven_types::{InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Number of slots for the Raft groups of states on a transport.
+/// Number of transport slots for the Raft groups of replicated states. The slot number of a message tells which group
+/// it belongs to.
 const SLOTS: u16 = 224;
 
-/// Maximum number of skipped commands that are remembered for a state. Beyond this limit, the oldest are forgotten. A
-/// replica that has yet to pass a forgotten command fails at that command, and then gets a copy of the state from
-/// another node.
+/// Maximum number of skipped commands that are remembered for a replicated state. Beyond this limit, the oldest are
+/// forgotten.
+///
+/// A lagging replica then tries to apply a forgotten command, and fails. It recovers by copying the state from another
+/// node.
 const MAX_SKIPPED: usize = 1_024;
 
 /// Entry of one replicated state in the cluster's list of states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRecord {
-    /// Id that is also stored in the state's data, to distinguish that data from the data of another state or cluster.
-    /// A restore from a backup keeps the id.
+    /// Id of the state. The state's data stores the same id, so that data of another state or cluster can be
+    /// recognised. A restore from a backup keeps the id.
     pub id: u64,
     /// Number of the state's current Raft group. Each new group gets a higher number.
     pub generation: u64,
-    /// Slot that the state's Raft group uses on the transport.
+    /// Number that identifies the messages of the state's Raft group on the transport.
     pub slot: u16,
     /// Node that creates the state's Raft group; `None` after a restore from a backup.
     pub founder: Option<(NodeId, InstanceId)>,
@@ -35,22 +38,21 @@ pub struct StateRecord {
     /// Whether any Raft group of this state has accepted commands. If so, a new group must start from the existing
     /// data.
     pub has_data: bool,
-    /// Version that every replica can read.
+    /// Version of the state's format that every replica can read.
     pub version: u32,
     /// Lowest index that a new command may get.
     pub first_index: u64,
-    /// Indexes of the commands that no replica applies.
+    /// Indexes of the commands that every replica must skip.
     pub skipped: BTreeSet<u64>,
     /// Command index that the state's Raft group is known to have reached. If the group's log ends before this index,
-    /// its nodes run on outdated copies of their data.
+    /// the group's nodes must be running on outdated copies of their data.
     pub reached: u64,
 }
 
 /// Change of one state. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateChange {
-    /// Starts a new Raft group for the state. Refused if the current group is already founded, which means that a
-    /// majority has joined it.
+    /// Starts a new Raft group for the state. Refused if a majority has already joined the state's current group.
     Claim {
         /// Generation of the group that the new group replaces; 0 for a new state.
         after: u64,
@@ -59,15 +61,17 @@ pub enum StateChange {
         /// Version of the state in the founder's program.
         version: u32,
     },
-    /// Marks the Raft group of this generation as founded, which lets it accept commands.
+    /// Records that a majority has joined the Raft group with this generation number. The group may then accept
+    /// commands.
     Found(u64),
-    /// Raises the version.
+    /// Raises the state's `version` to this value.
     Upgrade(u32),
     /// Skips the command with this index.
     Skip(u64),
     /// Forgets the state.
     Delete,
-    /// Records that the Raft group of a generation (first field) has reached a command index (second field).
+    /// Records how far the state's Raft group has got. The first field is the group's generation number. The second
+    /// field is the command index that the group has reached.
     Reach(u64, u64),
 }
 
@@ -139,8 +143,8 @@ impl StateList {
         {
             return false;
         }
-        // Assign the slots round-robin. A slot is then not reused soon, so delayed messages of a replaced group do not
-        // reach another group.
+        // Assign the slots round-robin, so that a freed slot is not reused soon. Otherwise delayed messages for a
+        // replaced Raft group could reach the next group in the same slot.
         let slot = loop {
             self.generations += 1;
             let slot = u16::try_from(self.generations % u64::from(SLOTS)).unwrap_or_default();
@@ -158,16 +162,16 @@ impl StateList {
         true
     }
 
-    /// After a recovery of the cluster, makes the command indexes of each state continue above every index that may
-    /// have been used before the recovery.
+    /// Called after a recovery of the cluster. Raises each state's `first_index`, so that no command index from before
+    /// the recovery is used again.
     pub(crate) fn refounded(&mut self, continue_at: impl Fn(u64) -> u64) {
         for record in self.records.values_mut() {
             (record.first_index, record.reached) = (continue_at(record.first_index.max(record.reached)), 0);
         }
     }
 
-    /// After a restore, marks the Raft groups of all states as not founded, because a backup does not contain their
-    /// logs.
+    /// Called after a restore from a backup. A backup does not contain the logs of the states' Raft groups, so each
+    /// group is marked as having to be created again.
     pub(crate) fn restored(&mut self) {
         for record in self.records.values_mut() {
             (record.founder, record.is_founded) = (None, false);

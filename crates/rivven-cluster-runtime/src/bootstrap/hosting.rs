@@ -1,5 +1,5 @@
-//! Interface for starting a *hosted* service, such as replicated states. The cluster's own log lists the data of such a
-//! service, and the service uses the internal parts of the node.
+//! Interface for starting a *hosted* service, such as `rivven-state`. Unlike an ordinary service, a hosted service uses
+//! the internal parts of the node, and the cluster's Raft log refers to its data.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub struct HostParts {
     pub raft: Arc<RaftHandle>,
     /// Settings, identity and connections.
     pub context: Arc<Context>,
-    /// State that the node has applied.
+    /// Cluster state, as far as this node has applied the Raft log.
     pub published: Arc<Published>,
     /// Router on which the node's call handlers are registered.
     pub router: Router,
@@ -38,8 +38,8 @@ pub struct HostParts {
 
 /// Extends the builder of a node, so that the node can host a service such as replicated states.
 pub trait Hosting {
-    /// Makes the node run the service that `start` creates. `names` are the entries in the cluster's list of states
-    /// that this service runs.
+    /// Makes the node run the service that `start` creates. `names` are the names of the replicated states that this
+    /// service runs.
     #[must_use]
     fn hosting(
         self,

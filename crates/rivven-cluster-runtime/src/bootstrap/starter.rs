@@ -1,5 +1,5 @@
-//! [`RaftStarter`]: starts the Raft node of this process, once the node has accepted a founding (the agreement of the
-//! first nodes to begin the cluster).
+//! [`RaftStarter`]: starts the Raft node of this process. Raft starts only after the node has accepted a *founding*:
+//! the agreement of the first nodes to create the cluster.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,11 +10,11 @@ use rivven_transport_rpc::internal::lock;
 
 use crate::{StartError, context::Context, founding::Founding, quotas::memory, raft_handle::RaftHandle};
 
-/// Maximum number of the cluster's founding nodes that are passed to Raft as initial peers, besides this node. Raft
+/// Maximum number of initial peers that are passed to Raft. The peers are the nodes that founded the cluster, and Raft
 /// needs them only until it knows the membership.
 ///
-/// The cap matters for a node that joins later. If the cluster was founded by the maximum number of nodes, the founders
-/// plus the joining node would exceed Raft's limit.
+/// The cap matters for a node that joins later. Raft limits the number of initial nodes, and the founders alone may
+/// reach that limit. The joining node would then be one node too many.
 const MAX_CONTACTS: usize = 14;
 
 /// Starts the Raft node. Holds the data directory until Raft takes it over.

@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 pub struct Action {
     /// Step to take.
     pub kind: ActionKind,
-    /// Node that the action applies to. `None` if the action applies to the whole cluster, or if it is part of the
-    /// error of a failed start.
+    /// Node that the action applies to. `None` if the action applies to the whole cluster. Also `None` in the error
+    /// that a node returns when it fails to start.
     pub node: Option<NodeId>,
     /// Topic that the action applies to.
     pub topic: Option<String>,
@@ -35,8 +35,8 @@ pub struct Action {
     pub settings: BTreeMap<String, String>,
     /// Number of replicas to give the topic.
     pub replication_factor: Option<u16>,
-    /// Whether the action may lose acknowledged data. Take such an action only if the missing files are lost for good,
-    /// and no other action of any finding helps.
+    /// Whether the action may lose acknowledged data. Take such an action only if the missing files are permanently
+    /// lost, and none of the other suggested actions helps.
     pub is_last_resort: bool,
 }
 
@@ -59,22 +59,23 @@ pub enum ActionKind {
     StopOtherCluster,
     /// Restart the node with the newest copy of its own data directory.
     UseOwnDataDir,
-    /// Stop the node, run `rivven-node reset --data-dir DIR` to set its identity, log and states aside, and start the
-    /// node again.
+    /// Stop the node, run `rivven-node reset --data-dir DIR`, and start the node again. The command moves the node's
+    /// identity, Raft log and replicated states to a side directory.
     ResetDataDir,
-    /// Restart the node with its own store of records.
+    /// Restart the node with the record store that belongs to this node.
     UseOwnStore,
     /// Move the node's store of records elsewhere and keep it. Then restart the node with an empty store.
     EmptyStore,
-    /// Stop the node, and salvage each replica that `rivven-node store check` cannot open. Then start the node again.
+    /// Stop the node. Run `rivven-node store salvage` on each replica that `rivven-node store check` cannot open. Then
+    /// start the node again.
     SalvageStore,
     /// Append the records that are stored at `path` to their topic again, and then remove `path`. If the action names
     /// no topic, create a topic for the records.
     ReplayRecords,
     /// Allow a node with this id to join the cluster again.
     AddMember,
-    /// Accept the node's current data directory in place of its former data directory. If the action is a last resort,
-    /// do so even if partitions depend on the former directory.
+    /// Make the cluster accept the node's new data directory as the replacement for its former directory. If
+    /// `is_last_resort` is set, force the replacement even if partitions depend on the former directory.
     ReplaceMember,
     /// Remove the node from the cluster, even if partitions depend on it.
     RemoveMember,
@@ -152,8 +153,8 @@ impl Action {
 
     /// Shell command for this action, or `None` if no single command performs it.
     ///
-    /// The words `DIR`, `FILE`, `ID`, `NAME` and `WHY` stand for arguments that the action lacks. For a recovery, the
-    /// command only shows the plan.
+    /// The command may contain the placeholders `DIR`, `FILE`, `ID`, `NAME` and `WHY`, which you must fill in. The
+    /// command for `Recover` only shows the recovery plan, and does not carry it out.
     #[must_use]
     pub fn command(&self) -> Option<String> {
         use ActionKind as Kind;

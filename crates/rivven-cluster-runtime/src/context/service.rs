@@ -35,13 +35,14 @@ pub trait Service: Send + Sync + 'static {
     /// each health report.
     fn report(&self) -> ServiceReport;
 
-    /// Findings that need the reports of all members. Called on the node that is asked for the health of the cluster.
+    /// Returns the problems that can be detected only by looking at the reports of all members. Called on the node that
+    /// answers a request for the cluster's health.
     fn judge(&self, _survey: &ServiceSurvey) -> Vec<ServiceFinding> {
         Vec::new()
     }
 
-    /// Returns the service's data for a backup, as up to 64 parts. The node calls this method after it has read the
-    /// keys for that backup.
+    /// Returns the service's data for a backup, split into at most 64 parts. The node calls this method after it has
+    /// read the key-value store for the same backup.
     ///
     /// Unless `is_stale` is set, the parts must contain everything that the service has acknowledged. If this method
     /// returns an error, the backup is written without the parts, and is marked as lacking them.
@@ -67,8 +68,8 @@ pub trait Service: Send + Sync + 'static {
 pub struct ServiceBudget {
     /// Time limit that applies to `hand_over` and to `close`, each separately. Default 5 s; at most 60 s.
     pub stop_time: Duration,
-    /// Time limit for `backup` and the writing of its parts. Default 60 s. It is capped at an hour, and at half of the
-    /// time limit of the whole backup.
+    /// Time limit for calling `backup` and writing the parts that it returns. Default 60 s; at most one hour. The
+    /// service also never gets more than half of the time limit of the whole backup.
     pub backup_time: Duration,
     /// Size limit for all parts of one backup. Default 1 GiB. The parts are also limited to a third of the free disk
     /// space.

@@ -32,12 +32,12 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
-/// Maximum number of services on a node. This project's own services take up to six of these places.
+/// Maximum number of services on a node. The limit includes this project's own services, of which there are up to six.
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
 
-/// Service name that a backup lists as missing if it was taken without the required services.
+/// If a backup leaves out the required services, it lists this service name as missing.
 const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
@@ -59,7 +59,7 @@ pub struct Reports {
     pub findings: Vec<ServiceFinding>,
     /// Readiness checks of the services.
     pub checks: Vec<Check>,
-    /// Status rows of this project's own services, for which the status has dedicated types instead of generic tables.
+    /// Status rows of this project's own services. These rows have dedicated types, and are not part of `tables`.
     pub built_in: BuiltInRows,
 }
 
@@ -78,8 +78,8 @@ pub struct Services {
     /// Codes of the findings that are already logged.
     logged: Mutex<BTreeSet<&'static str>>,
     whole: Assembler,
-    /// Assembles backups that leave out the required services. It is a separate assembler, because a hanging required
-    /// service may block the `whole` assembler.
+    /// Assembles the backups that leave out the required services. These backups cannot use `whole`, because a required
+    /// service that hangs may block `whole`.
     reduced: Assembler,
 }
 
@@ -105,8 +105,10 @@ impl Services {
         }
     }
 
-    /// Adds a service. Set `is_required` if the cluster's own log refers to the service's data. A backup then fails if
-    /// it cannot get the service's parts.
+    /// Adds a service.
+    ///
+    /// Set `is_required` if the cluster's Raft log refers to the service's data. A backup then fails if it cannot get
+    /// the data of this service.
     ///
     /// # Errors
     /// The service's name is invalid or already in use, the node has too many services, or the node has stopped.
@@ -145,8 +147,8 @@ impl Services {
                     omitted_rows: limited.omitted_rows,
                 });
             }
-            // Do not log the findings of a required service. It logs its failures itself, and has findings during every
-            // start.
+            // Do not log the findings of a required service. Such a service logs its own failures, and reports findings
+            // even during a normal startup.
             if !guarded.is_required {
                 to_log.extend(report.findings.iter().cloned());
             }
@@ -179,8 +181,8 @@ impl Services {
                 let findings = guarded.call(Method::Judge, JUDGE_TIMEOUT, call).await;
                 guarded.note(Method::Judge, findings.as_ref().err());
                 let mut findings = findings.unwrap_or_default();
-                // Do not cap the findings of a required service, because such a service has many parts and needs a
-                // finding for each part.
+                // Do not cap the number of findings of a required service. Such a service runs many replicated states,
+                // and needs a finding for each state.
                 if !guarded.is_required {
                     ServiceFinding::limit_all(&mut findings);
                 }
@@ -205,7 +207,7 @@ impl Services {
             .await
     }
 
-    /// Like [`Self::add_parts`], without the required services.
+    /// Like [`Self::add_parts`], but leaves out the services that were added with `is_required`.
     ///
     /// # Errors
     /// The disk has no room for the backup.
@@ -252,8 +254,8 @@ impl Services {
                 .err()
         });
         let failures = join_all(Vec::from_iter(closed)).await;
-        // Drop the optional services, because they may hold a handle to the node. `_closed` keeps a reference to each
-        // service, so that no service is dropped while the lock is held.
+        // Drop the optional services, because they may hold a handle to the node. No service must be dropped while the
+        // lock is held, so `_closed` keeps them alive until the lock is released.
         let _closed = self.list();
         lock(&self.registered)
             .services

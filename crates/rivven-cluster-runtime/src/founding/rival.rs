@@ -1,9 +1,11 @@
 //! Tracks *rivals*: running nodes of another cluster that uses the same certificate authority. Decides which of the two
-//! clusters *gives way*, that is, serves only stale reads and backups.
+//! clusters *gives way*. A cluster that gives way serves only stale reads and backups.
 //!
-//! A cluster gives way only to a cluster that has a leader, so a forgotten node of an earlier cluster stops nothing. If
-//! both clusters have a leader, the cluster with more members continues. If they also have equally many members, the
-//! older cluster continues.
+//! A cluster gives way only to a cluster that has a leader. A leftover node of an earlier cluster therefore cannot stop
+//! the current cluster.
+//!
+//! If both clusters have a leader, the cluster with more members keeps serving. If both have the same number of
+//! members, the older cluster keeps serving.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -14,7 +16,7 @@ use tokio::time::Instant;
 use super::{Founding, FoundingId, other_side::STOPPED_AFTER};
 use crate::{Problem, ProblemKind};
 
-/// When a member reports that this cluster must give way to another cluster, the leader refuses requests from
+/// A member can tell the leader that a competing cluster takes precedence. The leader then refuses requests from
 /// applications for this long.
 const TOLD_FOR: Duration = Duration::from_secs(5);
 
@@ -36,17 +38,18 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Whether this cluster must refuse requests from applications while the cluster `other` runs. Two clusters never
-    /// both give way to each other.
+    /// Whether the cluster `other` takes precedence, so that this cluster must refuse requests from applications. Of
+    /// two clusters, at most one takes precedence.
     fn gives_way_to(&self, other: &Self) -> bool {
-        // A founding id without a timestamp was made by an earlier release, so its cluster counts as the older cluster.
+        // A founding id includes the time at which the cluster was created. Ids from earlier releases lack that time,
+        // so such a cluster counts as the older cluster.
         let age = |history: &Self| Reverse((history.id.unix_ms(), history.id.0));
         match (self.summary, other.summary) {
             (Some(mine), Some(theirs)) => {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
-            // The size of the other cluster is unknown, so it may be a single forgotten node. Such a node must not stop
-            // a larger cluster. Give way only if this cluster is newer and has a single member too.
+            // The size of the other cluster is unknown. It could be a single leftover node, which must not stop a
+            // larger cluster. So stop serving only if this cluster has a single member and is the newer cluster.
             (Some(mine), None) => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
             (None, _) => false,
         }
@@ -83,8 +86,8 @@ fn age(seconds: u64) -> String {
 struct Rival {
     id: FoundingId,
     heard: Instant,
-    /// Last time at which this cluster had to give way to the rival's cluster. If that cluster loses its leader and
-    /// holds an election, this cluster keeps giving way for a while.
+    /// Last time at which the rival's cluster took precedence over this cluster. It keeps that precedence for a while
+    /// after losing its leader, so that an election there does not make this cluster serve again.
     outranked: Option<Instant>,
     /// Message that compares the two clusters, once they have been compared.
     comparison: Option<String>,
@@ -94,16 +97,16 @@ struct Rival {
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     running: BTreeMap<NodeId, Rival>,
-    /// Last contact with any rival.
+    /// Time of the last contact with a node of another cluster.
     last_met: Option<Instant>,
-    /// Message from another member which says that this cluster must give way to another cluster, and the time at which
-    /// it arrived.
+    /// Last notice from another member that a competing cluster takes precedence, and the time at which the notice
+    /// arrived.
     told: Option<(String, Instant)>,
 }
 
 impl Rivals {
-    /// Records an answer of `peer`. `founding` identifies the peer's cluster if that is another cluster, and is `None`
-    /// otherwise. Returns whether `peer` is a newly found rival.
+    /// Records that `peer` has answered. Pass `founding` only if `peer` belongs to another cluster; it identifies that
+    /// cluster. Returns `true` if `peer` is newly found to belong to that other cluster.
     pub(super) fn note(&mut self, peer: NodeId, founding: Option<&Founding>, now: Instant) -> bool {
         let known = self.running.remove(&peer);
         let Some(&Founding { id, .. }) = founding else {
@@ -127,8 +130,8 @@ impl Rivals {
         is_new
     }
 
-    /// Compares this node's cluster with the cluster of the rival `peer`, and records whether this cluster must give
-    /// way.
+    /// Compares this node's cluster with the cluster of `peer`. Records whether the peer's cluster takes precedence, in
+    /// which case this cluster must refuse requests from applications.
     pub(super) fn compare(
         &mut self,
         (me, mine): (NodeId, History),
@@ -159,12 +162,13 @@ impl Rivals {
         ));
     }
 
-    /// Records another member's message that this cluster must give way to another cluster.
+    /// Stores a notice from another member. The notice says that a competing cluster takes precedence over this
+    /// cluster.
     pub(super) fn tell(&mut self, comparison: String, now: Instant) {
         self.told = Some((comparison, now));
     }
 
-    /// Removes and returns the rivals that have stopped.
+    /// Removes and returns the nodes of other clusters that have not answered for `STOPPED_AFTER`.
     pub(super) fn take_stopped(&mut self, now: Instant) -> Vec<NodeId> {
         self.told.take_if(|(_, at)| now - *at >= TOLD_FOR);
         let silent = self
@@ -180,13 +184,14 @@ impl Rivals {
         self.running.keys().copied().collect()
     }
 
-    /// Whether a node of another cluster may have been running at `time` or later.
+    /// Whether a node of another cluster counted as running at `time` or later. Such a node counts as running until
+    /// `STOPPED_AFTER` has passed since its last answer.
     pub(super) fn ran_since(&self, time: Instant) -> bool {
         self.last_met.is_some_and(|met| met + STOPPED_AFTER >= time)
     }
 
-    /// Returns a problem for each rival whose cluster has been compared with this cluster. The rivals that this node
-    /// must give way to come first.
+    /// Returns a problem for each node of another cluster, once the two clusters have been compared. The problems about
+    /// clusters that take precedence over this cluster come first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut rivals: Vec<&Rival> = self.running.values().collect();
         rivals.sort_by_key(|rival| rival.outranked.is_none());
@@ -195,14 +200,15 @@ impl Rivals {
         compared.map(problem).collect()
     }
 
-    /// If this node has itself met a rival that it must give way to, returns the message that compares the two
-    /// clusters.
+    /// If this node has met a competing cluster that takes precedence, returns the message that compares the two
+    /// clusters. Notices from other members are not considered.
     pub(super) fn outranked(&self) -> Option<String> {
         let rival = self.running.values().find(|rival| rival.outranked.is_some())?;
         rival.comparison.clone()
     }
 
-    /// Like [`Self::outranked`], but falls back to the message that another member has sent about such a rival.
+    /// Like [`Self::outranked`], but also returns a message if only another member has met the cluster that takes
+    /// precedence.
     pub(super) fn gives_way(&self) -> Option<String> {
         self.outranked().or_else(|| Some(self.told.as_ref()?.0.clone()))
     }

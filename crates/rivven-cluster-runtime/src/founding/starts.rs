@@ -1,11 +1,12 @@
-//! [`Starts`]: detects that the data directory is an *old copy*: a copy that was made before a later start of the node.
-//! Such a copy has forgotten votes and acknowledged entries.
+//! [`Starts`]: detects that the data directory is an *old copy*. That means that the node has been started again since
+//! the copy was made. Such a copy lacks later votes and acknowledged entries.
 //!
-//! Each start of a node has a higher number, the boot epoch. The node writes that epoch to its data directory first,
-//! and only then registers it in the partition map. If the cluster knows a higher epoch than the directory has
-//! recorded, the directory must therefore be an old copy.
+//! The *boot epoch* of a node rises each time the node starts. The node writes the new epoch to its data directory
+//! first, and only then registers the epoch in the partition map. So if the cluster knows a higher epoch than the
+//! directory has recorded, the directory must be an old copy.
 //!
-//! An old copy never registers. Its recorded epoch therefore stays too low, however often the node is restarted.
+//! A node that runs on an old copy never registers. The epoch recorded in its directory therefore stays too low,
+//! however often the node is restarted.
 
 use std::{
     io,
@@ -19,7 +20,7 @@ use rivven_types::{BootEpoch, InstanceId, NodeId};
 
 use crate::{Problem, ProblemKind};
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::founding::starts";
 
 /// Name of the file in the data directory.
@@ -28,28 +29,29 @@ const FILE: &str = "starts";
 /// Length of the file in bytes: three numbers and a SHA-256.
 const FILE_BYTES: u64 = 3 * 8 + 32;
 
-/// Parts of the error text with which a handshake fails if a node presents a lower boot epoch than before. The
-/// transport reports this failure only as text.
+/// Substrings that identify a handshake error about a node whose boot epoch has gone backwards. The transport reports
+/// this error only as text.
 const ROLLED_BACK: &str = "its disk was rolled back";
 const BY_PEER: &str = "refused this node";
 
 /// Content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Record {
-    /// Boot epoch of the start that wrote the file.
+    /// Boot epoch of the process that wrote the file.
     written_by: u64,
-    /// Highest boot epoch that this copy of the directory may have registered.
+    /// Highest boot epoch that a process running on this copy of the directory may have registered with the cluster.
     registered: u64,
-    /// Boot epoch that proves this directory to be an old copy: the cluster has registered it, and it exceeds
-    /// `registered`. 0 if no such epoch is known.
+    /// If the cluster has registered a boot epoch above `registered`, this field holds that epoch. The directory is
+    /// then an outdated copy. 0 if no such epoch is known.
     superseded_by: u64,
 }
 
 impl Record {
-    /// Creates the record for the start with the boot epoch `epoch`.
+    /// Creates the record for a process that starts with the boot epoch `epoch`.
     ///
-    /// The record `found` in the file is used only if the directly preceding start wrote it. Otherwise an earlier
-    /// release may have run in between, and earlier releases register without updating the file.
+    /// `found` is the record that was read from the file. It is used only if it was written in the previous boot epoch.
+    /// Otherwise an earlier release may have run since. Earlier releases register without updating the file, so `found`
+    /// could be outdated.
     fn of_start(epoch: u64, found: Option<Self>) -> Self {
         let previous = epoch.saturating_sub(1);
         let found = found.filter(|found| found.written_by == previous);
@@ -81,8 +83,8 @@ impl Record {
     }
 }
 
-/// Tracks the highest boot epoch (start number) that this data directory may have registered with the cluster. Uses it
-/// to detect that the directory is an outdated copy.
+/// Detects that the data directory is an outdated copy. For that, it tracks the highest boot epoch that the node may
+/// have registered with the cluster while running on this directory.
 #[derive(Debug)]
 pub struct Starts {
     dir: PathBuf,
@@ -94,11 +96,13 @@ pub struct Starts {
 }
 
 impl Starts {
-    /// Reads the record of the previous start from `dir`, and writes the record for this start. Blocks on disk I/O.
+    /// Reads the record that the previous process left in `dir`, and replaces it with the record of this process.
+    /// Blocks on disk I/O.
     pub fn open(dir: &Path, local: LocalIdentity, tasks: TaskGroup) -> Arc<Self> {
         let bytes = rivven_disk::read(&dir.join(FILE), FILE_BYTES).unwrap_or_default();
         let record = Record::of_start(local.boot_epoch.0, Record::decode(&bytes, local.instance));
-        // A write error can be ignored. The next start then finds no record of this start, and trusts the directory.
+        // A write error can be ignored. The next process then finds no record from this boot epoch, and assumes that
+        // the directory is up to date.
         drop(rivven_disk::replace(
             &dir.join(FILE),
             &record.encode(local.instance),
@@ -113,9 +117,10 @@ impl Starts {
         })
     }
 
-    /// Checks whether the data directory is an outdated copy, and returns `true` if so. `stored` is the start of this
-    /// node that a member has in its partition map. The directory is outdated if that start is later than any start
-    /// that the directory has registered.
+    /// Returns `true` if the data directory is an outdated copy.
+    ///
+    /// `stored` is this node's registration in the partition map of some member. The directory is outdated if the boot
+    /// epoch in `stored` is higher than any epoch that was registered from this directory.
     pub(crate) fn compare(self: &Arc<Self>, stored: Option<(InstanceId, BootEpoch)>) -> bool {
         let mut record = lock(&self.record);
         if let Some((instance, BootEpoch(epoch))) = stored
@@ -132,7 +137,8 @@ impl Starts {
         record.superseded_by > 0
     }
 
-    /// Whether this start has been recorded by [`Self::record`].
+    /// Whether [`Self::record`] has stored the boot epoch of this process. Always `false` if the data directory is an
+    /// outdated copy.
     pub(crate) fn is_recorded(&self) -> bool {
         let is_stored = self
             .stored
@@ -141,8 +147,9 @@ impl Starts {
         is_stored && !self.is_old_copy()
     }
 
-    /// Durably records that this start of the node may register in the partition map. Returns `false` if the node must
-    /// not register, because its data directory is an old copy or the write has failed.
+    /// Durably stores the boot epoch of this process, before the node registers that epoch in the partition map.
+    /// Returns `false` if the data directory is an outdated copy or the write has failed. The node must then not
+    /// register.
     pub(crate) async fn record(self: &Arc<Self>) -> bool {
         {
             let mut record = lock(&self.record);
@@ -154,14 +161,13 @@ impl Starts {
         self.store().await
     }
 
-    /// Whether the data directory was found to be an outdated copy, since this start of the node or during an earlier
-    /// run.
+    /// Whether this process or an earlier process has found that the data directory is an outdated copy.
     pub fn is_old_copy(&self) -> bool {
         lock(&self.record).superseded_by > 0
     }
 
-    /// If the data directory is an old copy, returns a text with the cause and the remedy. The text continues a
-    /// sentence that begins with the name of the node.
+    /// If the data directory is an outdated copy, returns a message with the cause and the remedy. The message has no
+    /// subject, so the caller must put the name of the node in front of it.
     pub(crate) fn cause(&self) -> Option<String> {
         let known = Some(lock(&self.record).superseded_by).filter(|known| *known > 0)?;
         Some(format!(
@@ -206,8 +212,8 @@ impl Starts {
             let record = *lock(&this.record);
             let written =
                 rivven_disk::replace(&this.dir.join(FILE), &record.encode(this.local.instance), 0o600);
-            // If the write fails, as on a full disk, remove the file. With an outdated file, the next start would
-            // mistake the directory for an old copy.
+            // If the write fails, for example on a full disk, remove the file. Otherwise the next process would read a
+            // boot epoch that is too low, and mistake the whole directory for an outdated copy.
             let is_done = written.is_ok() || (record.superseded_by == 0 && reset(&this.dir).is_ok());
             if is_done {
                 *stored = record;
@@ -218,7 +224,8 @@ impl Starts {
     }
 }
 
-/// Removes the record, so that the next start trusts the directory.
+/// Removes the file with the recorded boot epochs. At its next start, the node then assumes that the directory is up to
+/// date.
 pub(crate) fn reset(dir: &Path) -> io::Result<()> {
     rivven_disk::remove(&dir.join(FILE))
 }

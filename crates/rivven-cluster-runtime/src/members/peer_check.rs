@@ -1,12 +1,11 @@
-//! [`PeerCheck`]: allows calls only between nodes that have the same *founding*, that is, whose histories go back to
-//! the same creation of a cluster. It also refuses calls from or to a node that runs on an outdated copy of its data
-//! directory.
+//! [`PeerCheck`]: allows calls only between nodes of the same cluster. It also refuses calls from or to a node that
+//! runs on an outdated copy of its data directory.
 //!
-//! Two nodes tell each other their foundings in a *greeting*, before their first other call. A running node never
-//! changes a founding that it has accepted. The result of the greeting therefore holds until one of the nodes restarts,
-//! and later calls only look it up.
+//! The creation of a cluster is called its *founding*, and has a unique id. Before their first call, two nodes exchange
+//! their founding ids in a *greeting*. A running node never changes its founding once it has accepted one. The result
+//! of the greeting is therefore cached until one of the two nodes restarts.
 //!
-//! Both the caller and the callee check, so the check still works if one of them runs an earlier release.
+//! Both the caller and the callee run the check. It therefore works even if one of the two runs an earlier release.
 
 use std::{
     collections::BTreeMap,
@@ -53,24 +52,23 @@ const UNCHECKED: [&str; 11] = [
     "renew",
 ];
 
-/// Interval at which this cluster is compared with each rival: a separately founded cluster whose node has met this
-/// node.
+/// If this node has met a node of a separately founded cluster, it compares the two clusters at this interval.
 const RIVAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout of the calls that compare this cluster with a rival (a separately founded cluster). Also the timeout of the
-/// linearizable read before this node registers in the partition map.
+/// Timeout of the calls that compare this cluster with a separately founded cluster. It also applies to the
+/// linearizable read that this node makes before it registers in the partition map.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 methods! {
     /// Call that exchanges [`Greeting`]s. Nodes of earlier releases know only [`Introduce`].
     Greet = 0x0240, "cluster.greet", Control, MAX_MESSAGE => MAX_MESSAGE, Greeting => Greeting;
-    /// Call that tells the leader to refuse the requests of programs, because this cluster must give way to a
-    /// separately founded cluster that a member has met. The argument is a text that compares the two clusters.
+    /// Call by which a member tells the leader to refuse requests from applications. The member sends it after meeting
+    /// a separately founded cluster that takes precedence. The argument is a message that compares the two clusters.
     GiveWay = 0x0241, "cluster.give-way", Control, 4 << 10 => 0, String => ();
 }
 
-/// Message that two nodes exchange before their first other call. It says to which founding (creation of a cluster) the
-/// sender belongs, and which start of the receiver is registered in the sender's partition map.
+/// Message that two nodes exchange before any other call. It says which cluster the sender belongs to. It also carries
+/// the receiver's registered boot epoch, from which the receiver can tell whether its own data directory is outdated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Greeting {
     instance: InstanceId,
@@ -80,12 +78,13 @@ struct Greeting {
     is_started: bool,
     /// Instance and boot epoch of the receiver, as registered in the sender's partition map.
     registered: Option<(InstanceId, BootEpoch)>,
-    /// Figures by which two clusters are compared. Set only in the answer to a node of another founding.
+    /// Size and leader status of the sender's cluster, for comparing two clusters. Set only in the answer to a node of
+    /// another cluster.
     summary: Option<Summary>,
 }
 
-/// Checks that every node that this node calls or answers has the same founding, that is, belongs to the same cluster
-/// history.
+/// Checks that the two nodes of each call belong to the same cluster. Nodes of separately founded clusters fail the
+/// check.
 #[derive(Debug)]
 pub struct PeerCheck {
     founders: Arc<Founders>,
@@ -95,8 +94,8 @@ pub struct PeerCheck {
     raft: OnceLock<Weak<RaftHandle>>,
     context: OnceLock<Weak<Context>>,
     published: OnceLock<Weak<Published>>,
-    /// Results of the greetings with nodes that have a certificate: for each node, the process that was greeted last,
-    /// and its founding.
+    /// Cached results of the greetings, for nodes that have a certificate. Each entry holds the most recently greeted
+    /// process of a node, and the founding id that identifies its cluster.
     greeted: Mutex<BTreeMap<NodeId, (PeerIdentity, FoundingId)>>,
 }
 
@@ -124,7 +123,7 @@ impl PeerCheck {
         check
     }
 
-    /// Checks all further calls of `transport` and `router`.
+    /// Applies the check to all later outgoing calls of `transport` and incoming calls of `router`.
     pub fn enforce(self: &Arc<Self>, transport: &Transport, router: &Router) {
         let check = Arc::clone(self);
         transport.check_callees(move |transport, to, method, deadline| {
@@ -139,15 +138,16 @@ impl PeerCheck {
         });
     }
 
-    /// Gives the check access to the state of this node, from which it fills in its greetings.
+    /// Gives the check access to the state of this node. The check needs that state for the greetings that it sends to
+    /// peers.
     pub fn describe(&self, raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) {
         let _ = self.context.set(Arc::downgrade(context));
         let _ = self.published.set(Arc::downgrade(published));
         let _ = self.raft.set(Arc::downgrade(raft));
     }
 
-    /// Periodically compares this cluster with each running rival, which is a separately founded cluster that this node
-    /// has met. Never returns.
+    /// Periodically compares this cluster with every separately founded cluster that this node has met and that is
+    /// still running. Never returns.
     pub async fn follow_rivals(self: Arc<Self>, transport: Transport) {
         loop {
             let rivals = self.founders.rivals();
@@ -171,8 +171,8 @@ impl PeerCheck {
             summary: self.summary(),
         };
         let comparison = self.founders.compare_histories(mine, node, theirs)?;
-        // Tell the leader, because only the leader can refuse all writes, and this node may be the only member that the
-        // rival cluster reaches.
+        // Tell the leader that the other cluster takes precedence. Only the leader can refuse all writes. It may not
+        // know of the other cluster, because this node may be the only member in contact with that cluster.
         let leader = raft.get()?.status().leader?;
         transport
             .call::<GiveWay>(leader, &comparison, CallCtx::timeout(TIMEOUT))
@@ -184,8 +184,9 @@ impl PeerCheck {
         let status = upgrade(&self.raft)?.get()?.status();
         Some(Summary {
             members: (status.voters.len() + status.learners.len()) as u64,
-            // After a restart, Raft reports the leader from its stored vote, even before that leader has been heard. So
-            // count another node as leader only once this start is recorded, which needs a linearizable read.
+            // After a restart, Raft reports the leader from its stored vote, even if that leader is gone. So trust a
+            // remote leader only once `is_recorded` is true. That proves that a linearizable read has succeeded since
+            // the restart.
             has_leader: status
                 .leader
                 .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
@@ -205,8 +206,8 @@ impl PeerCheck {
         })
     }
 
-    /// Returns the founding id of this node, which `peer` must share for a call of `method`. Returns `None` if the call
-    /// needs no check.
+    /// Returns the founding id that identifies the cluster of this node. A call of `method` is allowed only if `peer`
+    /// has the same id. Returns `None` if the call needs no check.
     fn founding_for(&self, peer: NodeId, method: &str) -> Option<FoundingId> {
         if peer == self.founders.local.node || UNCHECKED.contains(&method) {
             return None;
@@ -220,8 +221,8 @@ impl PeerCheck {
         (identity == peer).then_some(*founding)
     }
 
-    /// Decides whether a call between this node and `peer` is allowed. `mine` and `theirs` are the founding ids of the
-    /// two nodes; `theirs` is `None` if the peer has no founding yet.
+    /// Decides whether a call between this node and `peer` is allowed. `mine` and `theirs` identify the clusters of the
+    /// two nodes. `theirs` is `None` if the peer does not belong to a cluster yet.
     fn judge(&self, mine: FoundingId, peer: NodeId, theirs: Option<FoundingId>) -> Result<(), Rejection> {
         let me = self.founders.local.node;
         if let Some(cause) = self.starts.cause() {
@@ -299,8 +300,8 @@ impl PeerCheck {
         Some(verdict.boxed())
     }
 
-    /// Exchanges greetings with `node`, and returns which cluster history it belongs to. Returns `None` if `node` has
-    /// not accepted a founding yet.
+    /// Exchanges greetings with `node`, and returns the cluster that `node` belongs to. Returns `None` if `node` does
+    /// not belong to a cluster yet.
     async fn greet(
         &self,
         transport: &Transport,
@@ -348,7 +349,8 @@ impl PeerCheck {
         }
     }
 
-    /// Processes the greeting of `peer`. Returns the id of the peer's founding, if the peer has accepted one.
+    /// Processes the greeting of `peer`. Returns the founding id that identifies the cluster of `peer`, or `None` if
+    /// `peer` does not belong to a cluster yet.
     fn learn(&self, peer: PeerIdentity, theirs: &Greeting) -> Option<FoundingId> {
         let mine = self.founders.view();
         if let (View::Accepted(mine), View::Accepted(founding)) = (&mine, &theirs.view) {
@@ -358,8 +360,8 @@ impl PeerCheck {
                 context.swim.ignore(peer.node, peer.instance);
             }
         }
-        // This step comes after the checks above, because it makes this node decide again whether it may serve
-        // requests.
+        // This call makes the node decide again whether it may serve requests. It must therefore come after the checks
+        // above.
         self.founders.compare(&mine, peer.node, &theirs.view);
         let View::Accepted(founding) = &theirs.view else {
             return None;
@@ -405,10 +407,10 @@ fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEp
     })
 }
 
-/// Whether this node may register its current start in the partition map.
+/// Whether this process may register in the partition map.
 ///
-/// The node first catches up with a linearizable read, so that it knows every registered start. It must not register if
-/// those starts show that its data directory is an outdated copy.
+/// The node first makes a linearizable read, to learn the latest boot epoch that is registered for it. If that epoch
+/// shows that the data directory is an outdated copy, the node must not register.
 pub async fn may_register(raft: &RaftHandle, context: &Context, published: &Published) -> bool {
     let starts = &context.starts;
     if starts.is_recorded() {

@@ -1,4 +1,5 @@
-//! [`BuiltInRows`]: the status rows of services that have dedicated types and fields in the released API.
+//! [`BuiltInRows`]: status rows for replicated states, the record store, topics and consumer groups. The public API has
+//! dedicated types and fields for these rows.
 
 use std::cmp::Reverse;
 
@@ -20,19 +21,19 @@ const MAX_ROWS: usize = 200;
 #[serde(default)]
 #[non_exhaustive]
 pub struct BuiltInRows {
-    /// Replicas of states. Only `rivven-state` can report them.
+    /// Status of each replica of a replicated state. Only `rivven-state` can report these rows.
     pub states: Vec<StateStatus>,
-    /// Store of records.
+    /// Size and free space of the node's record store.
     pub store: Option<StoreStatus>,
-    /// Records by topic.
+    /// Record count, size and lag of each topic.
     pub topics: Vec<TopicStatus>,
     /// Consumer groups.
     pub groups: Vec<GroupStatus>,
 }
 
 impl BuiltInRows {
-    /// Adds the rows of another service. Its rows about states are accepted only if `is_required` is set for that
-    /// service, because the safety checks that precede a change of a state rely on those rows.
+    /// Adds the rows of another service. Rows about replicated states are accepted only if `is_required` is set. Other
+    /// services must not supply such rows, because safety checks rely on them before a state is changed.
     pub(crate) fn merge(&mut self, other: Self, is_required: bool) {
         if is_required {
             self.states.extend(other.states);
@@ -44,8 +45,8 @@ impl BuiltInRows {
         self.limit();
     }
 
-    /// Drops the rows beyond the node's limits. A service with many rows should call this once, so that each report
-    /// copies only the remaining rows.
+    /// Drops the rows that exceed the limits of a node's report. A service with many rows should call this before it
+    /// caches the rows, so that each report has fewer rows to copy.
     pub fn limit(&mut self) {
         self.states.truncate(MAX_ROWS);
         self.topics.sort_by_key(|topic| Reverse((topic.lag, topic.bytes)));

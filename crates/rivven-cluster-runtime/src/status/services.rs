@@ -18,7 +18,7 @@ const MAX_CHECKS: usize = 8;
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 const MAX_CODE_BYTES: usize = 64;
 
-/// Bytes that each cell and each row count against the size limit of a report, in addition to their text.
+/// When the size of a report is computed, this many bytes are added for each cell and for each row.
 const CELL_OVERHEAD: usize = 3;
 
 /// Condition of a service on one node.
@@ -67,7 +67,8 @@ impl ServiceReport {
         }
         self.rows = kept;
         ServiceFinding::limit_all(&mut self.findings);
-        // Keep the failing checks first, because they decide the readiness.
+        // Sort the failing checks to the front, so that the truncation keeps them. They decide whether the node is
+        // ready.
         if self.checks.len() > MAX_CHECKS {
             self.checks.sort_by_key(|check| check.ok);
             self.checks.truncate(MAX_CHECKS);
@@ -83,15 +84,15 @@ impl ServiceReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceFinding {
-    /// Stable code in kebab case. If the catalogue of problems (`ProblemKind`) lists this code, the health state from
-    /// the catalogue applies instead of `state`.
+    /// Stable code in kebab case. If the code is that of a `ProblemKind`, the field `state` is ignored, and the health
+    /// state of that kind is used.
     pub code: &'static str,
     /// Health state of the cluster while the problem lasts. Use `Healthy` for a mere note.
     pub state: HealthState,
     /// Cause and remedy, with `; ` between them.
     pub message: String,
-    /// Short title of the problem. Default: the part of `message` that names the cause, or the title in the catalogue
-    /// of problems.
+    /// Short title of the problem. If `code` is that of a `ProblemKind`, the default is the title of that kind.
+    /// Otherwise the default is the part of `message` before the first `; `.
     pub title: Option<String>,
     /// Command that resolves the problem. Default: the command in the catalogue, or a command that shows the status.
     pub command: Option<String>,
@@ -159,7 +160,8 @@ impl ServiceFinding {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ServiceSurvey {
-    /// Rows of each member that has answered, without findings and checks. A member that lacks the service has no rows.
+    /// Report of each member that has answered. These reports contain only rows, and no findings or checks. If a member
+    /// does not run the service, its report has no rows.
     pub reports: BTreeMap<NodeId, ServiceReport>,
     /// Members that answer other nodes, but do not answer this node.
     pub cut_off: BTreeSet<NodeId>,

@@ -1,4 +1,4 @@
-//! [`StateStatus`]: one node's replica of a state of `rivven-state`.
+//! [`StateStatus`]: status of one node's replica of a replicated state (`rivven-state`).
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 pub enum StateCondition {
     /// The replica is complete and current.
     Serving,
-    /// The state takes no commands yet, because too few voters have a replica.
+    /// The replicated state accepts no commands yet, because too few voters have a replica of it.
     Founding,
     /// The replica receives its data from another node.
     Refilling,
-    /// The replica has stopped: a method of the state has failed, this node's program is too old for the state, or the
-    /// replica's files are outdated copies.
+    /// The replica has stopped for one of three reasons. A method of the replicated state has failed, this node's
+    /// program is too old for the state, or the replica's files are outdated copies.
     Stopped,
-    /// The program of this node does not run the state.
+    /// The program on this node does not implement this replicated state.
     Missing,
     /// The replica is starting, is joining its Raft group, has no leader, or lags in applying commands. An unknown
     /// condition that a later release reports is also decoded as this variant.
@@ -43,7 +43,7 @@ impl StateCondition {
     }
 }
 
-/// Replica of a state of `rivven-state` on one node.
+/// Status of one node's replica of a replicated state (`rivven-state`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -65,8 +65,8 @@ pub struct StateStatus {
     /// Highest index of a command that this node may have acknowledged. It exceeds `index` while the replica replays
     /// its log.
     ///
-    /// `None` if no upper bound is known. That is the case if the node has reached no leader since a crash, lacks the
-    /// state, or runs release 0.1.3.
+    /// `None` if no upper bound is known. That is so if the node has crashed and has not reached a leader since. It is
+    /// also so if the node lacks the state, or runs release 0.1.3.
     pub may_have_acknowledged: Option<u64>,
     /// Leader of the state's Raft group, if this node knows one.
     pub leader: Option<NodeId>,
@@ -78,8 +78,8 @@ pub struct StateStatus {
     pub cluster_version: u32,
     /// Difference that the last comparison with the other replicas has found; `None` if all replicas were equal.
     pub difference: Option<String>,
-    /// Reason why the replica could not write its last image (the serialised content of the state). Images are written
-    /// for the local disk, for another node, for a backup or for a comparison.
+    /// Reason why the replica's last attempt to serialise its state has failed. A replica serialises its state to save
+    /// it on disk, to send it to another node, to back it up, or to compare it with other replicas.
     pub image_failure: Option<String>,
     /// Directory that holds the replica's former data, after that data was replaced with a copy from another node.
     pub set_aside: Option<String>,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Store of records on one node.
+/// Size and free space of one node's record store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -24,7 +24,8 @@ pub struct StoreStatus {
 pub struct TopicStatus {
     /// Name of the topic.
     pub name: String,
-    /// Number of records that can be read. A node counts the partitions that it leads.
+    /// Number of records that can be read. In the status of a single node, this covers only the partitions that the
+    /// node leads.
     pub records: u64,
     /// Size of all replicas.
     pub bytes: u64,
@@ -35,8 +36,8 @@ pub struct TopicStatus {
     pub backup_taken_s: Option<u64>,
     /// Number of partitions of the topic. Nodes of release 0.1.3 or earlier report 0.
     pub partitions: u32,
-    /// Number of partitions whose records are fully counted in `records`, because their leader knows the end of the
-    /// log. `None` if a node of release 0.1.3 or earlier has contributed to these figures.
+    /// Number of partitions for which `records` is complete. A partition's count is complete if its leader knows the
+    /// end of the log. `None` if these figures include a node of release 0.1.3 or earlier.
     pub counted_partitions: Option<u32>,
 }
 
@@ -49,10 +50,11 @@ pub struct GroupStatus {
     pub name: String,
     /// Number of members.
     pub members: u64,
-    /// Number of records after the group's committed offsets. A node counts only the partitions that it leads.
+    /// Number of records after the group's committed offsets. In the status of a single node, this covers only the
+    /// partitions that the node leads.
     pub lag: u64,
-    /// Number of groups that this row sums up; `None` for the row of a single group. One summary row covers all groups
-    /// that have neither members nor a row of their own.
+    /// `None` if this row describes a single group. Otherwise this is the summary row, and the value is the number of
+    /// groups that it covers. The summary row covers the groups without members that have no row of their own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summed_groups: Option<u64>,
 }

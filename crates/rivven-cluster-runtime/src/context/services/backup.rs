@@ -1,8 +1,9 @@
 //! Adds the data of the services to a backup. Each service supplies its data as named *parts*.
 //!
-//! The parts of an optional service are first written to a separate file, on the service's thread. If that service
-//! fails, hangs or writes endlessly, the backup therefore lacks only the parts of that service. A required service
-//! writes directly into the backup, so its failure fails the whole backup.
+//! An optional service first writes its parts to a separate file, on its own thread. If the service fails, hangs or
+//! writes endlessly, the backup still succeeds without the parts of that service.
+//!
+//! A required service writes directly into the backup. If a required service fails, the whole backup fails.
 
 use std::{
     collections::BTreeSet,
@@ -34,7 +35,7 @@ const MAX_PART_NAME_BYTES: usize = 64;
 /// Size in bytes of the buffer through which a service's part of a backup is written and copied.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Backup with the parts of the services.
+/// Backup to which the data of the services has been added.
 #[derive(Debug)]
 pub struct WithParts {
     /// The backup.
@@ -48,7 +49,7 @@ pub(super) struct Assembler {
     local: LocalIdentity,
     data_dir: PathBuf,
     file_name: &'static str,
-    /// Single permit that a backup holds while its file takes up disk space.
+    /// Lets only one backup run at a time. A backup holds the permit for as long as its file takes up disk space.
     permit: Arc<Semaphore>,
 }
 
@@ -68,7 +69,8 @@ impl Assembler {
         }
     }
 
-    /// Adds the parts of `services` to `backup`, and marks the service `left_out` as missing.
+    /// Adds the data of `services` to `backup`. If `left_out` names a service, the backup records that the data of that
+    /// service is missing.
     pub(super) async fn add_parts(
         &self,
         backup: Backup,
@@ -116,8 +118,8 @@ impl Assembler {
         timeout(within, Box::pin(add)).await.unwrap_or_else(late)
     }
 
-    /// Fetches the parts of an optional service, and writes them to a scratch file. The returned attachments read from
-    /// that file, so they run no code of the service.
+    /// Gets the backup data of an optional service, and writes it to a temporary file. The returned attachments only
+    /// copy from that file, so a faulty service cannot affect them.
     async fn stored_parts(
         &self,
         guarded: &Arc<Guarded>,
@@ -225,7 +227,8 @@ fn copy(file: &File, range: Range<u64>, out: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Writer that keeps a service within its budget, and leaves room on the disk.
+/// Writer for the backup data of a service. A write fails if the service has exceeded its size or time limit, or if too
+/// little disk space would remain.
 struct Budgeted<'a> {
     file: &'a File,
     dir: &'a Path,
@@ -246,8 +249,8 @@ impl Write for Budgeted<'_> {
         if Instant::now() > self.deadline {
             return Err(io::Error::other("its `backup_time` is over"));
         }
-        // Limit this file to a third of the free space. The copy of the parts in the backup takes another third, and
-        // the last third stays free for the Raft log.
+        // Limit this file to a third of the free space. Another third is needed when the file is copied into the
+        // backup. The last third stays free for the Raft log.
         if rivven_disk::space(self.dir).is_ok_and(|space| space.free.saturating_add(self.written) / 3 < size)
         {
             let dir = self.dir.display();

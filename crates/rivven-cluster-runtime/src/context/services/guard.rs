@@ -27,18 +27,20 @@ use crate::{
 /// If the service's last report is at least this old, a status request starts a new report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which an unfinished report counts as a failure. Until then, the previous report is used.
+/// A call to the service's `report` counts as failed if it runs this long. While the call runs within this limit, the
+/// status shows the previous report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Upper limits on the `stop_time` and the `backup_time` that a service may ask for.
 const MAX_STOP_TIME: Duration = Duration::from_secs(60);
 const MAX_BACKUP_TIME: Duration = Duration::from_secs(3_600);
 
-/// Maximum size in bytes of the service's own text in a failure message. A shutdown warning may be twice as long.
+/// If a service returns an error or panics, its message is truncated to this many bytes. A warning that a service
+/// returns during shutdown may be twice as long.
 pub(super) const MAX_CAUSE_BYTES: usize = 500;
 
-/// Method of a service. Each method has at most one thread, so a hanging method neither takes more threads nor delays
-/// other methods.
+/// Method of a service. Each method runs on at most one thread at a time. A method that hangs therefore blocks only one
+/// thread, and does not delay the other methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Method {
     Report,
@@ -79,8 +81,8 @@ pub(super) struct Guarded {
     pub(super) name: String,
     pub(super) service: Arc<dyn Service>,
     pub(super) budget: ServiceBudget,
-    /// Whether the cluster's own log refers to the service's data. A backup without the parts of such a service is
-    /// refused.
+    /// Whether a backup must fail if it cannot get this service's data. Set if the cluster's Raft log refers to that
+    /// data.
     pub(super) is_required: bool,
     /// Whether the node runs in a simulation, which has no threads.
     is_simulated: bool,
@@ -142,8 +144,8 @@ impl Guarded {
         }
     }
 
-    /// Runs the future `call`, which calls `method` of the service. Returns an error message if it panics or exceeds
-    /// `limit`.
+    /// Runs the future `call`, which invokes the service's `method`. Returns an error message if the method panics or
+    /// takes longer than `limit`.
     pub(super) async fn call<T: Send + 'static>(
         &self,
         method: Method,
@@ -210,7 +212,8 @@ impl Guarded {
         Limited { report, omitted_rows }
     }
 
-    /// Starts a report on a thread, unless a report is running or the last report is younger than `max_age`.
+    /// Calls the service's `report` on a background thread. Does nothing if the previous call is still running, or
+    /// began less than `max_age` ago.
     fn renew_report(self: &Arc<Self>, max_age: Duration) {
         let mut last = lock(&self.last);
         if last.began.is_some_and(|began| began.elapsed() < max_age) {
