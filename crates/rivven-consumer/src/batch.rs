@@ -1,4 +1,4 @@
-//! [`BatchConsumer`]: gets partitions assigned through a group worker, and reads their records with a [`Reader`].
+//! [`BatchConsumer`]: joins a consumer group, and reads the records of its assigned partitions with a [`Reader`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,7 +27,8 @@ use crate::{
 /// Lower limit of the commit interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Capacity of the queue of notices for the consumer. A claim's task waits while the queue is full.
+/// Capacity of the queue through which the task of each assigned partition notifies the consumer. A task waits while
+/// the queue is full.
 const MAX_NOTICES: usize = 64;
 
 /// Result of [`BatchConsumer::next`].
@@ -136,8 +137,8 @@ impl BatchConsumer {
         topics: Vec<String>,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        // Look up the topics before joining. The lookup of a missing topic can take long, and a member that has joined
-        // loses its claims if it does not take them in time.
+        // Look up the topics before joining, because the lookup of a missing topic can be slow. After joining, a member
+        // must accept its assigned partitions in time, or it loses them.
         let mut starts = Starts::now(&logs, &topics, options.start).await?;
         let subscription = Subscription::topics(topics).progress_timeout(options.progress_timeout);
         let worker = match &options.name {
@@ -225,7 +226,8 @@ impl BatchConsumer {
         true
     }
 
-    /// Delivers no records of `partition` until it is [resumed](Self::resume) or moves.
+    /// Stops delivering the records of `partition`. The pause ends when the partition is [resumed](Self::resume), or
+    /// moves to another member.
     pub fn pause(&mut self, partition: &Partition) {
         if let Some(owned) = self.owner_of(partition) {
             owned.is_paused = true;
@@ -241,7 +243,8 @@ impl BatchConsumer {
         }
     }
 
-    /// Partitions that are assigned, and have not moved yet.
+    /// Partitions that are currently assigned to this consumer. A revoked partition is included until it has been
+    /// handed over.
     #[must_use]
     pub fn partitions(&self) -> Vec<Partition> {
         self.owned
@@ -250,8 +253,8 @@ impl BatchConsumer {
             .collect()
     }
 
-    /// Commits the offsets after the acknowledged records, and waits until they are stored. A commit whose outcome is
-    /// unknown is retried.
+    /// Commits the acknowledged records of all partitions, and waits until the offsets are stored. A commit whose
+    /// outcome is unknown is retried.
     ///
     /// # Errors
     /// [`GroupError::Fenced`] if the consumer has lost a partition; the next owner of that partition then repeats
@@ -328,7 +331,8 @@ impl BatchConsumer {
                 batch.push(Delivery::new(partition, &mut progress.window, record));
             }
         }
-        // If the batch is full, keep the fetched records: the program may free the window before its next call.
+        // If the batch is full, keep the remaining fetched records. The program may acknowledge enough records before
+        // its next call, so that they can be delivered then.
         if batch.len() < max_records {
             self.stop_reading(key);
             self.review(key);
@@ -349,9 +353,10 @@ impl BatchConsumer {
         }
     }
 
-    /// Moves a partition to its next phase, for example to resume reading or to hand it over. If too many of its
-    /// records are still unacknowledged for that, arranges that the consumer is woken once enough of them are
-    /// acknowledged.
+    /// Moves a partition to its next phase, for example to resume reading or to hand the partition over.
+    ///
+    /// The next phase may have to wait until the program has acknowledged more records. In that case, the consumer is
+    /// woken once enough records are acknowledged.
     fn review(&mut self, key: Key) {
         let Some(owned) = self.owned.get_mut(&key) else {
             return;
@@ -361,8 +366,8 @@ impl BatchConsumer {
         };
         let mut progress = partition.progress();
         let is_rewound = std::mem::take(&mut progress.is_rewound);
-        // Resume only when the window is half empty. Resuming after each acknowledgement would fetch the same batch
-        // repeatedly.
+        // Resume reading only when the window has shrunk to half of `max_unacknowledged`. Resuming after each
+        // acknowledgement would fetch the same batch repeatedly.
         let resuming_size = self.options.max_unacknowledged / 2;
         match owned.phase {
             Phase::Revoking if progress.window.size() > 0 && owned.claim.check().is_ok() => {
@@ -427,8 +432,10 @@ impl BatchConsumer {
         }
     }
 
-    /// Begins to open the partition of a new claim. If the consumer still has an earlier assignment of the partition,
-    /// returns [`Event::Lost`] for it, unless the program was already told of its revocation.
+    /// Starts to open a newly assigned partition.
+    ///
+    /// The consumer may still hold an earlier assignment of the same partition. In that case this returns
+    /// [`Event::Lost`], unless the program already knows that the earlier assignment was revoked.
     fn take(&mut self, claim: Claim) -> Option<Event> {
         let key = (claim.partition().topic?, claim.partition().number);
         let start = self.starts.of(claim.topic()?, claim.partition());
@@ -500,7 +507,8 @@ impl BatchConsumer {
                 event
             }
         };
-        // Defer the review, so that the program gets the event before the partition is read or handed over.
+        // Call `review` later, through the wake queue. The program then gets the event before the partition is read or
+        // handed over.
         let _ = self.wake.send(key);
         Ok(event)
     }
@@ -530,8 +538,9 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         let mut progress = handle.progress();
-        // Skip ahead only if no dropped delivery has moved the cursor back. Otherwise the error is about a position
-        // beyond the cursor, and skipping would lose the records that must be delivered again.
+        // If the program has dropped a delivery, the cursor has moved back to that record. The error then concerns a
+        // later position. Do not skip ahead in that case, because that would lose the records that must be delivered
+        // again.
         if !progress.is_rewound {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");
@@ -545,7 +554,7 @@ impl BatchConsumer {
 }
 
 impl Owned {
-    /// Returns the offset to commit, and marks it as queued for a commit. Returns `None` if the offset has not changed
+    /// Returns the offset to commit, and remembers it in `committed`. Returns `None` if the offset has not changed
     /// since the last commit.
     fn uncommitted(&mut self) -> Option<(Arc<Claim>, Position)> {
         let position = self.partition.as_ref()?.progress().window.processed();

@@ -10,13 +10,13 @@ use tokio::{sync::mpsc, time::sleep};
 
 use crate::{ConsumeError, StartAt, delivery::Key};
 
-/// Target of the log lines, which the log filters of operators may name.
+/// `tracing` target of the consumer's log lines. Operators may refer to it in their log filters.
 pub(crate) const LOG_TARGET: &str = "rivven_consumer::consumer";
 
 /// Pause before a partition is tried again after an error.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Message from a claim's task to the consumer. `token` identifies the claim.
+/// Message to the consumer from the task of one assigned partition. `token` identifies the assignment.
 #[derive(Debug)]
 pub(crate) struct Notice {
     pub(crate) key: Key,
@@ -38,8 +38,8 @@ pub(crate) enum News {
     Revoked,
 }
 
-/// Returns `error` if the program has to see it. Returns `None` for errors that the consumer handles itself: an outage,
-/// which it retries, and a deleted topic, whose claims will be revoked.
+/// Returns `error` if the program has to see it, or `None` if the consumer handles the error itself. The consumer
+/// handles an outage by retrying. A deleted topic is not reported either, because its partitions will be revoked.
 pub(crate) fn reported(error: ConsumeError) -> Option<ConsumeError> {
     let passes = match &error {
         ConsumeError::Group(error) => matches!(error, GroupError::Read(rivven_cluster::ReadError::Raft(_))),
@@ -56,7 +56,7 @@ pub(crate) fn reported(error: ConsumeError) -> Option<ConsumeError> {
     (!passes).then_some(error)
 }
 
-/// Finds the position at which a claim begins, and then waits until the claim is revoked.
+/// Finds the position at which to start reading the assigned partition, and then waits until the assignment is revoked.
 pub(crate) async fn watch(
     claim: Arc<Claim>,
     key: Key,

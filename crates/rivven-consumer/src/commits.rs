@@ -15,8 +15,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// If commits keep failing for this long, the error is reported to the consumer. The retries continue nevertheless.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(30);
 
-/// Offsets to store. Each claim is held until its last offset is stored, because dropping a claim lets the next owner
-/// begin.
+/// Offsets to store, each with the `Claim` to its partition. Dropping a claim lets the partition's next owner begin.
+/// The claim is therefore held until its last offset is stored.
 #[derive(Debug)]
 pub(crate) struct Commit {
     pub(crate) offsets: Vec<(Arc<Claim>, Position)>,
@@ -73,8 +73,8 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
     }
 }
 
-/// Stores the offsets, and removes each offset that needs no further attempt. After [`GroupError::Fenced`], `offsets`
-/// is empty.
+/// Stores the offsets, and removes from `offsets` those that need no retry. If the result is [`GroupError::Fenced`],
+/// nothing is left to retry.
 async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
     let all: Vec<_> = offsets
         .values()
@@ -88,7 +88,7 @@ async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
         Err(GroupError::Fenced) => {}
         Err(error) => return Err(error),
     }
-    // A single lost claim makes the combined commit fail, so commit each offset separately.
+    // The combined commit fails if the consumer has lost even one of the partitions. So commit each offset separately.
     while let Some(first) = offsets.first_entry() {
         let (claim, position) = first.get();
         match claim.commit(*position).await {

@@ -22,8 +22,8 @@ struct Shared {
     token: u64,
     log: PartitionLog,
     progress: Mutex<Progress>,
-    /// Wakes the consumer. The queue is bounded in practice, because a message is sent only when a flag in `progress`
-    /// changes.
+    /// Wakes the consumer. The channel is unbounded but stays small, because a message is sent only when a flag in
+    /// `progress` changes.
     wake: mpsc::UnboundedSender<Key>,
 }
 
@@ -31,8 +31,8 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) window: Window,
-    /// Whether a dropped delivery has moved the cursor back. The records that were already fetched must then be
-    /// discarded.
+    /// Whether the read position has moved back, because the program dropped a delivery without acknowledging it. The
+    /// records that were already fetched must then be discarded.
     pub(crate) is_rewound: bool,
     /// If set, the consumer is woken as soon as the window of unacknowledged records has shrunk to this size.
     pub(crate) awaited_size: Option<usize>,
@@ -97,7 +97,7 @@ impl Partition {
     }
 }
 
-/// Assignments are equal if they have the same handle.
+/// Two handles are equal if they refer to the same assignment of the partition.
 impl PartialEq for Partition {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

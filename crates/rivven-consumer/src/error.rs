@@ -8,7 +8,7 @@ use rivven_log::LogError;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumeError {
-    /// The consumer cannot join, has stopped for good, or has failed to commit for 30 s.
+    /// The consumer cannot join its group, or has stopped permanently, or its commits have been failing for 30 s.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// A partition cannot be read. The consumer continues with the other partitions, and retries this partition after a

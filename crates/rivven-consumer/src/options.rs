@@ -20,11 +20,14 @@ pub struct ConsumerOptions {
     /// other members. The partitions also move if the oldest record of one partition stays unacknowledged for this
     /// long. Default: five minutes. Range: 0.5 s to one hour.
     pub progress_timeout: Duration,
-    /// Stable member name. A named consumer that restarts within its session keeps its partitions. Default: none.
+    /// Stable member name. If a named consumer restarts before its session times out, it keeps its partitions. Default:
+    /// none.
     pub name: Option<String>,
-    /// Maximum number of records of one partition that a [`BatchConsumer`](crate::BatchConsumer) delivers, counted from
-    /// the oldest unacknowledged record. At this limit, delivery pauses until the count has fallen to half. Default:
-    /// 10,000. Choose a value above the number of records that you buffer.
+    /// Limits how far a [`BatchConsumer`](crate::BatchConsumer) delivers ahead in one partition. The limit counts all
+    /// delivered records from the oldest unacknowledged record on. At the limit, delivery pauses until that count has
+    /// fallen to half.
+    ///
+    /// Default: 10,000. Choose a value above the number of records that you buffer.
     pub max_unacknowledged: usize,
 }
 
@@ -61,8 +64,8 @@ impl StartAt {
     pub async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
         match self {
             Self::Earliest => match log.offsets().await {
-                // A leader with too few in-sync replicas does not know the end of the log, but still serves committed
-                // records.
+                // A leader with too few in-sync replicas does not know the end of the log, so `offsets` fails. The
+                // leader still serves committed records, so a read can find the start of the log.
                 Err(error) if error.code() == Lapsed::TooFewInSync.code() => {
                     match log.read(0, 0, Duration::ZERO).await {
                         Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available.start),
@@ -83,10 +86,10 @@ impl StartAt {
 pub enum OutOfRange {
     /// Returns the error, and reads no further in that partition until its offset is reset.
     Fail,
-    /// Logs a warning, and continues with the oldest record that may not have been read.
+    /// Logs a warning, and continues with the oldest remaining record that the consumer may have missed.
     Earliest,
-    /// Logs a warning, and continues at the end of the log. If the log was truncated, continues instead with the first
-    /// record that a later leader has written.
+    /// Logs a warning, and continues at the end of the log. After a truncation, the consumer instead continues with the
+    /// first record that a later leader has written.
     Latest,
 }
 

@@ -12,20 +12,22 @@ use crate::{ConsumeError, StartAt};
 /// Number of topics that are looked up at a time.
 const AT_ONCE: usize = 64;
 
-/// Start position from the options, and the partitions to which it applies.
+/// The configured start position, and the partitions to which it applies.
 ///
-/// The start position applies only to partitions that existed when the group began. A partition that was created later
-/// is read from its beginning, because all its records are younger than the group.
+/// It applies only to partitions that existed when the group first read the topic. A partition that was created later
+/// is read from its beginning, because all its records are newer than the group.
 #[derive(Debug)]
 pub(crate) struct Starts {
     start: StartAt,
-    /// Last partition of each topic when the group began, or `None` if the topic did not exist. For
-    /// [`StartAt::Earliest`] the map is empty, because all partitions are then read from their beginning anyway.
+    /// Highest partition of each topic at the time when the group began to read the topic. The value is `None` if the
+    /// topic did not exist then.
+    ///
+    /// For [`StartAt::Earliest`] the map is empty, because all partitions are read from their beginning anyway.
     last_partitions: BTreeMap<String, Option<PartitionId>>,
 }
 
 impl Starts {
-    /// Looks up the current partitions of `topics`, for a group that begins now.
+    /// Looks up the current partitions of `topics`, on the assumption that the group has not read these topics before.
     pub(crate) async fn now(
         logs: &LogClient,
         topics: &[String],

@@ -7,7 +7,7 @@ use rivven_cluster::Position;
 /// Delivered records, beginning with the oldest unacknowledged record.
 ///
 /// After a seek or a rewind, the same record can be delivered again. Each delivery therefore gets its own *serial*
-/// number. This ensures that a late acknowledgement or drop of the earlier delivery has no effect.
+/// number. If the program later acknowledges or drops the earlier delivery, the new delivery is not affected.
 #[derive(Debug)]
 pub(crate) struct Window {
     /// Position before which all records are acknowledged.
@@ -55,8 +55,8 @@ impl Window {
         }
     }
 
-    /// Withdraws the delivery `serial` and all later deliveries. Returns `false` if that delivery is no longer in the
-    /// window.
+    /// Forgets the delivery `serial` and all later deliveries, so that their records are delivered again. Returns
+    /// `false` if the delivery `serial` is no longer in the window.
     pub(crate) fn rewind(&mut self, serial: u64) -> bool {
         self.find(serial)
             .inspect(|index| self.slots.truncate(*index))

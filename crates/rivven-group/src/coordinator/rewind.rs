@@ -1,5 +1,5 @@
-//! Simulates the passing of time for the exhaustive test of all states. In that test `now` is constant, and the
-//! deadlines move back instead.
+//! Simulates the passing of time for the test that explores all reachable states. That test keeps `now` constant, and
+//! moves the deadlines earlier instead.
 
 use std::time::Duration;
 

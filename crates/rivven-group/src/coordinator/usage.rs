@@ -1,20 +1,20 @@
-//! [`Usage`]: counts, for each client, the bytes of its quota that its group members use.
+//! [`Usage`]: counts how many bytes of each client's quota are used by the group members that the client runs.
 
 use std::collections::BTreeMap;
 
 use crate::record::{Record, quota_bytes};
 
-/// Quota bytes that group members use, by the name of their client.
+/// Maps the name of each client to the bytes of quota that the client's group members use.
 #[derive(Debug, Default)]
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Usage(BTreeMap<String, u64>);
 
-/// Quota bytes that are still available to a client's members.
+/// Bytes of quota that are available for the group members of one client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     /// The client's quota, minus the size of its keys.
     pub(crate) client: u64,
-    /// The limit for all clients together, minus the size of all their keys.
+    /// The combined quota of all clients, minus the size of the keys of all clients.
     pub(crate) total: u64,
 }
 

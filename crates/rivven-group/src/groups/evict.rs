@@ -29,8 +29,8 @@ impl Group {
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;
-        // A member has no id while its partitions are kept for the next process that joins under its name. Any id will
-        // do then, so use the name.
+        // While a named member's partitions are reserved for its next process, the member has no id. Any id is accepted
+        // in that case, so use the name as the id.
         let member = MemberId::named(name, evicted.as_deref().unwrap_or(name));
         while Instant::now() < deadline {
             Box::pin(self.step(&member, Step::Evict)).await?;

@@ -13,7 +13,8 @@ use crate::{
 /// Maximum number of keys that one read fetches.
 const PAGE_KEYS: usize = 256;
 
-/// Scan of groups in key order, from [`Groups::scan`](crate::Groups::scan). The groups are read at different moments.
+/// Scan of groups in key order, from [`Groups::scan`](crate::Groups::scan). It is not a consistent snapshot: the groups
+/// are read at different moments.
 #[derive(Debug)]
 pub struct GroupScan {
     kv: Kv,
@@ -35,12 +36,13 @@ pub struct GroupInfo {
     pub members: u64,
     /// Topics that a member subscribes to.
     pub topics: BTreeSet<String>,
-    /// Whether the group has an offset of a shard, or a member subscribes to shards.
+    /// Whether the group uses numbered shards, which belong to no topic. True if the group has an offset for a shard,
+    /// or if a member subscribes to shards.
     pub has_shards: bool,
     /// Committed positions.
     pub offsets: BTreeMap<PartitionId, u64>,
-    /// Decoding error of the first member or offset entry that is unreadable. The other fields leave out unreadable
-    /// entries.
+    /// First error from decoding the group's member and offset entries. The other fields leave out the entries that
+    /// cannot be decoded.
     pub unreadable: Option<GroupError>,
     /// Topics that the group has [begun](crate::Group::begin) to read.
     pub(crate) begun: Vec<String>,
@@ -111,8 +113,8 @@ impl GroupScan {
 
     pub(crate) async fn next_key(&mut self) -> Result<Option<(String, KvEntry)>, GroupError> {
         if let Some(rest) = self.rest.as_ref().filter(|_| self.page.is_empty()) {
-            // Yield explicitly, because a local read never yields. Otherwise a long scan could keep the coordinator
-            // from renewing its singleton lease.
+            // Yield explicitly, because a local read never yields. Otherwise a long scan could starve the task that
+            // renews the coordinator's lease.
             tokio::task::yield_now().await;
             let page = self.kv.page(rest, None, PAGE_KEYS, self.consistency).await?;
             let last = page.entries.last().filter(|_| page.more);

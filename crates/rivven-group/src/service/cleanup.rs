@@ -34,8 +34,8 @@ use crate::{
 
 const SETTING: &str = "group-retention-time";
 
-/// Time for which a group remembers that it began to read a topic that no longer exists. If a topic of that name is
-/// created within this time, the group reads the new topic from its beginning.
+/// After a topic is deleted, a group remembers for this long that it was reading a topic of that name. If the topic is
+/// created again within this time, the group reads the new topic from its beginning.
 const NAME_HOLD: Duration = Duration::from_secs(3_600);
 
 /// Maximum number of groups that are cleaned at a time, so that the cleanup does not crowd out other writes to the Raft
@@ -78,8 +78,8 @@ async fn clean_all(
         let expiry = match (retention_ms(&map), &time_ms) {
             (None, _) => group.idle.map(|_| Expiry::Unmark),
             (Some(retention_ms), Some(time_ms)) => {
-                // Give a new idle mark the latest time that it can be now, because the group may still have had a
-                // member after the cluster time was read.
+                // The group may still have had a member after the cluster time was read. So if the group is marked as
+                // idle now, use an upper bound of the current time as the start of its idle period.
                 let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let latest_ms = time_ms.end().saturating_add(elapsed_ms);
                 Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
@@ -106,8 +106,8 @@ fn retention_ms(map: &PartitionMap) -> Option<u64> {
     map.settings().quantity(SETTING).filter(|ms| *ms != u64::MAX)
 }
 
-/// Deletes the `obsolete` keys of one group, and applies its `expiry` step. Writes nothing more if the group has been
-/// used since it was scanned.
+/// Deletes the `obsolete` keys of one group. Then marks, unmarks or deletes the group, as `expiry` says. Stops writing
+/// if the group has been used since it was scanned.
 async fn clean(
     kv: &Kv,
     group: GroupInfo,
@@ -121,8 +121,8 @@ async fn clean(
         None => {}
         Some(Expiry::Mark { since_ms }) => writes.push(vec![KvOp::put(idle_key(name), encode(&since_ms))]),
         Some(Expiry::Unmark) => writes.push(vec![KvOp::delete(idle_key(name))]),
-        // Delete the offsets first, and the idle mark last. Deleting the offsets may take several commands, and each
-        // command succeeds only while the mark exists.
+        // Delete the offsets first, and the key that marks the group as idle last. Deleting the offsets may take
+        // several commands, and each command succeeds only while that key exists.
         Some(Expiry::Delete) => {
             writes = vec![
                 vec![delete_prefix(offsets_prefix(name))],
@@ -165,11 +165,12 @@ enum Expiry {
 }
 
 impl Expiry {
-    /// Maximum time by which the timestamp of a group's idle mark may lie in the future. A mark that is further ahead
-    /// was written with wrong clocks and would never expire, so it is replaced.
+    /// An idle group has a key that stores since when it is idle. If that time is more than this far in the future, it
+    /// was written with wrong clocks. The group would never expire, so the key is rewritten.
     const MAX_AHEAD_MS: u64 = 60_000;
 
-    /// Next step for `group` at the time `now_ms`. Idle marks from before `limit_ms` have expired.
+    /// Decides the next step for `group` at the time `now_ms`. A group that has been idle since before `limit_ms` is
+    /// deleted.
     fn of(group: &GroupInfo, limit_ms: u64, now_ms: u64) -> Option<Self> {
         let has_members = group.members > 0 || group.active_revision > 0;
         let has_only_mark = group.last_revision == 0;
@@ -195,7 +196,8 @@ enum TopicRef {
     Name(String),
 }
 
-/// Deleted topics that keys still refer to, each with the time of the first scan that found it missing.
+/// Deleted topics that some group's keys still refer to. For each topic, holds the time at which a scan first found the
+/// topic missing.
 #[derive(Default)]
 struct MissingTopics {
     in_last_scan: BTreeMap<TopicRef, Instant>,

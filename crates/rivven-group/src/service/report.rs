@@ -1,7 +1,7 @@
-//! Reports the groups in the status and the metrics.
+//! Reports the consumer groups in the status and the metrics.
 //!
-//! Each node computes the lag of the partitions that it leads from its local copy of the keys, so the report needs no
-//! calls.
+//! Each node computes the lag for the partitions that it leads. It reads the committed offsets from its local copy of
+//! the key-value store, so the report needs no network calls.
 
 mod rows;
 
@@ -57,8 +57,10 @@ impl Waiting {
     }
 }
 
-/// Cluster service that returns the last report on the groups. It needs no hook for backups, because the groups are
-/// stored in the cluster's keys. It needs no hook for shutdown, because their coordinator runs as a singleton.
+/// Service that gives the node the latest report on the consumer groups.
+///
+/// It needs no backup hook, because the groups are stored in the cluster's key-value store. It needs no shutdown hook,
+/// because the group coordinator runs as a singleton, which another node takes over.
 #[derive(Default)]
 struct Figures(Mutex<ServiceReport>);
 
@@ -98,7 +100,7 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         let has_figures =
             is_coordinator || partitions.assignments().leaders_of(service.cluster.me().node) > 0;
         let Lags { rows, behind } = match has_figures {
-            // A node that cannot read its keys reports no figures.
+            // If this node cannot read the groups from the key-value store, it reports no lag.
             true => lags(&service, &partitions).await.unwrap_or_default(),
             false => Lags::default(),
         };
@@ -130,8 +132,8 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
     }
 }
 
-/// Sets the lag metric of each group in `rows`, and resets it to 0 for the other groups in `before`. Returns the groups
-/// that now have a series.
+/// Sets the lag metric of each group in `rows`. `before` names the groups whose metric was set last time; those that
+/// are no longer reported are reset to 0. Returns the groups whose metric was set this time.
 fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {
@@ -197,8 +199,8 @@ async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, 
     Ok(lags)
 }
 
-/// Returns a warning if a member does not take the claims (partitions) that are assigned to it. Always `None` on a node
-/// that does not run the coordinator.
+/// Returns a warning if a member does not accept the partitions that are assigned to it. Always `None` on a node that
+/// does not run the coordinator.
 fn untaken_claims(service: &Service) -> Option<String> {
     let active = lock(&service.active).clone()?;
     let state = lock(&active.state);

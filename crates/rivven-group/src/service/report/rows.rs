@@ -13,16 +13,17 @@ use rivven_cluster::GroupStatus;
 
 use crate::groups::scan::GroupInfo;
 
-/// Among the groups without members, this many get their own status row for having the most recent writes.
+/// Number of groups without members that get their own status row because they were written to most recently.
 const MOST_RECENT: usize = 100;
 
-/// Among the remaining groups without members, this many get their own status row for having the most commits.
+/// Number of further groups without members that get their own status row because they have the most commits. They are
+/// chosen after the `MOST_RECENT` groups.
 const MOST_COMMITS: usize = 50;
 
 /// Name of the row that sums up all groups without a row of their own. No group can have this name.
 const SUM_NAME: &str = "(others without members)";
 
-/// Rows of one scan. Memory use does not grow with the number of groups without members.
+/// Status rows from one scan of the groups. Memory use stays bounded, however many groups without members there are.
 #[derive(Default)]
 pub(super) struct Rows {
     live: Vec<Row>,

@@ -1,5 +1,5 @@
-//! Simulates the passing of time for the exhaustive test of all states. In that test `now` is constant, and the
-//! deadlines move back instead.
+//! Simulates the passing of time for the test that explores all reachable states. That test keeps `now` constant, and
+//! moves the deadlines earlier instead.
 
 use std::{
     hash::{Hash, Hasher},
@@ -11,11 +11,12 @@ use tokio::time::Instant;
 use super::{Phase, WorkerState};
 
 impl WorkerState {
-    /// Moves all deadlines back, as if `elapsed` had passed. The program must have taken all offered claims.
+    /// Moves all deadlines earlier, as if `elapsed` had passed. Panics unless the program has accepted all partitions
+    /// that were offered to it.
     ///
-    /// Deadlines that have passed are set to `now`, so that two states with the same behaviour compare as equal. For
-    /// the same reason, the age of the request in flight is capped at `session`. The answer to an older request could
-    /// not extend the session anyway.
+    /// Two states with the same behaviour must compare as equal. Deadlines that have passed are therefore set to `now`.
+    /// Likewise, the age of the request in flight is capped at `session`. The cap changes no behaviour, because the
+    /// answer to an older request could not extend the session.
     pub(crate) fn rewind(&mut self, now: Instant, elapsed: Duration, session: Duration) {
         assert!(self.offers.is_empty() && self.progress.is_empty());
         let rewound = |deadline: Instant| (deadline - elapsed).max(now);
