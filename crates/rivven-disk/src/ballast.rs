@@ -20,14 +20,15 @@ pub struct Ballast {
 }
 
 impl Ballast {
-    /// Ballast of the directory `dir`. Touches no file.
+    /// Creates a handle to the ballast file in `dir`, without accessing the disk.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
         let dir = dir.to_path_buf();
         Self { dir }
     }
 
-    /// Grows the file to `bytes`, provided that at least `bytes` remain free afterwards.
+    /// Grows the file to the size `bytes`. Does nothing if the disk would then have less free space than the size of
+    /// the file.
     ///
     /// # Errors
     /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. After an error, the file has its previous size.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// Error number of a failed input or output: `EIO`, or `ERROR_CRC` on Windows.
+/// OS error number of a low-level I/O error: `EIO`, or `ERROR_CRC` on Windows.
 pub(crate) const UNREADABLE: i32 = if cfg!(windows) { 23 } else { 5 };
 
 /// Returns whether the error of a read means that the stored bytes are lost, because of a bad sector or a checksum

@@ -43,7 +43,8 @@ impl SimulatedVolume {
         volume
     }
 
-    /// Limits the total length of all files, and makes [`space`](crate::space()) report it.
+    /// Sets the size of the volume, which limits the total length of all files. [`space`](crate::space()) then reports
+    /// this size.
     pub fn set_size(&self, bytes: u64) {
         lock(&self.0).size = Some(bytes);
     }

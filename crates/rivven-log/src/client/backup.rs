@@ -21,8 +21,10 @@ pub enum RestoredEpochs {
 
 impl PartitionLog {
     /// Like [`Self::read`], but does not wait for new records and does not decode the batches. The first batch begins
-    /// at `offset`. Lost records whose loss an operator has accepted are returned as
-    /// [placeholders](Batch::placeholder).
+    /// at `offset`.
+    ///
+    /// If an operator has accepted the loss of some records, [placeholders](Batch::placeholder) are returned for those
+    /// records.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -46,7 +48,7 @@ impl PartitionLog {
     /// Stores consecutive batches from a backup, with their original offsets and times. Returns the committed end of
     /// the log.
     ///
-    /// `start` is the first offset of the saved partition. If the log is empty, it is first moved to that offset.
+    /// `start` is the partition's first offset in the backup. If the log is empty, its start is moved to that offset.
     /// Batches that the log already has are skipped.
     ///
     /// Needs feature level 8, and a topic with [`RESTORING_SETTING`](crate::RESTORING_SETTING).

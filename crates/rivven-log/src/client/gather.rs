@@ -1,11 +1,11 @@
 //! [`Gather`]: sends the batches of many partitions in one call to their leader.
 //!
-//! On each replica, the overhead of a batch is several times the cost of a small record, so large batches are cheaper.
-//! If a client of many partitions sent each next batch immediately, the batches would queue at the nodes, with few
-//! records in each.
+//! On each replica, the fixed cost of a batch is several times the cost of a small record. Large batches are therefore
+//! cheaper. If a client with many partitions sent every batch as early as possible, many small batches would queue up
+//! at the nodes.
 //!
-//! Under such a load, a partition therefore *rests*: it pauses after each answer. Its records wait in the client
-//! meanwhile, where they can still be merged into one batch.
+//! Under such a load, each partition therefore *rests*: it pauses after each answer. New records wait in the client
+//! during the pause, and are then sent as one larger batch.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -41,21 +41,22 @@ const MAX_SINGLE: usize = 8;
 /// A batch above this size is always sent in its own call.
 const MAX_BATCH_BYTES: usize = 128 << 10;
 
-/// A shared call takes no more batches once it has reached this size.
+/// Size limit of a call that carries several batches. Once the call has reached this size, no more batches are added.
 const CALL_BYTES: usize = 512 << 10;
 
-/// At most `MAX_CALLS` shared calls to one node run at a time, and further batches wait. A call that takes longer than
+/// Maximum number of concurrent multi-batch calls to one node. Further batches wait. A call that takes longer than
 /// `SLOW_CALL_AFTER` stops counting towards this limit.
 const MAX_CALLS: usize = 3;
 const SLOW_CALL_AFTER: Duration = Duration::from_millis(100);
 
-/// One more concurrent call to a node is started each time this many batches have queued up for the node.
+/// Each time this many batches have queued up for a node, the client starts one more concurrent call to that node.
 const BATCHES_PER_CALL: usize = 64;
 
-/// Timeout of a shared call. After a timeout, each batch of the call is retried separately.
+/// Timeout of a call that carries several batches. After a timeout, each of these batches is retried separately.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// If a node runs an earlier release without shared calls, the client sends it no shared call for this long.
+/// Earlier releases do not support calls that carry several batches. After a node has refused such a call, the client
+/// sends batches to that node singly for this long.
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 
 /// If a client has more unanswered batches than this, its partitions pause between batches. This many batches are
@@ -108,16 +109,18 @@ impl Drop for Counted<'_> {
 }
 
 impl Gather {
-    /// Whether batches share calls at present.
+    /// Whether so many batches are unanswered that new batches are combined into multi-batch calls.
     pub(super) fn is_busy(&self) -> bool {
         self.unanswered.load(Relaxed) > MAX_SINGLE
     }
 
     /// Returns how long a partition should pause before its next batch, given the latency `took` of its last batch.
     ///
-    /// The pause is twice the time that the batch spent in queues, so that about a third of the partitions have a batch
-    /// in flight. The time in queues is `took` minus the lowest latency seen. That lowest latency is due to the network
-    /// and the disks, and a pause would not reduce it.
+    /// The pause is twice the time that the last batch spent in queues. As a result, about a third of the partitions
+    /// have a batch in flight at any time.
+    ///
+    /// The time in queues is estimated as `took` minus the lowest latency seen. The lowest latency is excluded because
+    /// it comes from the network and the disks, and a pause would not reduce it.
     pub(super) fn rest_after(&self, took: Duration) -> Duration {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let fastest_us = self.fastest_us.fetch_min(took_us, Relaxed);
@@ -198,7 +201,7 @@ impl Gather {
         answered.await.unwrap_or(Gathered::Unknown)
     }
 
-    /// Sends shared calls to `leader` until no more batches are waiting for that leader.
+    /// Sends the waiting batches to `leader`, several per call, until no batch is left.
     async fn send_all(self: Arc<Self>, leader: NodeId) {
         while let Some(batches) = self.take(leader) {
             let tasks = batches.first().map(|first| first.link.requester.tasks());

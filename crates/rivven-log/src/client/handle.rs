@@ -70,8 +70,8 @@ impl PartitionLog {
     /// Appends the records atomically, in order and at consecutive offsets. Returns the offset of the first record.
     ///
     /// # Errors
-    /// As [`Self::append`]. The size limit of a single record applies to all the records together. Each record after
-    /// the first counts 4 extra bytes.
+    /// As [`Self::append`]. All the records together must fit within the size limit of a single record. For this limit,
+    /// 4 bytes are added for each record after the first.
     pub async fn append_all<R: Into<NewRecord>>(
         &self,
         records: impl IntoIterator<Item = R>,
@@ -95,11 +95,13 @@ impl PartitionLog {
     /// returned. Five batches may be in flight. A batch that arrives before its predecessor waits up to half a second
     /// for the predecessor.
     ///
-    /// A partition forgets a producer in two cases: when 4,096 other producers have appended after it, or when its
-    /// records are gone and it has been silent for [`producer_expiry`](crate::LogOptions::producer_expiry).
+    /// A partition forgets a producer once 4,096 other producers have appended after it. It also forgets a producer
+    /// that has no records left in the log and has been silent for
+    /// [`producer_expiry`](crate::LogOptions::producer_expiry).
     ///
-    /// The partition then refuses all batches of that producer except number 0, which starts a new producer. A retry of
-    /// batch 0 could thus be stored twice. So use [`Self::repeat_numbered`] to retry a batch whose outcome is unknown.
+    /// The partition refuses the batches of a forgotten producer. The exception is sequence number 0, which looks like
+    /// the first batch of a new producer. Retrying batch 0 with this method could therefore store the batch twice. To
+    /// retry a batch whose outcome is unknown, use [`Self::repeat_numbered`].
     ///
     /// # Errors
     /// As [`Self::append_all`], or [`LogError::OutOfSequence`].
@@ -112,9 +114,11 @@ impl PartitionLog {
         appended.await.map_err(Failed::into_error)
     }
 
-    /// Retries a call of [`Self::append_numbered`] whose outcome is unknown. The retry may come from a later process.
-    /// `first_sent_ms` is the time of the original call, in milliseconds since 1970. The batch is never stored twice,
-    /// even if it is number 0.
+    /// Retries a call of [`Self::append_numbered`] whose outcome is unknown. The batch is never stored twice, even if
+    /// its sequence number is 0.
+    ///
+    /// `first_sent_ms` is the time of the original call, in milliseconds since 1970. The original call may have been
+    /// made by an earlier process.
     ///
     /// # Errors
     /// [`LogError::ProducerForgotten`] if the partition can no longer tell whether it has the batch. Other errors are
@@ -169,8 +173,8 @@ impl PartitionLog {
     }
 
     /// Returns the offset of the first record that was appended at or after `time_ms` (milliseconds since 1970). If
-    /// there is no such record, returns the end of the log. The search is binary: it needs one more read for each
-    /// doubling of the number of batches.
+    /// there is no such record, returns the end of the log. This is a binary search, so the number of reads is
+    /// logarithmic in the number of batches.
     ///
     /// The clocks of two leaders may differ by a second. Around a change of the leader, the result may therefore be off
     /// by a second too.
@@ -192,9 +196,9 @@ impl PartitionLog {
 
     /// Offsets of the records that [`Self::delete_before`] can delete now.
     ///
-    /// The range is normally that of [`Self::offsets`], but this call also works without in-sync followers. A new
-    /// leader that has too few in-sync followers returns the records that it knows to be committed. That range may lack
-    /// the records from the last seconds before the leader started.
+    /// The result is normally the same as that of [`Self::offsets`]. Unlike that method, this call also works on a new
+    /// leader with too few in-sync followers. Such a leader returns only the range that it knows to be committed. The
+    /// range may lack records from the last seconds before that leader started.
     ///
     /// # Errors
     /// As [`Self::offsets`].
@@ -224,8 +228,9 @@ impl PartitionLog {
             .await
             .map_err(|failed| failed.error)
         {
-            // A leader of an earlier release lacks `DeleteBefore`, which also shows as `NotStored`. If `offsets` works,
-            // the leader does store records, so report the missing feature level.
+            // `NotStored` normally means that the leader stores no records. But an earlier release that lacks
+            // `DeleteBefore` causes the same error. If `offsets` works, the leader does store records, so report the
+            // missing feature level instead.
             Err(LogError::NotStored) => self.offsets().await.and(Err(LogError::LevelNotFinalized)),
             result => result,
         }
@@ -280,7 +285,7 @@ impl PartitionLog {
         Tail::new(Arc::clone(&self.link), position)
     }
 
-    /// Whether the cluster has ever had one of these data directories.
+    /// Whether any of these data directories has ever belonged to a node of the cluster.
     pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
         let request = (self.link.target.clone(), directories.to_vec());
         let known = self

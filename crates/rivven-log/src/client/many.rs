@@ -23,8 +23,8 @@ use crate::{
     wire::{MAX_PIECES, ReadMany, ReadManyRequest, ReadManyResponse},
 };
 
-/// Time that a read of several partitions may take beyond its long-poll wait. After this timeout, each partition is
-/// read separately.
+/// A read of several partitions times out if it takes this much longer than its long-poll wait. Each of its partitions
+/// is then read separately.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
 /// Byte limit of a read of a single partition. It is small, because many such reads may run at once.
@@ -32,8 +32,8 @@ const SINGLE_BYTES: usize = 64 << 10;
 
 type Key = (TopicId, u32);
 
-/// Partition, and a serial number that changes each time the partition is inserted. The number identifies stale results
-/// from an earlier insertion.
+/// A partition and a serial number. The number changes each time the partition is inserted into the reader, so that
+/// results from an earlier insertion can be discarded.
 type Ticket = (Key, u64);
 
 /// Reader that follows any set of partitions of one cluster, each from its own position. It detects a truncated log in
@@ -55,7 +55,7 @@ type Ticket = (Key, u64);
 pub struct Reader {
     entries: BTreeMap<Key, Entry>,
     tickets: u64,
-    /// Partitions that wait for the next shared call. The most recently served partitions come last.
+    /// Partitions that wait for the next multi-partition read. The most recently served partitions come last.
     idle: VecDeque<Ticket>,
     shared: Vec<Shared>,
     single: FuturesUnordered<BoxFuture<'static, (Ticket, Result<Fetched, LogError>)>>,
@@ -68,18 +68,18 @@ struct Entry {
     ticket: u64,
 }
 
-/// Call for several partitions.
+/// Running call that reads several partitions from one leader.
 struct Shared {
     leader: NodeId,
     parts: Vec<Ticket>,
-    /// Response to the call. After a failure, each partition is read separately, and the error value is the long-poll
-    /// wait of those reads.
+    /// Response to the call. If the call fails, each of its partitions is read separately. The `Err` value is the
+    /// long-poll wait to use for those separate reads.
     answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
 }
 
 impl Reader {
-    /// Follows a partition from `position` on. If the reader already follows the partition, the position is replaced. A
-    /// position with the epoch 0 is not checked for a truncation.
+    /// Follows a partition from `position` on. If the reader already follows the partition, the position is replaced.
+    /// If the epoch of `position` is 0, the reader does not check whether the log was truncated before that position.
     pub fn insert(&mut self, log: &PartitionLog, position: Position) {
         self.tickets += 1;
         let key = (log.topic_id(), log.partition());
@@ -128,8 +128,8 @@ impl Reader {
                 }
                 return (key, result);
             }
-            // Collect finished calls first. `call` may replace a running call, which would lose an answer that has
-            // already arrived.
+            // Collect the finished calls first. `self.call()` may cancel and replace a call, and would then lose an
+            // answer that has already arrived.
             if poll_fn(|cx| Poll::Ready(self.poll_calls(cx))).await.is_pending() {
                 self.call().await;
                 poll_fn(|cx| self.poll_calls(cx)).await;
@@ -141,8 +141,8 @@ impl Reader {
         self.entries.get(&key).filter(|entry| entry.ticket == ticket)
     }
 
-    /// Starts the calls that read the idle partitions. If a running call to the same leader has room for these
-    /// partitions, it is replaced by one call for both sets of partitions.
+    /// Starts calls to read the idle partitions. A running call to the same leader may have room for more partitions.
+    /// That call is then cancelled, and a single new call reads both its partitions and the idle partitions.
     async fn call(&mut self) {
         let links = self
             .idle
@@ -207,8 +207,8 @@ impl Reader {
         })
     }
 
-    /// Reads one partition in its own call. Unlike a shared call, this call follows leader changes, returns detailed
-    /// errors, and checks for a truncation.
+    /// Reads one partition in a call of its own. Unlike a multi-partition read, this call follows leader changes,
+    /// returns detailed errors, and checks for a truncation.
     fn read_singly(&mut self, ticket: Ticket, wait: Duration) {
         if let Some(Entry { link, position, .. }) = self.entry(ticket) {
             let link = Arc::clone(link);

@@ -21,7 +21,7 @@ use crate::{LogError, NewRecord};
 /// producer then moves to the next partition.
 const STICKY_BYTES: u64 = 16 << 10;
 
-/// Bytes that a record without a key counts towards `STICKY_BYTES`, in addition to its value.
+/// When records without a key are counted towards `STICKY_BYTES`, this many bytes are added to the size of each value.
 const RECORD_OVERHEAD: u64 = 16;
 
 /// Appends records to the partitions of one topic. Get it from [`LogClient::producer`](crate::LogClient::producer). All
@@ -38,8 +38,8 @@ struct Inner {
     topic: String,
     topic_id: TopicId,
     logs: Mutex<BTreeMap<u32, PartitionLog>>,
-    /// Total size of the records without a key, plus a random start value. It selects the partition for the next such
-    /// record.
+    /// Running total of the bytes of all records without a key, starting from a random value. The total determines the
+    /// partition of the next record without a key.
     unkeyed_bytes: AtomicU64,
 }
 

@@ -15,8 +15,10 @@ use tokio::time::Instant;
 use super::route::{Failed, Link};
 use crate::wire::{Append, AppendRequest, SingleAppend};
 
-/// Timeout of one retry of a producer's first batch. The retry tells the leader the age of the batch. That age includes
-/// this timeout, because the retry may take this long to arrive.
+/// Timeout of one retry of a producer's first batch.
+///
+/// Such a retry tells the leader how long ago the batch was first sent. The client adds the timeout to that age,
+/// because the retry itself may take this long to arrive.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Point in time by both the monotonic clock and the wall clock. Neither is enough alone: the monotonic clock stops
@@ -41,7 +43,8 @@ impl SendTime {
     }
 }
 
-/// Earlier attempts of a batch.
+/// History of the earlier attempts to append a batch: when the first attempt began, and whether the batch may already
+/// be stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempts {
     pub(super) first: SendTime,

@@ -48,9 +48,10 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Offers the leader the records that this replica has beyond the end of the leader's log. Acts only if `piece`,
-    /// the leader's replication message, is a probe without batches that ends before those records. Returns `None` if
-    /// the offer must be retried.
+    /// If this replica has records beyond the end of the leader's log, offers those records to the leader.
+    ///
+    /// `piece` is a replication message from the leader. An offer is made only if that message has no batches, and its
+    /// position is before the end of this replica. Returns `None` if the offer must be retried.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
         let key = replica.key;
         let epoch = piece.epoch;

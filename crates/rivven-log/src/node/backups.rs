@@ -1,4 +1,5 @@
-//! Supplies the node's status with the time of the last backup of each topic's records, and with unfinished restores.
+//! Reports two things in the node's status: when each topic's records were last backed up, and whether a restore is
+//! unfinished.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,7 +11,7 @@ use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};
 /// Timeout for reading or removing the cluster keys that hold the backup times.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of keys of deleted topics that one periodic upkeep removes.
+/// A deleted topic leaves behind the key with its backup time. One upkeep run removes at most this many such keys.
 const MAX_REMOVED: usize = 128;
 
 pub(super) fn restoring_message(topic: &str) -> String {

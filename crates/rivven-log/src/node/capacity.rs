@@ -9,14 +9,14 @@ use rivven_cluster::disk::Space;
 
 use crate::{Batch, segments::reserved};
 
-/// Largest safety margin above a size limit or a disk reserve. It equals the bytes of appends that a node can have in
-/// flight.
+/// Upper limit of the safety margin that is added to the store's size limit and to the disk reserve. It equals the
+/// maximum size of the appends that a node can have in flight.
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 
 /// A disk counts as low on space if its free space is below both this value and a tenth of the disk's size.
 const AMPLE_BYTES: u64 = 1 << 30;
 
-/// Figures of a store at one time, in bytes.
+/// Size, limit and free space of a store at one moment, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
     /// Size of all replicas.
@@ -34,8 +34,8 @@ impl Capacity {
     /// same volume, or 0 if there is no such log.
     pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
         let share = space.map(default_limit);
-        // Keep a margin on top of the Raft log's reserve. Checkpoints need that room, and so do the copies that are
-        // made when a segment is split.
+        // Leave some free space in addition to the space reserved for the Raft log. Checkpoints need the additional
+        // space, and so does the copying when a segment is split.
         let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
         Self {
             used,
@@ -56,24 +56,24 @@ impl Capacity {
         self.leaving(self.reserve)
     }
 
-    /// Like [`Self::bytes`], but also leaves enough free space that the disk does not count as low.
+    /// Like [`Self::bytes`], but possibly lower: at this size, the disk does not yet count as low on space.
     pub(super) fn comfortable_bytes(&self) -> u64 {
         self.leaving(self.reserve.max(self.low_bytes()))
     }
 
-    /// Whether the store has less than a tenth of its capacity left, or its disk is low.
+    /// Whether the store has less than a tenth of its capacity left, or its disk is low on space.
     pub(super) fn is_nearly_full(&self) -> bool {
         let is_low = self.space.is_some_and(|space| space.free < self.low_bytes());
         is_low || self.room() <= self.bytes() / 10 || self.would_refuse()
     }
 
-    /// Whether the largest append would be refused.
+    /// Whether an append of the maximum batch size would be refused.
     pub(super) fn would_refuse(&self) -> bool {
         self.lacks(Batch::MAX_BYTES as u64)
     }
 
-    /// Whether the store counts as full. A full store does not take back a replica that the node has given up for lack
-    /// of space.
+    /// Whether the store counts as full. While it is full, the node does not repair a replica that it has marked as
+    /// failed for lack of space.
     pub(super) fn is_full(&self) -> bool {
         self.lacks(self.space.map_or(0, |space| reserved(space.size) / 4))
     }
@@ -114,7 +114,8 @@ impl Usage {
         }
     }
 
-    /// Replaces the count with the result of `measure`, which sums the sizes of the replicas and does no I/O.
+    /// Replaces the tracked size and limit with the result of `measure`. `measure` must sum the sizes of the replicas,
+    /// and must do no I/O.
     pub(super) fn recount(&self, measure: impl FnOnce() -> Capacity) -> Capacity {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         let capacity = measure();
@@ -123,16 +124,16 @@ impl Usage {
         capacity
     }
 
-    /// Counts a write of `bytes`, whether or not it is synced. The callback `grow_replica` must add the bytes to the
-    /// replica's size, which [`Self::recount`] reads.
+    /// Adds a write of `bytes` to the store's size, even if the write is not synced yet. `grow_replica` must add the
+    /// same bytes to the replica's size, so that [`Self::recount`] counts them too.
     pub(super) fn add(&self, bytes: u64, grow_replica: impl FnOnce()) {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         grow_replica();
         self.used.fetch_add(bytes, Relaxed);
     }
 
-    /// If the store has reached its default limit, recomputes that limit from the volume's `space`. The volume may have
-    /// grown since the last measurement.
+    /// The default size limit is a share of the volume, and the volume may have grown since it was last measured. So if
+    /// the store has reached its limit, this recomputes the limit from the volume's current `space`.
     pub(super) fn follow_volume(&self, space: impl FnOnce() -> Option<Space>) {
         if let Some(space) = self.refuses_appends().then(space).flatten() {
             self.limit.store(default_limit(space), Relaxed);
@@ -143,8 +144,8 @@ impl Usage {
         self.used.load(Relaxed) >= self.limit.load(Relaxed)
     }
 
-    /// Whether this node refuses batches that leaders replicate to it. A follower accepts a margin above its size
-    /// limit, so that it stays in sync with a leader that fills up to the same limit.
+    /// Whether this node is too full to accept replicated batches from leaders. A follower may exceed its size limit by
+    /// a small margin. It thus stays in sync while a leader with the same limit fills up.
     pub(super) fn refuses_pieces(&self) -> bool {
         let limit = self.limit.load(Relaxed);
         self.used.load(Relaxed) >= limit.saturating_add(margin(limit))

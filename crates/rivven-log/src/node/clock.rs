@@ -12,8 +12,8 @@ use super::state::{Node, Reading, lock};
 const TOLERANCE: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Timestamp for new records. Waits for the members' clocks only on the first call, and after the local clock has
-    /// jumped.
+    /// Returns the timestamp for new records. Usually returns at once. It waits to read the members' clocks only on the
+    /// first call, and after the local clock has jumped.
     pub(super) async fn time_ms(&self) -> u64 {
         let known = || lock(&self.clock).and_then(|reading| reading.advanced(Instant::now(), unix_ms()));
         if let Some(time_ms) = known() {
@@ -45,8 +45,8 @@ impl Node {
 }
 
 impl Reading {
-    /// Cluster time at the local time `own_ms`. Returns `own_ms` itself if the local clock agrees with the cluster, and
-    /// `None` if the local clock has jumped since this reading.
+    /// Converts the local time `own_ms` to cluster time. If the local clock agrees with the cluster, the result is
+    /// `own_ms`. Returns `None` if the local clock has jumped since this reading was taken.
     fn advanced(self, now: Instant, own_ms: u64) -> Option<u64> {
         let drift =
             Duration::from_millis(own_ms).abs_diff(Duration::from_millis(self.own_ms) + (now - self.at));

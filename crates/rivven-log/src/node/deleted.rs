@@ -18,14 +18,15 @@ const PREFIX: &str = crate::wire::DELETED_RECORDS;
 /// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of keys of deleted topics that one periodic upkeep removes.
+/// A deleted topic leaves behind the keys with its deletion positions. One upkeep run removes at most this many such
+/// keys.
 const MAX_REMOVED: usize = 128;
 
 fn key_of(topic: &str, (id, partition): Key) -> String {
     format!("{PREFIX}{topic}/{}/{partition}", id.0)
 }
 
-/// Parses a deletion key into the topic name and the replica's topic id and partition.
+/// Parses a key that ends in `NAME/ID/PARTITION`. Returns the topic name, and the topic id with the partition number.
 fn parse_key(key: &str) -> Option<(&str, Key)> {
     let (rest, partition) = key.strip_prefix(PREFIX)?.rsplit_once('/')?;
     let (topic, id) = rest.rsplit_once('/')?;
@@ -77,14 +78,16 @@ impl Node {
         Ok(is_stored)
     }
 
-    /// Reads the deletion position of one replica, before the replica starts to lead.
+    /// Reads the position below which the records of this replica are deleted. Called before the replica starts to
+    /// lead.
     pub(super) async fn read_deleted(&self, topic: &str, replica: &Replica) {
         let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
         let entry = kv.get(&key_of(topic, replica.key), Consistency::Stale).await;
         replica.note_deleted(entry.ok().flatten().as_ref().and_then(parse_value));
     }
 
-    /// Reads the deletion positions of all replicas, and removes the keys of deleted topics.
+    /// Reads, for every replica, the position below which its records are deleted. Also removes the stored positions of
+    /// topics that no longer exist.
     pub(super) async fn review_deleted(&self) {
         let kv = self.kv.clone().with_timeout(READ_TIMEOUT);
         let most = self.partitions.assignments().partition_count() + MAX_REMOVED;
@@ -97,8 +100,8 @@ impl Node {
                 continue;
             };
             match map.topic_of(replica.0) {
-                // A client's write permission is checked against the topic name in the key, not against the id. So
-                // honour the key only if the name belongs to that topic id.
+                // The key contains both a topic name and a topic id, but write permissions are checked only against the
+                // name. So use the key only if the name and the id belong to the same topic.
                 Some(topic) if topic.name.as_str() == name => {
                     self.replicas
                         .get(replica)

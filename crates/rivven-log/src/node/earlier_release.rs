@@ -1,4 +1,4 @@
-//! Calls RPC methods that a peer lacks if it runs release 0.1.2.
+//! Calls RPC methods that were added after release 0.1.2, and detects peers that are too old to have them.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use crate::wire::Replicate;
 impl Node {
     /// Calls the method `M` on `peer`. Returns `None` if the peer runs an earlier release that lacks the method.
     ///
-    /// A peer that is still starting lacks the method too. It must not be mistaken for an earlier release, because
-    /// callers skip checks for earlier releases. So if the method is unknown, this function calls [`Replicate`], which
-    /// every release has and registers last. If that call works, the peer has finished starting, and `M` is tried once
-    /// more.
+    /// A peer that is still starting has not registered the method either. Such a peer must not be mistaken for an
+    /// earlier release, because callers skip some checks for earlier releases.
+    ///
+    /// So if the method is unknown, this function calls [`Replicate`]. Every release has that method, and registers it
+    /// last. If that call works, the peer has finished starting, and `M` is tried once more.
     pub(super) async fn call_unless_earlier<M: Method>(
         &self,
         peer: NodeId,

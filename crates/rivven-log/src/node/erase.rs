@@ -1,5 +1,7 @@
-//! Erases deleted records from the disk. Ordinary retention leaves deleted records in place if they are too few to be
-//! worth splitting a segment. Without erasure, a file could keep those records forever.
+//! Erases deleted records from the disk.
+//!
+//! Ordinary retention splits a segment only if that removes enough deleted records. A few deleted records could
+//! therefore stay in a file forever, unless they are erased.
 //!
 //! Each erasure copies up to one segment. To limit that cost, the node erases one replica at a time, and pauses between
 //! two erasures of the same replica.
@@ -17,7 +19,7 @@ use super::{
 /// Number of upkeep intervals between two erasures in one replica: ten minutes by default.
 const PAUSE_INTERVALS: u32 = 60;
 
-/// Runs until the node stops.
+/// Periodically erases deleted records from the disk, until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(node.options.upkeep_interval).await;

@@ -1,7 +1,7 @@
 //! Handles replicas that stay out of sync because their store is full.
 //!
 //! The node marks such a replica as failed, so that the cluster rebuilds it on another node. Retention continues
-//! meanwhile. If retention frees enough space, the node takes the replica back.
+//! meanwhile. If retention frees enough space, the node repairs the replica and uses it again.
 
 use std::sync::Arc;
 
@@ -15,12 +15,14 @@ use super::{
 /// The node marks a replica as failed after the replica has lacked disk space for this many upkeep intervals.
 const FULL_INTERVALS: u32 = 3;
 
-/// The store may use the node's memory budget divided by this number.
+/// The store may use a quarter of the node's memory budget. This is the divisor.
 const BUDGET_SHARES: usize = 4;
 
 impl Node {
-    /// Measures the store, and applies its disk reserve and its limits. If the disk hangs, this call occupies a
-    /// blocking thread until the disk recovers.
+    /// Measures the size of the store and the free disk space. Also updates the store's size limit, its memory limit,
+    /// and the disk space that it must leave free.
+    ///
+    /// If the disk hangs, this call occupies a blocking thread until the disk recovers.
     pub(super) async fn review_capacity(&self) -> Option<Capacity> {
         let replicas = Arc::clone(&self.replicas);
         let raft_reserve = self.raft_reserve.clone();
@@ -43,16 +45,16 @@ impl Node {
         }))
     }
 
-    /// Renews or clears the status reports about writes that were refused because the store was full.
+    /// Renews or clears the status warnings about writes that were refused because the store was full.
     ///
-    /// The report of a refused append is renewed while two conditions hold: the next append would be refused too, and
-    /// this node has the last copy of a partition.
+    /// The warning about a refused append is renewed while two conditions hold: the next append would be refused too,
+    /// and this node has the last copy of a partition.
     ///
-    /// Once a full store has room again, all reports are cleared. Stale reports could lead an operator to delete more
-    /// records.
+    /// Once a full store has room again, all these warnings are cleared. A stale warning could lead an operator to
+    /// delete more records than necessary.
     ///
-    /// Some causes of a refusal, such as a file system quota, never show in `capacity`. Their reports expire after some
-    /// time.
+    /// A write can also be refused for a reason that `capacity` does not show, such as a file system quota. The warning
+    /// then expires after some time.
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {
@@ -88,8 +90,8 @@ impl Node {
         }
     }
 
-    /// Whether a failed replica may be repaired. A replica that was given up for lack of space is repaired only if the
-    /// store has room again, or if no other node can take it.
+    /// Whether a failed replica may be repaired now. Normally it may. But if the replica was marked as failed for lack
+    /// of space, the repair waits until the store has room again, or until no other node can take the replica.
     pub(super) async fn may_take_back(&self, replica: &Replica) -> bool {
         let is_given_up = lock(&replica.state).is_given_up;
         let is_full = |capacity: Capacity| capacity.is_full();

@@ -39,8 +39,8 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 
-/// A repair collects up to about this many bytes of fetched batches, and writes them at once. The write must be large
-/// enough to cover a bad sector entirely.
+/// A repair buffers up to about this many bytes of fetched batches, and then writes them in one go. That write must be
+/// large enough to overwrite a bad sector entirely.
 const PATCH_BYTES: usize = 16 << 20;
 
 /// Maximum number of holes (runs of damaged batches) that a node tracks. Further holes are not recorded, but later
@@ -104,7 +104,8 @@ impl Node {
         is_accepted(accepted_losses(&self.partitions.assignments(), key), key.1, hole)
     }
 
-    /// Whether the leader of a partition can read all its records. Only then is it safe to delete another replica.
+    /// Whether the leader of a partition can read all its records. Another replica of the partition may be deleted only
+    /// if the leader can.
     pub(super) async fn has_intact_leader(&self, key: Key) -> bool {
         let map = self.partitions.assignments();
         let Some(leader) = map.partition_of(key.0, key.1).and_then(|of| of.leader()) else {
@@ -124,8 +125,9 @@ impl Node {
         }
     }
 
-    /// If the leader's message `piece` would truncate the replica, first repairs the last batch that would remain. A
-    /// stored log cannot end in a damaged batch. Returns `None` if the message cannot be applied yet.
+    /// Prepares the replica for a truncation that the leader's replication message `piece` would cause. A stored log
+    /// cannot end in a damaged batch, so this repairs the batch that would become the last. Returns `None` if the
+    /// message cannot be applied yet.
     pub(super) async fn mend_before_truncation(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -146,8 +148,8 @@ impl Node {
             .await?
         {
             Ok(_) => Some(()),
-            // If an operator has accepted the loss, go ahead. The truncation then fails the replica, and the whole
-            // replica is copied again.
+            // The batch cannot be repaired. If an operator has accepted its loss, allow the truncation anyway. The
+            // replica is then marked as failed, and is copied again in full.
             Err(hole) => self.is_accepted(replica.key, &hole).then_some(()),
         }
     }
@@ -191,9 +193,10 @@ impl Node {
         }
     }
 
-    /// Replaces the first or last batches of a damaged range, `hole`, by copies from another replica. Returns `false`
-    /// if no other replica has those batches. Returns an error if the damage can be repaired only by copying the whole
-    /// replica.
+    /// Repairs the beginning or the end of the damaged range `hole`, with batches from another replica.
+    ///
+    /// Returns `false` if no other replica has those batches. Returns an error if the damage can be repaired only by
+    /// copying the whole replica.
     async fn patch(self: &Arc<Self>, replica: &Arc<Replica>, hole: &Range<u64>) -> Option<io::Result<bool>> {
         let mut result = Ok(false);
         for peer in self.other_replicas(replica.key) {
@@ -216,7 +219,8 @@ impl Node {
                 {
                     Ok(Err(error))
                 }
-                // After a failed write the replica has to be opened again, and the damage is still there.
+                // After a failed write, the replica must be reopened and is still damaged. So report the error as
+                // damage.
                 Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
                 Ok(false) => Ok(Ok(false)),
                 Ok(true) => Ok(storage.read(start, 0).map(|_| true)),
@@ -243,8 +247,8 @@ impl Node {
         Some(result)
     }
 
-    /// Fetches the first batches of the damaged range `hole` from `peer`. If `peer` lacks the first batches, fetches
-    /// the last batches instead. Returns `None` if `peer` runs an earlier release.
+    /// Fetches from `peer` the batches at the beginning of the damaged range `hole`. If `peer` lacks those batches,
+    /// fetches the batches at the end of the range instead. Returns `None` if `peer` runs an earlier release.
     async fn fetch_edge(
         &self,
         peer: NodeId,
@@ -303,8 +307,10 @@ impl Node {
         Ok(Some(batches))
     }
 
-    /// Answers a [`Fetch`] call of another replica. If this node's copy is damaged too, the damage is only recorded. It
-    /// is not repaired during this call, because the calling node may hold the needed batches.
+    /// Answers a [`Fetch`] call from another replica that is repairing itself.
+    ///
+    /// If this node's copy is damaged too, this only records the damage. A repair here might need batches from the
+    /// calling node, which is waiting for this answer.
     async fn supply(self: &Arc<Self>, key: Key, offset: u64) -> Option<Vec<Batch>> {
         let replica = self.replicas.get(key).filter(|of| lock(&of.state).is_assigned)?;
         let read = move |storage: &Storage| {
@@ -349,9 +355,10 @@ impl Node {
         Some(Verified::Until(offset))
     }
 
-    /// Handles damage that cannot be repaired in place, normally by marking the replica as failed. If the replica is
-    /// the partition's last copy, it keeps serving its intact records instead. The damaged range is then reported and
-    /// returned.
+    /// Handles damage that cannot be repaired in place. Normally this marks the replica as failed, and returns `None`.
+    ///
+    /// The partition's last copy is not marked as failed, and keeps serving its intact records. In that case this
+    /// reports the damaged range in the status, and returns the range.
     fn give_up(&self, replica: &Replica, damage: &Damage) -> Option<Hole> {
         if self.is_last_copy(replica.key) {
             return Some(self.note_hole(replica.key, damage, Some(Instant::now())));
@@ -384,7 +391,7 @@ impl Node {
         hole
     }
 
-    /// Returns the hole (run of damaged batches) at `offset`, if an attempt to repair it has failed too recently for a
+    /// Returns the damaged range at `offset` if a repair of that range has just failed, and it is too early for a
     /// retry.
     fn hole_in_pause(&self, key: Key, offset: u64) -> Option<Hole> {
         let faults = lock(&self.faults);
@@ -449,7 +456,8 @@ pub(super) fn accepted_losses(map: &PartitionMap, (topic, _): Key) -> &str {
     value.unwrap_or_default()
 }
 
-/// Whether a single entry of `setting`, the list of accepted losses, covers all records of `hole`.
+/// Whether an operator has accepted the loss of all records in `hole`. `setting` is the list of accepted losses, and
+/// one of its entries must cover the whole range.
 pub(super) fn is_accepted(setting: &str, partition: u32, hole: &Hole) -> bool {
     let covers = |entry: &str| {
         let (number, rest) = entry.trim().split_once(':')?;

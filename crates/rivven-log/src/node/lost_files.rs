@@ -1,21 +1,21 @@
 //! Handles replicas whose files are deleted or replaced while the node runs. Writes to the open file handles still
 //! succeed, but the data would be lost at the next restart.
 //!
-//! The open handles may hold the partition's last copy. So affected followers copy their records again first, and an
-//! affected leader does so after them.
+//! The open handles may hold the partition's last copy. The replicas are therefore rebuilt in order: first the affected
+//! followers copy the records from the leader. Only then is an affected leader rebuilt.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use super::state::{Condition, Key, Node, Replica, Replicas, lock};
 use crate::protocol::Storage;
 
-/// A leader whose files were deleted keeps them open for this many periodic file checks. That gives its followers time
-/// to check their own files first.
+/// If a leader's files were deleted, it keeps using the open handles for this many runs of the periodic file check. The
+/// delay gives its followers time to check their own files first.
 const LEADER_CHECKS: u32 = 2;
 
 impl Node {
-    /// Marks the replicas whose files were deleted or replaced as failed. A replica that must keep its open files for
-    /// now is only reported.
+    /// Finds the replicas whose files were deleted or replaced, and marks them as failed. If a replica must keep its
+    /// open files for now, it is reported in the status instead.
     pub(super) async fn review_files(self: Arc<Self>) {
         let replicas = Arc::clone(&self.replicas);
         let suspects = self.tasks.blocking(move || {
@@ -32,7 +32,8 @@ impl Node {
             let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
             let is_lost = match is_lost.await {
                 Some(is_lost) => is_lost,
-                // The replica has failed or is closed. The last copy of a partition stays open even after a failure.
+                // `inspect` returns `None` if the replica has failed or is closed. A failed replica still counts if it
+                // is the partition's last copy, because the last copy stays open.
                 None => self.is_last_copy(key) && self.is_open(&replica).await,
             };
             if !is_lost {
@@ -59,8 +60,8 @@ impl Node {
         if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
             return None;
         }
-        // If the map does not show this replica as the last copy, the cluster has not recorded the failure yet. Keep
-        // the replica open, and let a later repair attempt decide.
+        // The partition map may not show this replica as the last copy, because the cluster has not recorded the
+        // failure yet. In that case keep the replica open without serving. A later repair attempt then decides.
         let is_last_copy = self.is_last_copy(replica.key);
         if is_last_copy {
             self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));
@@ -70,7 +71,8 @@ impl Node {
         Some(is_last_copy)
     }
 
-    /// Whether a new record would exist only in deleted files.
+    /// Whether a newly appended record would be lost at the next restart. That is so if this replica is the partition's
+    /// last copy and its files were deleted.
     pub(super) fn would_lose_appends(&self, key: Key) -> bool {
         let is_lost = lock(&self.faults).lost_files.contains_key(&key);
         is_lost && self.is_last_copy(key)

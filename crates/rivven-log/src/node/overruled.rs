@@ -1,4 +1,4 @@
-//! Saves the records that a replica has and its leader lacks, before the replica is truncated or deleted.
+//! Before a replica is truncated or deleted, saves those of its records that the leader lacks.
 //!
 //! After an ordinary election, such records were never acknowledged and can be dropped. After an unclean election, a
 //! recovery or a restore, they may have been acknowledged. The node then *sets them aside*: it first saves them to a
@@ -28,8 +28,9 @@ use crate::{
 /// If the leader epoch rises by at least this much, the node assumes that a restore or a recovery has happened.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
-/// A file of set-aside records identifies its cluster by the first instance ids of up to this many nodes. One id would
-/// not be enough, because a cluster that is restored from a backup may lack some nodes.
+/// A file of records saved from a truncated or deleted replica must identify its cluster. For that, it stores the
+/// original instance id of up to this many nodes. One id would not be enough, because a cluster that is restored from a
+/// backup may lack some nodes.
 const HISTORY_NODES: usize = 8;
 
 /// Timeout of a call of [`Locate`].
@@ -50,8 +51,8 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Deletes a replica that is no longer assigned to this node. A replica that may be the partition's best copy is
-    /// kept, and a later upkeep tries again.
+    /// Deletes a replica that is no longer assigned to this node. If the replica may hold acknowledged records that
+    /// exist nowhere else, it is kept for now. A later upkeep run then tries again.
     pub(super) async fn close(self: &Arc<Self>, replica: &Arc<Replica>) {
         let key = replica.key;
         let is_damaged = lock(&replica.state).condition == Condition::Damaged;
@@ -69,7 +70,8 @@ impl Node {
             let (topic, partition) = replica.key;
             let map = node.partitions.assignments();
             let is_mine = |found: Partition<'_>| found.replicas().any(|id| id == node.cluster.me().node);
-            // The replica was assigned to this node again, and a leader may already rely on its data.
+            // Keep the replica if it has meanwhile been assigned to this node again. A leader may already rely on its
+            // data.
             if map.partition_of(topic, partition).is_some_and(is_mine) {
                 return;
             }
@@ -109,8 +111,10 @@ impl Node {
         }
     }
 
-    /// Whether a damaged replica of `partition` may be deleted and then copied again in full. Before it returns `true`,
-    /// this function saves any possibly acknowledged records that the leader lacks.
+    /// Whether a damaged replica of `partition` may be deleted and then copied again in full.
+    ///
+    /// The replica may have acknowledged records that the leader lacks. This function saves such records to a separate
+    /// file before it returns `true`.
     pub(super) async fn may_discard(self: &Arc<Self>, replica: &Arc<Replica>, partition: &str) -> bool {
         let is_open = self.is_open(replica).await;
         if !is_open && self.keeps_damaged(replica.key) {
@@ -168,8 +172,8 @@ impl Node {
         }
     }
 
-    /// Returns whether the replica may be deleted. If the replica has possibly acknowledged records that the leader
-    /// lacks, first saves those records to a separate file.
+    /// Returns whether the replica may be deleted. If the leader lacks some of the replica's records, and those records
+    /// may have been acknowledged, first saves them to a separate file.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let key = replica.key;
         let map = self.partitions.assignments();
@@ -195,8 +199,8 @@ impl Node {
         kept.await == Some(true)
     }
 
-    /// Finds the first offset at which the replica has a record that the log of `leader` lacks. Records that the
-    /// leader's retention has removed do not count as lacking.
+    /// Finds the first offset at which the replica diverges from the log of `leader`. Records that the leader has
+    /// removed by retention do not count as a divergence.
     async fn first_unshared(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
@@ -231,8 +235,8 @@ impl Node {
             || self.set_aside(key, storage, offsets)
     }
 
-    /// Saves the records at `offsets` to a set-aside file. They must be the last records of the replica. Returns
-    /// whether the records may now be removed from the replica. Blocks.
+    /// Saves the records at `offsets` to a separate file, for an operator to replay or drop. They must be the last
+    /// records of the replica. Returns whether the records may now be removed from the replica. Blocks.
     fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
         let map = self.partitions.assignments();
         let summary = storage.summary();
@@ -292,14 +296,16 @@ impl Node {
         written.is_ok()
     }
 
-    /// Reports set-aside records in the status, or clears the report once their files are gone.
+    /// Reports in the status that the node has saved records to separate files, because a leader lacked those records.
+    /// Clears the report once the files are gone.
     pub(super) async fn review_set_aside(self: Arc<Self>) {
         let node = Arc::clone(&self);
         drop(self.tasks.blocking(move || node.report_set_aside()).await);
     }
 
-    /// Updates the status with the files of set-aside records, and with stored replicas of partitions that the cluster
-    /// does not have. Blocks.
+    /// Reports in the status the records that an operator must replay or drop. These are the records that were saved to
+    /// separate files because a leader lacked them, and the replicas of partitions that the cluster does not have.
+    /// Blocks.
     fn report_set_aside(&self) {
         let Some(Ok(all)) = self.replicas.store.dir().map(SetAside::list) else {
             return;
@@ -322,12 +328,14 @@ impl Node {
         self.service.note(ProblemKind::DataSetAside, advice);
     }
 
-    /// Advice about the stored records of partitions that the cluster does not have. Blocks.
+    /// Returns advice for the operator if the store holds records of a partition that does not exist in the cluster.
+    /// Blocks.
     fn unknown_partitions(&self) -> Option<Advice> {
         let map = self.partitions.assignments();
         let me = self.cluster.me();
         let dir = self.replicas.store.dir()?;
-        // Until this process is registered, the map may be outdated, and the store may belong to another cluster.
+        // Report nothing until this process is registered in the partition map. Before that, the map may be outdated,
+        // and the store may belong to another cluster.
         map.node(me.node).filter(|node| node.registration.start() == me)?;
         let mut unknown = self.replicas.all().into_iter().filter_map(|replica| {
             let (topic, partition) = replica.key;
@@ -354,8 +362,8 @@ impl Node {
     }
 }
 
-/// Whether the records at `offsets`, which the leader of `epoch` lacks, may have been acknowledged. A leader from an
-/// ordinary election has all acknowledged records.
+/// The leader of `epoch` lacks the records at `offsets`. Returns whether those records may have been acknowledged. That
+/// is normally not so, because a leader from an ordinary election has all acknowledged records.
 fn may_be_acknowledged(
     map: &PartitionMap,
     key: Key,
@@ -373,14 +381,14 @@ pub(super) fn is_unclean_between(
     written: LeaderEpoch,
     now: LeaderEpoch,
 ) -> bool {
-    // An election is recorded with its partition epoch, but `written` is a leader epoch. The partition epoch is never
-    // below the leader epoch, so this comparison misses no election after `written`.
+    // This compares the partition epoch of each unclean election with `written`, which is a leader epoch. The mismatch
+    // is safe: a partition epoch is never below the leader epoch, so no election after `written` is missed.
     let mut elections = map.unclean_elections().iter();
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)
 }
 
-/// Next batches from `offset` on that are not damaged.
+/// Reads the next batches from `offset` on, and skips damaged batches.
 fn intact_from(storage: &Storage, mut offset: u64) -> io::Result<Vec<crate::Batch>> {
     loop {
         match storage.read(offset, 1 << 20) {

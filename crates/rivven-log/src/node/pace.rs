@@ -12,17 +12,18 @@ use tokio::time::Instant;
 
 pub(super) use self::copies::CopyThrottle;
 
-/// Appends may wait in queues for the followers' lag limit divided by this number.
+/// Divisor that gives the allowed queueing delay of appends. The delay is an eighth of the time that a follower may
+/// lag.
 const QUEUE_SHARE: u32 = 8;
 
-/// While the network links are saturated, the lag limit of followers is multiplied by this factor. Connections do not
-/// share a link equally, so even a healthy follower may need that long for one large record.
+/// While the network is saturated, followers may lag this many times longer than usual. Connections do not share a link
+/// equally, so even a healthy follower may then be slow to receive one large record.
 const FULL_LINK_LIMITS: u32 = 3;
 
 /// Flow control for the large appends that are in flight.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Rate limit for the stored batches that are sent to lagging followers at the same time.
+    /// Rate limiter for the catch-up traffic of this node: the stored batches that it sends to lagging followers.
     pub(super) copies: CopyThrottle,
     flow: FlowControl,
     lag_limit: Duration,
@@ -73,8 +74,9 @@ impl Pace {
 
     /// Records that an append was committed, and updates the latency estimate.
     ///
-    /// Only an append that was admitted with no other in flight can raise the estimate. So if the network path becomes
-    /// slower, fewer appends are admitted until one runs alone and measures the new latency.
+    /// Only an append that was admitted while no other append was in flight can raise the estimate. If the network
+    /// becomes slower, the flow control admits fewer and fewer appends. Eventually an append runs alone, and measures
+    /// the new latency.
     pub(super) fn complete(&self, permit: AppendPermit) {
         let took = permit.began.elapsed();
         let now = Instant::now();

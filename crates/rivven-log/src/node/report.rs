@@ -22,8 +22,8 @@ pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
     forecast: Forecast,
-    /// Replicas that were in sync at the last report. The field `unsynced_bytes` is the size that all other replicas
-    /// had then.
+    /// Replicas that were in sync at the last report. `unsynced_bytes` is the total size of the other replicas at that
+    /// time.
     synced: BTreeSet<Key>,
     unsynced_bytes: u64,
 }
@@ -61,8 +61,8 @@ impl Report {
         self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
-            // A store can refuse a write without ever being measured as full. So when the "nearly full" warning ends,
-            // also stop reporting the refused writes.
+            // A store can refuse a write even though no measurement finds it full. The warning about refused writes is
+            // therefore also cleared when the "nearly full" warning ends.
             if faults.warning.is_some() && warning.is_none() {
                 faults.end_refusals();
             }
@@ -81,8 +81,8 @@ impl Report {
         service.set_rows(store, topics.into_values().collect());
     }
 
-    /// Keeps copy traffic out of the forecast of when the store will be full. Copy traffic is the growth of the
-    /// replicas that were missing or out of sync at the last report.
+    /// Excludes catch-up traffic from the forecast of when the store will be full. Catch-up traffic is measured as the
+    /// growth of the replicas that were missing or out of sync at the last report.
     fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
         let replicas = node.replicas.assigned();
         let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {

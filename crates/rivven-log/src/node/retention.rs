@@ -2,8 +2,8 @@
 
 use rivven_cluster::partition::Settings;
 
-/// The two names of a retention setting. The first is the current setting, whose value is validated. The second is the
-/// old setting of release 0.1.2, which is not validated and takes a whole number of milliseconds or bytes.
+/// Current name and old name of a retention setting. The value under the current name is validated. The old name is
+/// from release 0.1.2; its value is not validated, and should be a whole number of milliseconds or bytes.
 const TIME: (&str, &str) = ("retention-time", "x-retention-ms");
 const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
 
@@ -12,14 +12,14 @@ const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
 pub(super) struct Limits {
     pub(super) bytes: Option<u64>,
     pub(super) ms: Option<u64>,
-    /// Set if a retention setting of release 0.1.2 has an invalid value. Holds the name of that old setting, and the
-    /// name of the setting that replaces it. An invalid value keeps all records, as in earlier releases.
+    /// Set if an old retention setting from release 0.1.2 has an invalid value. All records are then kept, as in
+    /// earlier releases. The pair holds the name of the old setting and the name of its replacement.
     pub(super) ignored: Option<(&'static str, &'static str)>,
 }
 
 impl Limits {
-    /// Reads the retention limits from the settings. Topic settings take precedence over cluster settings. Within each
-    /// of the two, the current setting takes precedence over the old setting of release 0.1.2.
+    /// Reads the retention limits from the settings. Topic settings take precedence over cluster settings. If a limit
+    /// is set under both its current name and its old name from release 0.1.2, the current name takes precedence.
     pub(super) fn of(topic: &Settings, cluster: &Settings) -> Self {
         let mut ignored = None;
         let [ms, bytes] = [TIME, SIZE].map(|(checked, unchecked)| {

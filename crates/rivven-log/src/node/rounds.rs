@@ -1,9 +1,9 @@
-//! Group commit of writes, in *rounds*. A round takes the writes that are queued at some replicas, stores them, and
-//! then syncs. The writes are appends from clients, and *pieces*, which are replication messages from leaders.
+//! Group commit of writes, in *rounds*. A round takes the queued writes of one or more replicas, stores them, and then
+//! syncs. A write is either an append from a client or a *piece*: a replication message from a leader.
 //!
-//! If the store [shares syncs](crate::LogStore::shares_syncs), one shared round serves all replicas with small writes.
-//! Every other replica has rounds of its own. Writes that arrive during a round of their replica wait for the next
-//! round.
+//! If the store [shares syncs](crate::LogStore::shares_syncs), all replicas with small writes take part in one *shared
+//! round*. Every other replica has rounds of its own. If a write arrives while its replica is in a round, it waits for
+//! the next round.
 
 use std::{
     io,
@@ -27,14 +27,15 @@ use super::{
 };
 use crate::protocol::{Answer, Storage};
 
-/// If a replica has at least this many bytes of queued writes, it gets a write round and a sync of its own. Its records
-/// then bypass the journal, and are written only once.
+/// If a replica has at least this many bytes of queued writes, they are written and synced separately from those of
+/// other replicas. The records then bypass the shared journal, so they are written to disk only once.
 const LARGE_BYTES: usize = 256 << 10;
 
 /// Maximum number of replicas in one shared write round.
 const MAX_REPLICAS: usize = 1_024;
 
-/// If a shared write round takes longer than the lag limit divided by this number, the next round starts concurrently.
+/// Divisor that gives the time after which a slow group commit no longer delays the next one. That time is a quarter of
+/// the time that a follower may lag. The next group commit then starts concurrently.
 const OVERLAP_AFTER_SHARE: u32 = 4;
 
 /// A flush of the store is triggered when shared write rounds have written this many bytes since the last flush.
@@ -136,8 +137,8 @@ async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
     node.exclusively(&replica, work).await;
 }
 
-/// Returns the timestamp for new records, but only if there are appends. Followers need no timestamp, so they never
-/// wait while the node reads the clocks of other nodes.
+/// Returns the timestamp for new records, or `None` if there are no appends. Getting a timestamp may wait for the
+/// clocks of other nodes. Followers have no appends, so they avoid that wait.
 async fn time_if(node: &Node, has_appends: bool) -> Option<u64> {
     match has_appends {
         true => Some(node.time_ms().await),
@@ -300,8 +301,8 @@ impl Stored {
     }
 }
 
-/// Stores the replication messages (pieces) from a leader, in the order in which the leader sent them. A piece that has
-/// overtaken an earlier piece goes back into the replica's queue.
+/// Stores the replication messages from a leader, in the order in which the leader sent them. If a message has arrived
+/// before its predecessor, it goes back into the replica's queue.
 fn copy(
     node: &Node,
     replica: &Replica,
@@ -337,7 +338,7 @@ fn accept(
         return Ok(None);
     };
     queue.retain(|append| !append.answer.is_closed());
-    // The batches of a producer may overtake one another on their way.
+    // Sort by sequence number, because the batches of a producer may arrive out of order.
     queue.sort_by_key(|append| append.proposal.sequence.number);
     let parts = queue
         .into_iter()

@@ -14,12 +14,12 @@ const RATE_INTERVAL: Duration = Duration::from_millis(250);
 /// If the timer fires late by at most this much, the next transfer is sent earlier to make up for the delay.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// One call to a lagging follower carries the bytes per second of the rate limit divided by this number. Small calls
-/// keep new appends from waiting long behind them.
+/// Number of calls into which one second's worth of data for lagging followers is split. Small calls ensure that new
+/// appends do not wait long behind this data.
 const PIECES_PER_SECOND: u64 = 32;
 
-/// Lower bound of the size limit of one call to a lagging follower. Each call costs a round trip and a sync, so calls
-/// must not be too small.
+/// However low the rate limit is, one call to a lagging follower may carry this many bytes. Each call costs a round
+/// trip and a sync, so calls must not be too small.
 const MIN_PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +28,8 @@ struct Sent {
     bytes: usize,
 }
 
-/// Rate limiter for the batches that are sent to lagging followers. It holds the time and size of the last transfer.
-/// Waiting transfers queue for the lock.
+/// Rate limiter for the batches that are sent to lagging followers. The mutex holds the time and size of the last
+/// transfer. It also serves as the queue of the waiting transfers.
 #[derive(Debug, Default)]
 pub(in crate::node) struct CopyThrottle(Mutex<Option<Sent>>);
 
@@ -41,8 +41,8 @@ impl CopyThrottle {
             .max(MIN_PIECE_BYTES)
     }
 
-    /// Waits until `bytes` may be sent, which is when the previous transfer has used up its time at the current `rate`.
-    /// Cancel safe.
+    /// Waits until `bytes` may be sent. The delay after the previous transfer is that transfer's size divided by the
+    /// current `rate`. Cancel safe.
     pub(in crate::node) async fn admit(&self, bytes: usize, rate: impl Fn() -> u64) {
         if bytes == 0 {
             return;

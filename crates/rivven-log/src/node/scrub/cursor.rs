@@ -35,8 +35,8 @@ impl Cursor {
 
 pub(super) struct CursorFile {
     may_exist: bool,
-    /// Time at which the cursor was last saved, or at which the scrub pass began. So a pass that is shorter than the
-    /// upkeep interval never writes the file.
+    /// Time of the last save, or of the beginning of the scrub pass if that is later. The next save is due one upkeep
+    /// interval after this time. A pass that is shorter than that interval therefore never writes the file.
     written: Instant,
 }
 

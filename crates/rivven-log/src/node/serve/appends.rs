@@ -26,16 +26,17 @@ use crate::{
     wire::{AppendRequest, Gathered, MAX_PIECES, SingleAppend},
 };
 
-/// A replica resigns as leader because of a full disk at most once in this interval. Without the limit, the leadership
-/// would rotate endlessly when all disks are full.
+/// Minimum time between two resignations of a leader because its disk is full. Without this limit, the leadership would
+/// rotate endlessly when all disks are full.
 const RESIGNATION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// After a leader with a full disk has begun to resign, it tells clients for this long to retry at the next leader.
-/// After that it reports the full disk, because a resignation needs a quorum and may not complete.
+/// While a leader resigns because its disk is full, it tells clients to retry at the next leader. After this time, it
+/// reports the full disk to clients instead. The limit is needed because a resignation requires a quorum and may never
+/// complete.
 const RESIGNATION_TIME: Duration = Duration::from_secs(5);
 
-/// Fixed cost that each append counts against the limits on uncommitted bytes, in addition to its records. This also
-/// bounds the number of small appends.
+/// Bytes that are added to the size of each append when it is counted against the limits on uncommitted bytes. This
+/// overhead also bounds the number of small appends in flight.
 const APPEND_OVERHEAD: usize = 512;
 
 /// Appends of at least this size are throttled: they wait while the followers are still busy with earlier appends.
@@ -93,9 +94,11 @@ enum Call {
     },
     /// Call that carries many appends.
     ///
-    /// If the leader does not know a batch's producer, the batch does not wait for that producer's earlier batches. The
-    /// client retries it in a call of its own. If the batch waited, the shared call would be answered before the wait
-    /// ends. A client handle that was merely idle would then get an unknown outcome.
+    /// Normally a batch waits for the earlier batches of its producer. In this kind of call, it does not wait if the
+    /// leader does not know the producer. The client then retries the batch in a call of its own.
+    ///
+    /// Waiting would not help, because the call would be answered before the wait ends. The batch would get an unknown
+    /// outcome, even if its producer had merely been idle.
     Shared,
 }
 
@@ -122,8 +125,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     let count = count_records(&body)
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
-    // Record attributes need a finalised feature level. Release 0.1.2 refuses them with the same error, so the client
-    // knows what the error means.
+    // Record attributes are refused until the feature level is finalised. Use the same error as release 0.1.2 does, so
+    // that the client can interpret the error in the same way.
     if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
@@ -157,8 +160,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
             Attempt::OutOfSequence { expected: 0, .. } if call == Call::Shared => {
                 return Err(Refusal::OutOfSequence { expected: 0 }.into());
             }
-            // The batch has overtaken an earlier batch of its producer. It waits without holding a permit, because the
-            // earlier batch needs the permit.
+            // The batch has arrived before an earlier batch of its producer. It waits without holding a flow-control
+            // permit, so that the earlier batch can get a permit.
             Attempt::OutOfSequence { mut written, .. } => {
                 arrival = node.arrivals.add(led.replica.key, sequence);
                 let _ = timeout_at(waits_until, written.changed()).await;
@@ -179,8 +182,9 @@ pub(super) async fn paced<T>(
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
     let permit = tokio::select! {
         biased;
-        // A leader detects a stuck follower only when an append waits for that follower. So after any append has waited
-        // for the lag limit, skip the throttle, and let all partitions detect their stuck followers at the same time.
+        // A leader detects a stuck follower only when an append waits for that follower. With the throttle, the
+        // partitions would detect it one after the other. So skip the throttle if any append has recently waited for
+        // the whole lag limit.
         _ = stuck.wait_for(is_recent) => None,
         permit = node.pace.admit(bytes) => Some(permit),
     };
@@ -251,7 +255,7 @@ async fn queue(
 }
 
 /// Waits until the limits on uncommitted bytes allow a write of `bytes`. Then checks that this node still leads the
-/// partition, and that the write would not exist only in deleted files.
+/// partition. Also refuses the write if this replica is the last copy and its files were deleted.
 pub(super) async fn admit(node: &Node, led: &Led, bytes: usize) -> Result<Permits, Stop> {
     let permits = permits(node, &led.replica, bytes).await.ok_or(Lapsed::Stopped)?;
     led.confirm().await?;
@@ -279,8 +283,8 @@ pub(super) fn check_followers(
     Err(Refusal::DiskFull { node: full }.into())
 }
 
-/// Handles an append that has met a full disk on the leader. If enough other replicas are in sync to continue without
-/// the leader, the leader resigns. Otherwise the append is refused.
+/// Handles an append that has failed because the leader's disk is full. If enough other replicas are in sync to
+/// continue without the leader, the leader resigns. Otherwise the append is refused.
 pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     node.begin_upkeep_early();
     let map = node.partitions.assignments();

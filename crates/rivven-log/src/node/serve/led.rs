@@ -1,5 +1,5 @@
-//! [`Led`]: a partition that this node leads, as the target of a client's call. Also defines the ways in which such a
-//! call can fail.
+//! [`Led`]: finds the partition that a client's call addresses, on the node that leads the partition. Also defines the
+//! ways in which such a call can fail.
 
 use std::{sync::Arc, time::Duration};
 
@@ -121,8 +121,8 @@ impl Led {
         }
     }
 
-    /// Waits until the watermark satisfies `is_reached`. Fails if the leadership ends first, or if too few replicas are
-    /// in sync.
+    /// Waits until the high watermark satisfies `is_reached`. Fails if the leadership ends first, or if too few
+    /// replicas are in sync.
     pub(super) async fn until(
         &mut self,
         is_reached: impl Fn(Watermark) -> bool,
