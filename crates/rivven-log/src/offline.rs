@@ -78,7 +78,8 @@ pub struct ReplicaTrim {
 pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<ReplicaTrim>> {
     let store = open(dir)?;
     let mut trims = Vec::new();
-    // Keep the replicas open until the end, because the journal flushes only the batches of open replicas.
+    // Keep all replicas open until this function returns, because the journal flushes only the batches of open
+    // replicas.
     let mut storages = Vec::new();
     for (topic_id, partition) in store.list()? {
         let mut storage = match store.open((topic_id, partition)).and_then(Storage::open) {
@@ -112,9 +113,9 @@ pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<R
 ///
 /// Needs disk space for a second copy, and memory for two segments.
 ///
-/// The rebuilt replica does not show whether records are missing at its end. So until it is refilled from another node,
-/// it becomes leader only if an operator elects it. This restriction does not apply if a clean stop has recorded the
-/// replica's end.
+/// Records may be missing at the end of the rebuilt replica, and its files cannot show whether they are. So the replica
+/// becomes leader only if an operator elects it. This restriction ends once the replica has copied its data from
+/// another node. It does not apply if the node recorded the replica's end offset during a clean shutdown.
 ///
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.

@@ -33,14 +33,14 @@ const MAX_LINE_BYTES: u64 = 1_024;
 /// File with records that an unclean election has displaced. The records may have been acknowledged, but other records
 /// now take their offsets.
 ///
-/// A follower moves such records to a file in the directory `set-aside/` of its store. It does so before it copies its
-/// leader's log, and before its replica is closed. The node reports the problem `data-set-aside` until the file is
-/// removed.
+/// A follower moves such records to a file in the directory `set-aside/` of its store. It does so before it overwrites
+/// the records with its leader's log. It also does so before it closes its replica. The node reports the problem
+/// `data-set-aside` until the file is removed.
 #[derive(Clone, Debug)]
 pub struct SetAside {
     path: PathBuf,
     origin: Origin,
-    /// Bytes of the file that hold batches.
+    /// Byte range of the file that holds the batches.
     batches: Range<u64>,
 }
 
@@ -53,8 +53,9 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// Leader epoch of the last record.
     pub(crate) epoch: LeaderEpoch,
-    /// Identifies the cluster of the records: the ids of the first data directories of some of its nodes. Only that
-    /// cluster knows any of these ids, and it still knows them after a restore.
+    /// Identifies the cluster from which the records came. For some of that cluster's nodes, holds the id of the node's
+    /// first data directory. No other cluster knows any of these ids. The cluster still knows them after it is restored
+    /// from a backup.
     pub(crate) history: Vec<InstanceId>,
 }
 
@@ -121,9 +122,9 @@ impl SetAside {
     /// Appends the records to the end of their original partition, in order. Returns the number of records. Reads the
     /// file on the calling thread, and does not remove it.
     ///
-    /// A repeated call appends only the missing records, even if it uses another replica's copy of the file. If the
-    /// partition may have forgotten the producer of an earlier call, this call searches the partition for the records
-    /// of that call. The search needs permission to read the partition.
+    /// A repeated call appends only the missing records, even if it uses another replica's copy of the file. The
+    /// partition recognises the records of the earlier call by their producer id. If the partition may have forgotten
+    /// that id, this call searches the partition for those records. The search needs permission to read the partition.
     ///
     /// If the original producer has meanwhile sent a record again, that record appears twice.
     ///

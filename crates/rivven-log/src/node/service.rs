@@ -1,7 +1,9 @@
 //! [`Records`]: presents this node's record store to the cluster as a service.
 //!
-//! The service only reports rows and findings for the status. Handing over leaderships and closing files are tasks of
-//! the data plane. Records are too large to be part of the cluster's backup, so `rivven-backup` saves them separately.
+//! The service only supplies table rows and problem reports for the cluster's status. The data plane, not this service,
+//! hands over leaderships and closes files.
+//!
+//! Records are too large to be part of the cluster's backup, so `rivven-backup` saves them separately.
 
 pub(super) mod traffic;
 
@@ -19,7 +21,8 @@ use tokio::time::Instant;
 
 use self::traffic::{Stored, Traffic};
 
-/// Cause and remedy of a problem, and the steps of that remedy.
+/// Advice to the operator about a problem: a message with its cause and remedy, and the actions that carry out the
+/// remedy.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Advice {
     pub(super) message: String,
@@ -60,7 +63,7 @@ struct Reported {
     findings: BTreeMap<&'static str, ServiceFinding>,
 }
 
-/// Latest figures and problems of the record store, as found by the periodic upkeep.
+/// Latest statistics and problems of the record store. The store's periodic maintenance updates them.
 #[derive(Default)]
 pub(super) struct Records(Mutex<Reported>);
 

@@ -1,7 +1,8 @@
 //! Limits how many reads of one caller may wait for new records at this node.
 //!
-//! Current callers keep to a lower limit by themselves, but callers of earlier releases do not. The waiting reads of
-//! such a caller would occupy all of its call slots to this node. Its replication and its writes need those slots too.
+//! A caller can have only a limited number of calls to this node in flight. Waiting reads could use up that limit, and
+//! so block the caller's replication and writes. Callers of this release avoid that by limiting their own waiting reads
+//! more strictly. Callers of earlier releases do not.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -16,8 +17,8 @@ use super::state::lock;
 /// Maximum number of reads per caller that may wait for as long as they request. Further reads wait only briefly.
 const MAX_LONG_WAITS: usize = 160;
 
-/// Maximum wait of a read whose caller already has `MAX_LONG_WAITS` reads waiting. The wait is not zero, because such
-/// callers repeat an empty read immediately.
+/// Maximum wait of a read whose caller already has `MAX_LONG_WAITS` reads waiting. The wait is not zero, because the
+/// caller sends the next read as soon as it gets an empty answer.
 const SHORT_WAIT_MS: u32 = 100;
 
 /// Number of long-waiting reads of each caller.
@@ -28,8 +29,8 @@ pub(super) struct WaitingReads(Mutex<BTreeMap<(NodeId, InstanceId), usize>>);
 pub(super) struct LongWait(Arc<WaitingReads>, (NodeId, InstanceId));
 
 impl WaitingReads {
-    /// Counts a read that wants to wait long against the limit of `caller`. If the caller has reached its limit,
-    /// shortens `wait_ms` instead.
+    /// Admits a read that asks to wait up to `wait_ms` for new records. A long wait counts against the limit of
+    /// `caller`. If the caller has already reached that limit, shortens `wait_ms` instead.
     pub(super) fn admit(self: &Arc<Self>, caller: &PeerIdentity, wait_ms: &mut u32) -> Option<LongWait> {
         if *wait_ms <= SHORT_WAIT_MS {
             return None;

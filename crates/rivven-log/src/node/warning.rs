@@ -10,7 +10,8 @@ use super::{capacity::Capacity, service::Advice};
 /// The forecast warns if the store will be full within this time.
 const HORIZON: Duration = Duration::from_secs(3_600);
 
-/// Maximum number of samples over which the store's growth is measured. Each periodic upkeep adds one sample.
+/// Maximum number of samples over which the store's growth is measured. Each run of the periodic maintenance adds one
+/// sample.
 const MAX_SAMPLES: usize = 60;
 /// Minimum number of samples that are needed to compute a growth rate.
 const MIN_SAMPLES: usize = 4;
@@ -31,7 +32,7 @@ pub(super) struct TopicSize {
     pub(super) limit: Option<u64>,
 }
 
-/// Samples of a store's free capacity, one from each recent upkeep, oldest first.
+/// Recent samples of a store's free capacity, oldest first. Each run of the periodic maintenance adds one sample.
 #[derive(Debug, Default)]
 pub(super) struct Forecast(VecDeque<Sample>);
 
@@ -42,8 +43,9 @@ struct Sample {
 }
 
 impl Forecast {
-    /// Excludes `bytes` from the measured growth. Pass the bytes that were copied from other nodes since the last
-    /// upkeep, to move or refill replicas. Such growth is temporary, so it must not be extrapolated.
+    /// Excludes `bytes` from the measured growth of the store. Pass the bytes that were copied from other nodes since
+    /// the last sample, to move a replica or to replace its data. Such growth is temporary, so it must not be
+    /// extrapolated.
     pub(super) fn discount_copies(&mut self, bytes: u64) {
         for sample in &mut self.0 {
             sample.room = sample.room.saturating_sub(bytes);
@@ -52,8 +54,10 @@ impl Forecast {
 
     /// Adds a sample of the free capacity. Returns advice if the store is nearly full, or will be full soon.
     ///
-    /// Growth is ignored while the store uses less than a quarter of its capacity, because every new store grows fast.
-    /// Growth is also ignored if the largest topic already has the limit that the message would advise.
+    /// The growth rate causes no warning in two cases:
+    ///
+    /// - The store uses less than a quarter of its capacity. Every new store grows fast.
+    /// - The largest topic already has the `retention-size` that the warning would advise.
     pub(super) fn warn(
         &mut self,
         now: Instant,
@@ -99,8 +103,11 @@ impl Forecast {
     }
 }
 
-/// Computes the `retention-size` for the largest topic that would shrink the store to two thirds of its capacity. Two
-/// thirds leave a margin: even if each replica exceeds its limit by a quarter, as it may, the store is not nearly full.
+/// Computes the `retention-size` to advise for the largest topic, so that the store shrinks to two thirds of its
+/// capacity.
+///
+/// Two thirds leave a margin, because each replica may exceed its `retention-size` by a quarter. Even then the store is
+/// not nearly full.
 ///
 /// If the other topics alone take more than two thirds, returns a limit that halves the largest topic. Returns `None`
 /// if other files on the volume leave the store no capacity.
@@ -143,7 +150,8 @@ fn name_largest(topics: &[TopicSize]) -> String {
     }
 }
 
-/// Advice on how to free space. `retention` is the largest topic, with the `retention-size` to advise for it.
+/// Builds the advice on how to free space. `retention` holds the largest topic, and the `retention-size` to advise for
+/// that topic.
 fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
     let mut advice = match capacity.bytes() < capacity.limit {
         true => Advice::new(

@@ -13,8 +13,8 @@ use super::is_planted;
 /// `offsets` are the offsets of the log below the reader's position. `epoch_at` returns the epoch of a record, or
 /// `None` if the record cannot be read.
 ///
-/// An unreadable record does not count as proof of a truncation. It also never makes the result later, so the reader
-/// may repeat records but skips none.
+/// An unreadable record does not count as proof of a truncation. If there was a truncation, an unreadable record can
+/// only move the returned position back. The reader may then read some records twice, but it skips none.
 pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
     reader: Position,
     offsets: Range<u64>,

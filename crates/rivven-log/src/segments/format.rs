@@ -33,7 +33,8 @@ impl Format {
     pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
         let path = root.path().join("format");
         let version = match disk::read(&path, 64) {
-            // Assuming version 1 is safe, because the state file of each replica has its own version.
+            // Without a readable file, it is safe to assume version 1, because the state file of each replica carries
+            // its own version number.
             Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
                 write(&path, 1)?
             }

@@ -52,7 +52,8 @@ pub(super) struct Journal {
     root: Arc<Root>,
     pub(super) format: Format,
     flushing: Mutex<Flushing>,
-    /// Locked during a commit. All callers that wait for the lock meanwhile share the next commit.
+    /// Writer of the journal files, which is locked during a commit. The callers that wait for this lock all share the
+    /// next commit.
     writer: Mutex<Writer>,
     tails: Mutex<Tails>,
     open: Mutex<BTreeMap<Key, Weak<Files>>>,
@@ -69,10 +70,13 @@ struct Flushing {
     due: Vec<Key>,
     /// Number of replicas that are being flushed.
     running: usize,
-    /// Number of the journal file to remove once the due replicas are flushed.
+    /// Number of the journal file to remove once the replicas in `due` are flushed.
     removes: Option<u64>,
-    /// Journal files with a number below this are flushed and removed without delay. Such files date from before the
-    /// last restart, were lost from the disk, or contain batches that were removed from their replica.
+    /// Journal files with a number below this are flushed and removed without delay. There are three causes:
+    ///
+    /// - The file was written before the last restart.
+    /// - The file has disappeared from the disk.
+    /// - The file contains batches that their replica has since removed.
     urgent_below: u64,
 }
 
@@ -131,8 +135,8 @@ impl Journal {
         lock(&self.tails).needing(u64::MAX)
     }
 
-    /// Registers the segments of a replica that is being opened, and makes the replica's batches in the journal
-    /// durable. Returns the shared segments and those batches.
+    /// Registers the segments of a replica that is being opened. Also syncs the batches that the journal has for this
+    /// replica. Returns a shared handle of the segments, and those batches.
     pub(super) fn attach(&self, key: Key, log: Log) -> io::Result<(Arc<Files>, Vec<Batch>)> {
         let end = log.offsets().end;
         lock(&self.tails).remove_below(key, end, 0);
@@ -146,8 +150,8 @@ impl Journal {
                 );
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
-            // The replica's directory was removed, together with the records before its batches in the journal. Discard
-            // those batches, so that the replica starts empty.
+            // The replica's directory was removed. The journal still has the replica's newest batches, but the records
+            // before them are gone. Discard those batches too, so that the replica starts empty.
             self.root.prepare()?;
             dir::set_incomplete(self.root.path(), key, true)?;
             let mut writer = lock(&self.writer);
@@ -171,7 +175,8 @@ impl Journal {
     /// Whether the segments or the state file of a replica are lost. Waits for a running flush of the replica, because
     /// a flush creates and removes files.
     ///
-    /// Lost journal files do not count, because a flush writes their batches again from memory.
+    /// Lost journal files do not count. Their unflushed batches are still in memory, and the next flush writes them to
+    /// the segments.
     pub(super) fn has_lost_files(&self, key: Key) -> bool {
         let files = self.files(key);
         let log = (files.as_ref()).map(|files| files.read().unwrap_or_else(PoisonError::into_inner));
@@ -255,7 +260,8 @@ impl Journal {
         let batches = tails.batches(key);
         let file = tails.file;
         drop(tails);
-        // If the batches do not continue the segments, an earlier flush has failed and left the log unusable.
+        // The batches must begin where the segments end. If they do not, an earlier flush has failed and left the log
+        // unusable.
         if let Some(end) = end_after(log.offsets().end, &batches).filter(|_| !batches.is_empty()) {
             log.add(&batches, true)?;
             log.sync()?;
@@ -268,8 +274,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Applies `retention` to the journal batches of a replica whose segments are empty. Removed batches are dropped
-    /// without a flush, so they need no disk space.
+    /// Applies `retention` to the batches that a replica has in the journal. The replica's segments must be empty. The
+    /// removed batches are never flushed, so they need no disk space.
     pub(super) fn trim(&self, key: Key, log: &mut Log, retention: Retention) -> io::Result<()> {
         let batches = self.batches(key);
         let mut left = Prefix::size_of(&batches);
@@ -281,8 +287,8 @@ impl Journal {
         let Some(end) = removed.last().map(Batch::end) else {
             return Ok(());
         };
-        // Make room for the remaining batches. They must be flushed to their segments before a journal file can be
-        // removed.
+        // Free the disk space that the ballast file reserves. The remaining batches need that space, because they must
+        // be flushed to their segments before a journal file can be removed.
         self.root.release_ballast();
         if log.skip_to(end)? {
             lock(&self.tails).remove_below(key, end, 0);
@@ -290,8 +296,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Records that a replica has removed its batches below `offset`. Journal files that still contain such batches are
-    /// then removed without delay.
+    /// Tells the journal that a replica has removed its batches below `offset`. Journal files that still contain such
+    /// batches are then removed without delay.
     pub(super) fn note_removed(&self, key: Key, offset: u64) {
         lock(&self.tails).note_removed(key, offset);
     }
@@ -349,25 +355,28 @@ impl Journal {
         true
     }
 
-    /// Removes the oldest journal file. If a replica could not be flushed, because it is closed or cannot be written,
-    /// its batches are first copied to the newest journal file.
+    /// Removes the oldest journal file. The file may still have batches of a replica that could not be flushed, because
+    /// the replica is closed or cannot be written. Such batches are first copied to the newest journal file.
     fn remove(&self, file: u64) -> io::Result<bool> {
         self.root.check_place()?;
         let free = self.root.space().map_or(u64::MAX, |space| space.free);
         let mut tails = lock(&self.tails);
         let stuck = tails.needing(file);
         // Give up if the disk has no room to copy the batches. A commit that does not fit would block all later
-        // commits, including the reset entry that a deletion needs.
+        // commits. It would thus also block the deletion of a replica, which must commit a reset entry.
         if !stuck.is_empty() && free < tails.bytes_of(&stuck) + Batch::MAX_BYTES as u64 {
             return Ok(false);
         }
         stuck.iter().for_each(|key| tails.carry_over(*key));
         drop(tails);
-        // This also syncs the batches that an earlier, failed attempt has carried over.
+        // Sync all entries. They include any batches that an earlier, failed call has queued for copying to the newest
+        // file.
         self.sync(None)?;
         // Remove the file without holding the writer lock, because freeing its blocks is slow and commits must
-        // continue. Files are removed oldest first, so an invalidated entry never outlives the reset entry that
-        // invalidates it.
+        // continue.
+        //
+        // Files must be removed oldest first. A reset entry invalidates the earlier entries of its replica, so it must
+        // stay on the disk for as long as they do.
         let oldest = lock(&self.writer).release_oldest()?;
         oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
         lock(&self.writer).ends.pop_first();

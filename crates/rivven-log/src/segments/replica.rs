@@ -16,8 +16,9 @@ use super::{
 };
 use crate::{Batch, Retention, StoredLog};
 
-/// An append of at least this size bypasses the journal. The replica's earlier batches must then be flushed from the
-/// journal first, but a large append is worth that extra sync.
+/// An append of at least this size bypasses the journal, and goes straight to the segments. The replica's earlier
+/// batches must first be flushed from the journal, which costs an extra sync. For a large append, that cost is worth
+/// paying.
 const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 #[derive(Debug)]
@@ -25,8 +26,10 @@ pub(super) struct Replica {
     key: Key,
     journal: Arc<Journal>,
     files: Arc<Files>,
-    /// Range of offsets in the segments and the journal together. This range and `size` are cached here, so that an
-    /// append to the journal never waits for a flush to release the segments.
+    /// Range of offsets in the segments and the journal together.
+    ///
+    /// This range and `size` are cached here, because a flush locks the segments. With the cache, an append to the
+    /// journal never waits for that lock.
     offsets: Range<u64>,
     size: u64,
     /// Whether the segments have batches that are not synced.

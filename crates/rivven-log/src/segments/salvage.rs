@@ -56,7 +56,8 @@ impl SegmentStore {
                 (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
             }
         }
-        // Leave the state marked as unfinished. Opening the replica then removes any segments after the last batch.
+        // Leave the `unfinished` flag set in the state file. When the replica is opened, recovery then removes any
+        // segments after the last batch.
         state.commit(&dir)?;
         let checkpoint = disk::read(
             &from.join(Name::Checkpoint.to_string()),
@@ -67,11 +68,11 @@ impl SegmentStore {
     }
 }
 
-/// Takes the first run of consecutive batches at or after `end` out of `batches`. Returns the run as the start and the
-/// frames of a segment.
+/// Builds one segment from `batches`. Skips the batches before `end`, and then takes batches for as long as their
+/// offsets are consecutive. Removes them from `batches`, and returns the start and the frames of the segment.
 ///
-/// If records are missing between `end` and the run, the size of that hole in bytes is unknown. So the batches of
-/// another replica cannot fill the hole exactly.
+/// Records may be missing between `end` and the segment. Their size in bytes is unknown, so the batches of another
+/// replica will not fit exactly into the hole.
 fn next_run(
     batches: &mut Vec<Batch>,
     end: Point,

@@ -41,10 +41,10 @@ pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
     Ok(starts)
 }
 
-/// Intact batches of one segment, each with the start of its frame.
+/// Returns the intact batches of one segment, each with the point at which its frame starts.
 ///
-/// The checksums of the frames cannot be verified, because their salt is unknown. So only the checksums of the batches
-/// are verified. A batch is accepted only if its offset is plausible for its position in the segment.
+/// Verifies only the checksums of the batches. The frames around the batches have checksums too, but their salt is
+/// unknown here. A batch is accepted only if its offset is plausible for its position in the segment.
 pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>> {
     let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
     let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
@@ -56,7 +56,8 @@ pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>
         let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
         let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
         let before = (at - Prefix::BYTES) as u64;
-        // Each earlier record of the segment takes at least one byte, which bounds the offset.
+        // Check that the batch's offset is plausible. Each record takes at least one byte, so the segment cannot have
+        // more records than bytes before this batch.
         let fits =
             |batch: &Batch| (start.offset..=start.offset.saturating_add(before)).contains(&batch.offset());
         match batch.filter(fits) {

@@ -8,17 +8,19 @@ use rivven_types::internal::SplitMix64;
 
 use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::MAX_READ_BYTES};
 
-/// A replay assumes that the clocks of the target cluster are at most this far behind the clocks that timestamped the
-/// stored batches. The margin covers a clock that was set in the wrong time zone.
+/// Maximum clock skew that a replay allows for. The clocks of the target cluster may be this far behind the clocks that
+/// timestamped the stored batches. The value is large enough for a clock that was set in the wrong time zone.
 const CLOCK_MARGIN_MS: u64 = 24 * 3_600_000;
 
-/// Appends stored batches idempotently, in *runs* of consecutive offsets. Each run uses a producer id of its own. So a
-/// producer id and a sequence number identify the same records in every copy of the source, whatever holes the copy
-/// has.
+/// Appends stored batches to a partition again, without creating duplicates.
 ///
-/// The partition recognises a repeated run by its producer id. If the partition may have forgotten that producer, the
-/// replay searches the partition for the producer's batches, and skips the records that it finds. The replay then
-/// begins a new run, because the partition would refuse further sequence numbers of a forgotten producer.
+/// The batches are appended in *runs* of consecutive offsets, and each run uses its own producer id. A missing offset
+/// in the source therefore does not shift the sequence numbers of later records. A producer id and a sequence number
+/// identify the same records in every copy of the source.
+///
+/// The partition recognises a repeated run by its producer id. But the partition may have forgotten that id. The replay
+/// then searches the partition for batches with that id, and skips the records that it finds. The remaining records go
+/// into a new run, because the partition would refuse further sequence numbers of a forgotten producer.
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
     origin: u64,
@@ -29,18 +31,20 @@ pub(crate) struct Replay<'a> {
 
 struct Run {
     producer: u64,
-    /// Offset that the run's first record had in the source.
+    /// Offset that the first record of this run of batches had in the log that it came from.
     start: u64,
-    /// Offset in the source after the last record that the run has handled so far.
+    /// End offset of the records of this run that are replayed so far, in the log that they came from.
     end: u64,
-    /// Number of the run's records that an earlier replay is known to have appended.
+    /// Number of leading records of this run to skip, because an earlier replay is known to have appended them.
     stored: u64,
     is_forgotten: bool,
 }
 
 impl<'a> Replay<'a> {
-    /// Creates a replay into `log`. `origin` identifies the source of the batches. Two sources that have the same
-    /// `origin` and begin with the same batch must contain the same records.
+    /// Creates a replay that appends to `log`.
+    ///
+    /// `origin` identifies the source of the batches. If two sources have the same `origin` and the same first batch,
+    /// they must contain the same records.
     pub(crate) fn new(log: &'a PartitionLog, origin: &[u64]) -> Self {
         Self {
             log,
@@ -67,8 +71,9 @@ impl Run {
         let writer = first.header().sequence.map_or(0, |of| of.producer);
         let traits = [first.offset(), first.time_ms(), writer];
         let mut producer = traits.into_iter().fold(origin, mix) | 1;
-        // Avoid the range of ids that client handles use, because the partition must remember this producer for as long
-        // as it has the run's records.
+        // A partition forgets the producer ids of ordinary clients after a timeout, and recognises them by their range.
+        // Avoid that range, because the partition must remember this producer for as long as it has the replayed
+        // records.
         if is_handle_id(producer) {
             producer >>= 1;
         }
@@ -114,7 +119,8 @@ impl Run {
 
 /// Earliest timestamp that a replayed copy of `batch` can have in the target partition.
 fn earliest_replay_ms(batch: &Batch) -> u64 {
-    // A date in the future comes from a wrong clock, and says nothing about the age of the batch.
+    // If the batch's timestamp lies in the future, it comes from a wrong clock. It then says nothing about the age of
+    // the batch.
     if batch.time_ms() > unix_ms() {
         return 0;
     }
@@ -141,7 +147,8 @@ async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Resul
                 stored = stored.max(sequence.number + u64::from(header.count));
             }
         }
-        // A read below the end returns nothing only from a new leader that does not know the end of the log yet.
+        // This read was below the end of the log, so it should return batches. If it returns none, a new leader has
+        // answered that does not know the end of the log yet.
         let Some(last) = batches.last() else {
             let cause =
                 "the leader changed during the search for an earlier replay; repeat the command".to_owned();

@@ -17,12 +17,12 @@ use crate::{
     wire::{Addressed, MAX_PIECES},
 };
 
-/// Maximum number of replication messages (pieces) that are queued at one replica. A leader has fewer pieces in flight,
-/// but it resends those that time out.
+/// Maximum number of replication messages that are queued at one replica. A leader has fewer messages in flight. The
+/// queue can still fill up, because the leader resends each message that times out.
 const MAX_WAITING: usize = 8;
 
-/// Stores the replication messages (pieces) of one call concurrently. A slow piece is answered as refused, so that it
-/// does not delay the answers to the other pieces.
+/// Stores the replication messages of one call concurrently. If a message takes too long to store, it is answered as
+/// refused, so that it does not delay the answers to the other messages.
 pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<Answer> {
     let deadline = Instant::now() + node.options.lag_limit / 2;
     let map = node.partitions.assignments();
@@ -42,8 +42,8 @@ pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<A
 
 pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
     let copy = copy(node, &node.partitions.assignments(), piece);
-    // The wait needs a timeout, because the piece may wait for an earlier piece that never arrives. A slow disk needs
-    // no longer timeout: by then, the stall limit has already failed the replica.
+    // The wait needs a timeout, because this message may wait for an earlier message that never arrives. The timeout is
+    // long enough even for a slow disk: a write that takes longer than `stall_limit` already fails the replica.
     let deadline = Instant::now() + 2 * node.options.stall_limit;
     timeout_at(deadline, copy)
         .await
@@ -88,8 +88,10 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
     answered
 }
 
-/// Queues a replication message (piece) that may truncate this replica. Before that, offers the leader the records that
-/// the piece may replace, and repairs the last batch that would remain.
+/// Queues a replication message that may truncate this replica. Two steps come first:
+///
+/// - Offers the leader the records that the truncation may remove.
+/// - Repairs the batch that would become the replica's last batch, if that batch is damaged.
 async fn prepare(node: Arc<Node>, replica: Arc<Replica>, arrived: Arrived) {
     let is_prepared = node.offer_surplus(&replica, &arrived.piece).await.is_some()
         && node

@@ -32,8 +32,8 @@ const SHARED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// only for those partitions.
 pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
     let parts = request.parts.into_iter().take(MAX_PIECES);
-    // If the caller may not read a partition, answer without a response for it. The client then reads that partition in
-    // a separate call, which returns the reason for the refusal.
+    // If the caller may not read a partition, list that partition in the answer with no result. The client then reads
+    // the partition in a separate call, which returns the reason for the refusal.
     let find = |target: &Target| {
         target.check_grant(false).ok()?;
         Led::find(node, target).ok()

@@ -18,7 +18,8 @@ use crate::{
 /// Stores the saved batches, and waits until the whole log is committed. Returns the end offset of the log.
 pub(super) async fn restore(node: &Arc<Node>, target: &Target, saved: SavedBatches) -> Result<u64, Stop> {
     let mut led = Led::find_restoring(node, target)?;
-    // Require the feature level, because a leader of an earlier release would let clients use a partly restored topic.
+    // Require the feature level for restores, which rules out nodes of earlier releases. As a leader, such a node would
+    // let clients use a partly restored topic.
     if !node
         .cluster
         .upgrade()

@@ -1,4 +1,4 @@
-//! [`Traffic`]: estimates the append rate of each replica from how much the replica grows between two periodic upkeeps.
+//! [`Traffic`]: estimates the append rate of each replica from its growth between two runs of the periodic maintenance.
 //! No I/O happens here.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
@@ -13,11 +13,11 @@ const MEMORY: Duration = Duration::from_secs(600);
 /// The append rate is averaged over at least this time, even if the replica has only just arrived on this node.
 const MIN_TIME_MS: u64 = 30_000;
 
-/// If a replica gets no append for this long, its rate counts as zero. So an import that has ended does not cause a
-/// partition to be moved.
+/// If a replica gets no append for this long, its append rate counts as zero. Otherwise a finished import would still
+/// count as traffic, and could cause a partition to be moved.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Stored records of a replica that is in sync.
+/// Offset range and size of one in-sync replica.
 pub(in crate::node) struct Stored {
     pub(in crate::node) key: (TopicId, u32),
     pub(in crate::node) offsets: Range<u64>,
@@ -29,8 +29,10 @@ struct Flow {
     end: u64,
     /// Exponentially decaying sum of the appended bytes.
     recent_bytes: u64,
-    /// Sum of the observed time, which decays like `recent_bytes`. Dividing by this time, and not by the whole window,
-    /// gives the right rate soon after a replica has moved to this node.
+    /// Time for which the replica has been observed. It decays exponentially, like `recent_bytes`.
+    ///
+    /// The append rate is `recent_bytes` divided by this time. Dividing by the whole averaging window would give too
+    /// low a rate for a replica that has only just moved to this node.
     recent_ms: u64,
     idle: Duration,
 }

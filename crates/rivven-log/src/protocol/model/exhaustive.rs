@@ -102,8 +102,12 @@ fn search(batches: &'static [Sequence], faults: &[Fault], planted: &'static str)
     broken
 }
 
-/// Test case: the name of a deliberately planted defect, the batches and faults of the smallest search that finds the
-/// defect, and the rule that the defect breaks.
+/// Test case in which the search must find a deliberately planted defect. The fields are:
+///
+/// - the name of the defect;
+/// - the batches of the smallest search that finds the defect;
+/// - the faults of that search;
+/// - the rule that the defect breaks.
 type Case = (&'static str, &'static [Sequence], &'static [Fault], Rule);
 
 #[rustfmt::skip]
@@ -134,7 +138,7 @@ fn one_batch_survives_any_fault() {
 #[test]
 #[ignore = "takes minutes"]
 fn one_batch_survives_two_faults() {
-    // A search that combines two of these faults has millions of states.
+    // Skip the searches in which both faults are power cuts or unclean elections. They have millions of states.
     let is_large = |fault: &Fault| matches!(fault, Fault::PowerCut | Fault::UncleanElection);
     for first in Fault::ALL {
         for second in Fault::ALL

@@ -29,7 +29,7 @@ pub(crate) struct SavedBatches {
 /// Result of [`Storage::restore`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Restored {
-    /// The log now has all batches. Contains the batches that this call appended.
+    /// The log now has all saved batches. The value holds the batches that this call appended.
     Stored(Vec<Batch>),
     /// The batches do not continue the log, or the log has different records at their offsets.
     Conflict,
@@ -37,14 +37,15 @@ pub(crate) enum Restored {
 }
 
 impl Storage {
-    /// Appends and syncs the saved batches that are new, as the leader of the current epoch.
+    /// Appends the saved batches that the log does not have yet, and syncs them. Acts as the leader of the current
+    /// epoch.
     pub(crate) fn restore(&mut self, saved: &SavedBatches) -> io::Result<Restored> {
         if self.last().offset < saved.start {
             if self.index.epochs.start() < self.last().offset {
                 return Ok(Restored::Conflict);
             }
-            // Move the start of the empty log. The followers then have no position in common with this log, so they
-            // reset their logs to the new start, as they do after retention.
+            // The log is empty, so move its start to the first saved offset. The followers then have no position in
+            // common with this log. They react as they do after retention, and reset their own logs to the new start.
             match self.restart(Index::empty_at(saved.start))? {
                 Answer::Matched(_) => {}
                 Answer::Full => return Ok(Restored::DiskFull),
@@ -61,7 +62,8 @@ impl Storage {
         }
         let own_epoch = self.fence.0;
         let stamp = |batch: &Batch| match saved.keeps_epochs {
-            // Only one leader may write in an epoch. So a batch may keep its saved epoch only if that epoch has ended.
+            // A batch may keep its saved leader epoch only if that epoch has ended. Otherwise the epoch could get
+            // records from two leaders.
             true => (LeaderEpoch::FIRST..own_epoch)
                 .contains(&batch.epoch())
                 .then(|| batch.clone()),

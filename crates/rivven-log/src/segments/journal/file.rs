@@ -30,8 +30,8 @@ pub(super) fn dir_in(store: &Path) -> PathBuf {
     store.join("journal")
 }
 
-/// Name of a journal file. The checksums of the entries include the secret salt in the name, so the bytes of a user's
-/// record cannot be mistaken for an entry.
+/// Name of a journal file, which consists of a number and a secret salt. The checksum of each entry includes the salt.
+/// A user therefore cannot craft a record whose bytes pass for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) number: u64,
@@ -127,8 +127,8 @@ pub(super) enum Found {
 /// Damage to the last commit looks like a torn write, unless that commit lies before the known end.
 pub(super) struct Content {
     pub(super) parts: Vec<Found>,
-    /// Position and bytes of the last commit, if its sync may have failed. If all content is known to be synced, this
-    /// is the end position and no bytes.
+    /// Position and bytes of the last commit, if its sync may have failed. If the whole content is known to be synced,
+    /// the position is the end of the content and the bytes are empty.
     pub(super) last_commit: (u64, Vec<u8>),
 }
 
@@ -164,7 +164,7 @@ enum Ending {
     },
 }
 
-/// Part of a file with its position.
+/// One entry or one unreadable range of a journal file, with its position.
 struct Part {
     at: usize,
     found: Found,
@@ -173,7 +173,7 @@ struct Part {
 /// All parts of a journal file, before the unreadable parts are classified as a torn write or as damage.
 #[derive(Default)]
 struct Scan {
-    /// Sorted by position.
+    /// Entries and unreadable ranges of the file, sorted by position.
     parts: Vec<Part>,
     /// Position after the last part.
     end: usize,
@@ -205,14 +205,14 @@ impl Scan {
             at,
             found: entry.found,
         });
-        // A commit never begins after one of its own entries. `entry.commit` comes from the disk, so clamp it instead
-        // of asserting that.
+        // `entry.commit` is the position at which the entry's commit begins, so it should never exceed `at`. The value
+        // comes from the disk, so clamp it instead of asserting that.
         self.synced_end = self.synced_end.max(entry.commit.min(at));
         self.end += entry.size;
     }
 
-    /// Skips one byte at which no entry begins. The size in a damaged prefix cannot be trusted, so the scan searches
-    /// for the next entry byte by byte. Consecutive skipped bytes form one `LostBytes` part.
+    /// Skips one byte at which no intact entry begins. A damaged entry's size field cannot be trusted, so the scan
+    /// searches for the next entry byte by byte. Consecutive skipped bytes form one `LostBytes` part.
     fn skip_byte(&mut self) {
         let continues_a_loss = self
             .parts
@@ -231,8 +231,8 @@ impl Scan {
         });
     }
 
-    /// Takes into account that the file was synced up to `known_end`, according to `journal.list`. If the entries end
-    /// earlier, the missing bytes count as lost.
+    /// Extends the scan result to `known_end`, the position up to which the file was synced according to
+    /// `journal.list`. If the entries end earlier, the missing bytes count as lost.
     fn extend_to(&mut self, known_end: usize) {
         let is_cut_short = self.end < known_end;
         if is_cut_short {
@@ -251,16 +251,17 @@ impl Scan {
     }
 }
 
-/// Entry whose prefix is intact.
+/// Journal entry whose fixed-size prefix is intact. The batch after the prefix may be damaged.
 struct Decoded {
     found: Found,
-    /// Size in bytes, with the prefix.
+    /// Size of the entry in bytes, including its fixed-size prefix.
     size: usize,
-    /// Position at which the entry's commit begins.
+    /// File position at which the commit that wrote this entry begins. A commit is one write and one sync of entries.
     commit: usize,
 }
 
-/// Decodes the entry that begins at `at`. Returns `None` if there is no intact entry prefix at that position.
+/// Decodes the journal entry that begins at `at`. Returns `None` unless an intact fixed-size prefix of an entry begins
+/// there.
 fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<Decoded> {
     let (mut prefix, rest) = bytes.get(at..)?.split_at_checked(PREFIX_BYTES)?;
     let sum = prefix.get_u32_le();

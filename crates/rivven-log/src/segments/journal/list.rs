@@ -23,12 +23,13 @@ const LINE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct List {
     path: PathBuf,
-    /// Open handle of the list's file as it was last written, and the position of the file's last line.
+    /// Open handle of `journal.list` from when the list was last rewritten, and the position of its last line.
     last_line: Option<(File, u64)>,
 }
 
 impl List {
-    /// List of the journal in `dir`. The list's file lies outside `dir`, so it survives a removal of that directory.
+    /// Returns the list of files for the journal in `dir`. The list is stored outside `dir`, so it survives a removal
+    /// of that directory.
     pub(super) fn of(dir: &Path) -> Self {
         Self {
             path: dir.with_extension("list"),
@@ -36,8 +37,10 @@ impl List {
         }
     }
 
-    /// Durably replaces the list. If the disk is too full for that, deletes the list instead. A journal file must be
-    /// off the list before it is removed, so a list that cannot be changed would block all removals.
+    /// Durably replaces the list of journal files. If the disk is too full for that, deletes the list instead.
+    ///
+    /// A journal file can be removed only after it is taken off the list. Keeping the old list would therefore block
+    /// all removals.
     pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
         let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
         self.last_line = None;
@@ -91,7 +94,8 @@ impl List {
     }
 }
 
-/// Formats one line of the list. The line has a checksum, because a wrong `end` would mark all replicas as possibly
+/// Formats one line of the list: a file's name, the position `end` up to which the file is synced, and a checksum.
+/// Without the checksum, a damaged `end` could look like lost data, and all replicas would be marked as possibly
 /// incomplete.
 fn line(name: Name, end: u64) -> String {
     let text = format!("{name} {:08x}", end.min(u32::MAX.into()));

@@ -17,8 +17,8 @@ pub(super) struct Replayed {
     pub(super) tails: Tails,
     /// Replicas with damaged batches in the journal, each with the end offset of its last damaged batch.
     pub(super) lost_batches: BTreeMap<Key, u64>,
-    /// Whether bytes or files of the journal are lost whose replica is unknown. Every replica may then have lost
-    /// entries.
+    /// Whether the journal has lost bytes or whole files, and it is unknown whose entries they held. Every replica may
+    /// then have lost entries.
     pub(super) has_lost_bytes: bool,
 }
 

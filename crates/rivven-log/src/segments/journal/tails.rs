@@ -8,8 +8,8 @@ use crate::Batch;
 /// Memory overhead of each batch, which is counted in addition to the batch's bytes.
 const BATCH_OVERHEAD: usize = 160;
 
-/// When a replica's unflushed batches take this much memory, they are flushed to its segments. At this size the flush
-/// is worth its sync.
+/// When a replica's unflushed batches take this much memory, they are flushed to its segments. Each flush costs a sync,
+/// which is worthwhile at this size.
 const RIPE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -17,15 +17,16 @@ pub(super) struct Tails {
     tails: BTreeMap<Key, Tail>,
     /// Entries for the next commit.
     staged: Vec<Entry>,
-    /// `count` is the number of entries that were ever staged for a commit. `durable` is how many of them are synced.
+    /// `count` is the total number of entries that have been queued for a commit. `durable` is the number of those
+    /// entries that are synced.
     count: u64,
     durable: u64,
     /// Number of the journal file to which commits are currently written.
     pub(super) file: u64,
     /// Memory that all unflushed batches take, in bytes.
     pub(super) bytes: usize,
-    /// Journal files with a number below this should be removed soon. Each of them contains batches that their replica
-    /// has removed, or is older than a file that does.
+    /// Journal files with a number below this should be removed soon. The newest of these files contains batches that
+    /// their replica has removed. The older files must go first.
     pub(super) obsolete_below: u64,
 }
 
@@ -36,16 +37,16 @@ struct Tail {
     /// Sorted by offset. The batches are consecutive unless the journal is damaged.
     batches: VecDeque<Batch>,
     bytes: usize,
-    /// Number of the oldest journal file that may be needed for `batches`. No earlier file has the only copy of any of
-    /// them.
+    /// Number of the oldest journal file that may be needed to recover `batches`. Older files can be removed without
+    /// losing any of these batches.
     first_file: u64,
     /// Number of the newest journal file that may have an entry of the replica.
     last_file: u64,
     /// For each journal file, by number: the offset of the replica's first batch in that file. Includes flushed
     /// batches.
     first_offsets: BTreeMap<u64, u64>,
-    /// Value of [`Tails::count`] after the replica's last entry was staged. The replica's entries are durable once
-    /// `durable` reaches this value.
+    /// Value that [`Tails::count`] had right after the replica's last entry was queued for a commit. The replica's
+    /// entries are durable once `durable` reaches this value.
     ticket: u64,
 }
 
@@ -61,8 +62,10 @@ fn memory(batch: &Batch) -> usize {
 }
 
 impl Tails {
-    /// Applies an entry of the current journal file. Ignores a batch whose offset is already present, because the batch
-    /// at an offset can change only after a reset entry.
+    /// Updates the batches in memory with an entry of the current journal file.
+    ///
+    /// If the replica already has a batch at the same offset, the entry is a duplicate and is ignored. A different
+    /// batch can take that offset only after a reset entry.
     pub(super) fn apply(&mut self, (key, batch): Entry) {
         let Some(batch) = batch else {
             return self.remove_below(key, u64::MAX, self.file);
@@ -89,7 +92,7 @@ impl Tails {
         }
     }
 
-    /// Applies a new entry, and adds it to the next commit.
+    /// Updates the batches in memory with a new entry, and queues the entry for the next commit.
     pub(super) fn stage(&mut self, entry: Entry) {
         self.apply(entry.clone());
         self.count += 1;
@@ -107,7 +110,8 @@ impl Tails {
             .for_each(|batch| self.stage((key, Some(batch))));
     }
 
-    /// Entries for a commit to the current file. They stay staged until [`Self::committed`].
+    /// Returns the queued entries, for a commit to the current journal file. They stay queued until [`Self::committed`]
+    /// is called.
     pub(super) fn begin_commit(&mut self) -> Vec<Entry> {
         for (key, batch) in &self.staged {
             let tail = self.tails.entry(*key).or_default();
@@ -142,7 +146,8 @@ impl Tails {
         }
     }
 
-    /// Forgets the replicas that have no entries left, after the journal files up to number `removed` were removed.
+    /// Call this after the journal files up to number `removed` were removed. Forgets the replicas that have no journal
+    /// entries left.
     pub(super) fn forget(&mut self, removed: u64) {
         let is_needed =
             |tail: &Tail| !tail.batches.is_empty() || tail.last_file > removed || tail.ticket > self.durable;
@@ -152,7 +157,7 @@ impl Tails {
         });
     }
 
-    /// Marks the journal files as obsolete if they contain batches of the replica `key` below `offset`.
+    /// Marks as obsolete each journal file that contains a batch of the replica `key` below `offset`.
     pub(super) fn note_removed(&mut self, key: Key, offset: u64) {
         let mut files = self
             .tails
@@ -171,7 +176,7 @@ impl Tails {
         tails.map(|tail| tail.bytes as u64).sum()
     }
 
-    /// Whether a file may have an entry of the replica.
+    /// Whether any journal file may have an entry of the replica.
     pub(super) fn has_entries(&self, key: Key) -> bool {
         self.tails.contains_key(&key)
     }

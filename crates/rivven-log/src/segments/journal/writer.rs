@@ -20,7 +20,7 @@ const PADDING_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Writer {
     dir: PathBuf,
-    /// Files on the disk.
+    /// Journal files on the disk, each with the position up to which it is synced.
     pub(super) ends: Ends,
     list: List,
     /// File to which the next commit is written. It may not exist yet.
@@ -55,8 +55,9 @@ impl Writer {
 
     /// Writes and syncs `entries`.
     ///
-    /// After an error, the next commit must begin with the same entries. That commit writes them again at the same
-    /// position, because after a failed sync the page cache may show bytes that never reached the disk.
+    /// After an error, the next commit must begin with the same entries, and writes them again at the same position.
+    /// Repeating only the sync would not be safe: after a failed sync, the page cache may show bytes that never reached
+    /// the disk.
     pub(super) fn commit(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut bytes = self.current.encode(self.position, entries);
         let end = self.position + bytes.len() as u64;
@@ -105,7 +106,7 @@ impl Writer {
         self.list.write(listed)
     }
 
-    /// Whether a file was deleted, cut short or replaced by another program.
+    /// Whether another program has deleted, truncated or replaced a journal file.
     pub(super) fn has_lost_files(&self) -> bool {
         let is_gone = |(name, end): (&Name, &u64)| match File::open(&name.path(&self.dir)) {
             Ok(file) => file.size().is_ok_and(|size| size < *end),
@@ -131,7 +132,8 @@ impl Writer {
     }
 }
 
-/// Durably removes a file that takes no more commits. If `is_kept` is set, renames it to `*.damaged`.
+/// Durably removes a journal file that is no longer written to. If `is_kept` is set, renames the file to `*.damaged`
+/// instead.
 pub(super) fn remove(path: &Path, is_kept: bool) -> io::Result<()> {
     match is_kept && disk::exists(path)? {
         true => disk::rename(path, &path.with_extension("damaged"))?,

@@ -4,8 +4,8 @@
 //! each copy the old file is truncated, so the disk needs room for only one piece. In the end the old file contains
 //! only the frames to remove, and is deleted like any other segment.
 //!
-//! The checksum of a frame covers its position in the replica and not in a file, so frames are copied unchanged. Every
-//! step leaves ordinary segments, which all releases can open.
+//! Frames are copied unchanged. Their checksums stay valid, because a checksum covers the frame's position in the
+//! replica, not its position in a file. Every step leaves ordinary segments, which all releases can open.
 //!
 //! A crash can leave the temporary file `split`, which recovery removes. A crash can also leave a duplicate of one
 //! piece after the end of the old segment. That duplicate is never read.
@@ -40,10 +40,10 @@ const SMALL_PIECES: u64 = 128;
 const MIN_URGENT_BYTES: u64 = 8 << 10;
 
 impl Log {
-    /// Removes frames from the beginning of the first segment, as far as `retention` allows. Does so only if the freed
-    /// space is worth copying the remaining frames.
+    /// Removes frames from the beginning of the first segment, as far as `retention` allows. The remaining frames have
+    /// to be copied to new segments, so this happens only if it frees enough space.
     ///
-    /// Keeps the leading frames if the disk has no room for a piece, or if any remaining frame is damaged.
+    /// Removes no frames if the disk has no room for one chunk of the copy, or if any remaining frame is damaged.
     pub(super) fn trim_first_segment(&mut self, retention: Retention) -> io::Result<()> {
         let segment = self.layout.segment_of(self.layout.state.start.offset);
         let Some(first_kept) = self.first_kept(&segment, retention)? else {
@@ -83,7 +83,7 @@ impl Log {
     /// |---|---|---|
     /// | deleted records must be erased | one byte | deleted records must not stay readable |
     /// | the disk is nearly full | a sixteenth of the segment | free space matters more than the cost of copying |
-    /// | a size limit, or a deletion | a fifth of the replica | the excess stays within a quarter of the kept size |
+    /// | a size limit, or a deletion | a fifth of the replica | the replica is then at most a quarter too large |
     /// | only an age limit | half of the replica | the segment soon expires anyway, unless the limit was lowered |
     fn worthwhile_bytes(&self, segment: &Segment, retention: Retention) -> u64 {
         if retention.is_thorough {
@@ -128,7 +128,7 @@ impl Log {
     }
 
     /// Returns the range of the frame that contains `offset`, and the segment's highest timestamp up to that frame. If
-    /// the frame is damaged, returns the whole damaged range and `u64::MAX`.
+    /// the frame is damaged, returns the whole damaged range, with `u64::MAX` as the timestamp.
     fn frames_at(&self, offset: u64) -> io::Result<(Range<Point>, u64)> {
         Ok(match self.search(offset)? {
             Found::Frame(frame, _) => {
@@ -175,8 +175,9 @@ impl Log {
         copy.sync()
     }
 
-    /// Renames the temporary file `split`, so that it becomes the segment that begins at `at`. Then truncates the first
-    /// segment to end at `at`. `start` is the beginning of that first segment.
+    /// Completes one step of a split. The temporary file `split` holds a copy of the first segment from `at` on.
+    /// Renames that file, so that it becomes a segment of its own. Then truncates the first segment, which begins at
+    /// `start`, to end at `at`.
     fn adopt_piece(&mut self, start: Point, at: Point) -> io::Result<()> {
         let copy = self.dir.path_of(Name::Split);
         self.as_unfinished(|| disk::rename(&copy, &self.dir.path_of(Name::Segment(at))))?;

@@ -26,7 +26,7 @@ pub(super) enum Rule {
     /// Every replica that may be elected has every committed record, durably and at its offset.
     CommittedRecordsStay,
     NoRecordTwice,
-    /// The offset that is returned to a producer is the offset of its batch, also if the batch was a retry.
+    /// A producer is always told the offset at which its batch is stored, even if it has sent the batch more than once.
     OffsetsAreTrue,
     /// After an unclean election, a reader is told to rewind if and only if the last record that it read is gone.
     ReadersLearnOfLosses,
@@ -66,8 +66,9 @@ pub(super) enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// A replication message is delayed, so later messages may overtake it. This is a fault, and thus bounded, because
-    /// unlimited reordering could keep a follower from ever matching its leader.
+    /// A replication message is delayed, so later messages may overtake it. The model treats a delay as a fault in
+    /// order to limit the number of delays. With unlimited reordering, a follower's log might never match its leader's
+    /// log.
     LatePiece,
     /// The leader stops waiting for the answer to a replication message. The message may still arrive later.
     Timeout,
@@ -126,7 +127,7 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Empty partition whose leader knows both followers.
+    /// Creates an empty partition in which both followers have already answered the leader. No messages are in flight.
     pub(super) fn at_rest(now: Instant) -> Self {
         let starts = Vec::from_iter((0..).take(REPLICAS).map(|node| start(node, 1)));
         let mut partition = Self {
@@ -190,8 +191,8 @@ impl Partition {
     pub(super) fn choices_of(&self, fault: Fault) -> usize {
         match fault {
             Fault::LatePiece | Fault::Timeout | Fault::LateAnswer => self.calls.len(),
-            // One choice for each pair of the replica that loses power and the replica that takes over if the first was
-            // the leader.
+            // A choice is a pair of replicas. The first replica loses power. If it was the leader, the second replica
+            // takes over.
             Fault::PowerCut => REPLICAS * REPLICAS,
             Fault::Lag | Fault::Election | Fault::EmptyDisk | Fault::Trim | Fault::UncleanElection => {
                 REPLICAS
@@ -285,8 +286,8 @@ impl Partition {
         Some(())
     }
 
-    /// Delivers the piece of `call` to its follower, and returns the answer. Returns `None` while the piece has to wait
-    /// for an earlier piece.
+    /// Delivers the replication message at index `call` to its follower, and returns the follower's answer. Returns
+    /// `None` while the message has to wait for an earlier message.
     fn store_piece(&mut self, call: usize) -> Option<Answer> {
         let link = |call: &Call| (call.to, call.piece.epoch);
         let mut ahead = self.calls[..call]
@@ -319,8 +320,8 @@ impl Partition {
         else {
             return;
         };
-        // Hide refusals from a deposed leader. It would otherwise probe for ever with rising serial numbers, and the
-        // search would never end.
+        // If the leader is deposed, do not tell it that a follower has refused its message. It would otherwise probe
+        // the follower for ever, each time with a higher serial number, and the search would never end.
         if answer != Answer::Refused || call.piece.epoch == self.map.epoch {
             leading
                 .core
@@ -385,8 +386,8 @@ impl Partition {
                 self.unclean_epoch = Some(self.map.epoch);
                 self.read_before
                     .extend(std::mem::take(&mut self.committed).into_values());
-                // Model the expiry of the former leader's lease. Only the lease can stop that leader, because it can
-                // commit without the newly elected replica.
+                // Make the former leader step down, as it would when its lease expires. Nothing else would stop it,
+                // because it can commit without an answer from the newly elected replica.
                 self.replicas
                     .iter_mut()
                     .for_each(|replica| replica.step_down_before(self.map.epoch));
@@ -409,8 +410,8 @@ impl Partition {
         );
     }
 
-    /// If `node` leads, sends its due replication messages, and checks the rules against the batches that it has
-    /// committed.
+    /// Does nothing unless `node` is a leader. Sends the leader's pending replication messages. Then checks that the
+    /// batches which the leader has committed break no rule of the model.
     fn settle(&mut self, node: usize) {
         let settled = self.replicas[node].with(|storage, leading| {
             let leading = leading.as_mut()?;
@@ -457,8 +458,9 @@ impl Partition {
     }
 }
 
-/// Checks a reader whose last read batch is `last`, against the log on `disk`, which is committed up to `end`. Returns
-/// whether the reader detects a truncation exactly if the log has lost `last`.
+/// Whether a reader detects a truncation if, and only if, the log has lost the batch `last`.
+///
+/// `last` is the last batch that the reader has read. `disk` holds the log, which is committed up to the offset `end`.
 fn is_told_truly(last: &Batch, disk: &Contents, end: u64) -> bool {
     if last.end() <= disk.start {
         return true;

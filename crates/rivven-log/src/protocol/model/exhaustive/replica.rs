@@ -29,8 +29,8 @@ pub(super) struct Leading {
     /// This leader's view of the partition map.
     pub(super) map: Map,
     pub(super) report: Option<Report>,
-    /// Last serial number sent to each follower. With one counter for all followers, the search would distinguish
-    /// states that behave the same.
+    /// Serial number of the last message to each follower. Each follower has its own counter. A shared counter would
+    /// create states that behave the same but differ in their numbers, and the search would visit them all.
     serials: [u64; 3],
 }
 
@@ -74,8 +74,8 @@ impl Replica {
         self.with(|storage, leading| {
             assert!(storage.enter(map.epoch));
             let leading = leading.get_or_insert_with(|| Leading {
-                // The leader's pauses and hold-off times are multiples of the lag limit. A lag limit of zero makes them
-                // end at once.
+                // Use a lag limit of zero, so that the leader never waits for a timer. All its delays are multiples of
+                // the lag limit.
                 core: Leader::new(me, map.epoch, storage, Duration::ZERO),
                 map: map.clone(),
                 report: None,
@@ -154,7 +154,8 @@ impl Leading {
                 pieces.push((to, order.with(storage.beginning())));
                 continue;
             };
-            // Send only one batch per piece, because that gives the search the most interleavings.
+            // Send only one batch per replication message, so that the search explores as many interleavings as
+            // possible.
             let mut batches = storage.read(after.offset, 0).unwrap();
             batches.retain(|_| has_batches);
             if let Some(last) = batches.last() {
