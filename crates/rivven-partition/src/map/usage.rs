@@ -14,8 +14,10 @@ pub(crate) const RELIEVED_PERCENT: u64 = 80;
 /// that are fuller than this.
 pub(crate) const FILL_PERCENT: u64 = 85;
 
-/// A node counts as nearly full if it uses more than this percentage of its capacity. A planned move is dropped if the
-/// data has grown so much since the plan that the receiving node would reach this limit.
+/// A node counts as nearly full if it uses more than this percentage of its capacity.
+///
+/// The limit is also checked before a planned move starts, because the data may have grown since the plan. The move is
+/// dropped if the receiving node would exceed the limit.
 pub(crate) const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// If no other node has room for a rebuilt replica, a node may be filled up to this percentage of its capacity. A
@@ -26,14 +28,15 @@ pub(crate) const LAST_RESORT_PERCENT: u64 = 95;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaLoad {
-    /// Size in the storage.
+    /// Size of the replica in the node's storage, in bytes.
     pub bytes: u64,
-    /// Traffic that each replica of the partition bears, as a mean over some minutes; 0 if unknown.
+    /// Traffic of the replica, averaged over some minutes; 0 if unknown. Every replica of the partition has this
+    /// traffic.
     pub bytes_per_second: u64,
 }
 
 impl ReplicaLoad {
-    /// Replica of this size and traffic.
+    /// Creates the load of a replica from its size and its traffic.
     #[must_use]
     pub const fn new(bytes: u64, bytes_per_second: u64) -> Self {
         Self {

@@ -2,8 +2,9 @@
 //! evenly spread.
 //!
 //! Each node has a *target* amount of bytes or traffic. The node's *gap* is its planned amount minus its target.
-//! Nothing moves while all nodes are near their targets. Otherwise two kinds of trades are tried first, because they
-//! cause the least unnecessary copying:
+//! Nothing moves while all nodes are near their targets.
+//!
+//! Two kinds of trades are tried first, because they cause the least unnecessary copying:
 //!
 //! - A *direct* trade copies only to a node that was far below its target before the plan. Such a node has to receive
 //!   data anyway.

@@ -14,15 +14,18 @@ use crate::{
     map::usage::{FILL_PERCENT, RELIEVED_PERCENT},
 };
 
-/// A topic is *light* if its partitions have at most this fraction of the mean size and traffic. All light topics
-/// together then hardly affect the balance, so they are placed by count.
+/// A topic is *light* if its average partition has at most this fraction of the size and traffic of the cluster's
+/// average replica. Even all light topics together hardly affect the balance. They are therefore balanced only by their
+/// number of replicas.
 const LIGHT_FRACTION: f64 = 1.0 / 32.0;
 
-/// A partition counts as light in any cluster if its size and traffic do not exceed these values.
+/// A topic always counts as *light* if its average partition exceeds neither this size nor the traffic
+/// `LIGHT_BYTES_PER_SECOND`. Light topics are balanced only by their number of replicas.
 const LIGHT_BYTES: f64 = 16_384.0;
 const LIGHT_BYTES_PER_SECOND: f64 = 1_024.0;
 
-/// Maximum number of rounds that lower the weights of nodes whose share of the bytes exceeds their capacity.
+/// Maximum number of rounds in which the planner adjusts node weights. Each round lowers the weight of every node whose
+/// share of the bytes would not fit into its capacity.
 const MAX_WEIGHT_ROUNDS: usize = 64;
 
 /// Position of a replica in the layout.
@@ -84,8 +87,8 @@ impl<'a> Topic<'a> {
         let is_heavy = |topic: &Self| topic.bytes > bytes || topic.traffic > traffic;
         let mut heavy: Vec<Self> = topics.iter().copied().filter(is_heavy).collect();
         topics.retain(|topic| !is_heavy(topic));
-        // Sort only by order of magnitude. Topics of similar size then keep the layout's order, which is faster to read
-        // from memory.
+        // Sort the topics only by the order of magnitude of their size. Topics of similar size then stay in the order
+        // in which they lie in memory, which makes them faster to read.
         heavy.sort_by_cached_key(|topic| super::shares::whole(topic.bytes).leading_zeros());
         (topics, heavy)
     }
@@ -95,7 +98,7 @@ impl<'a> Topic<'a> {
     }
 }
 
-/// Bytes or traffic of all nodes.
+/// Bytes or traffic of each node: before the plan, as planned, and as a target.
 pub(super) struct Amounts {
     pub(super) before: PerNode,
     pub(super) planned: PerNode,
@@ -121,8 +124,9 @@ impl Amounts {
 pub(super) struct Effort(pub(super) usize);
 
 impl Effort {
-    /// Creates a budget of steps. In a small cluster, it suffices for any search. In a large cluster, it suffices for a
-    /// few passes over all partitions.
+    /// Creates the step budget of a search: a fixed number of steps, plus `steps_per_partition` for each partition. In
+    /// a small cluster, the budget suffices for any search. In a large cluster, it suffices for a few passes over all
+    /// partitions.
     pub(super) const fn new(layout: &Layout, steps_per_partition: usize) -> Self {
         Self(4_000_000 + layout.len() * steps_per_partition)
     }
@@ -142,8 +146,8 @@ pub(super) struct Draft {
     pub(super) shares: Shares,
     pub(super) bytes: Amounts,
     pub(super) traffic: Amounts,
-    /// Bytes that each node can still receive. A replica that leaves a node frees no bytes here, because moves run in
-    /// any order, so the replica may leave only after the new replicas have arrived.
+    /// Bytes that each node can still receive. Moving a replica off a node does not raise this value. Moves run in any
+    /// order, so the new replicas may arrive before the old replica has left.
     room: PerNode,
     /// Number of replicas that each node has taken and given so far.
     pub(super) taken: PerNode,
@@ -177,7 +181,7 @@ impl Draft {
     }
 
     fn measure(&mut self, topics: &[Topic<'_>]) {
-        // Sum bytes and traffic in a single list of pairs, because this is the innermost loop of a plan.
+        // This is the innermost loop of planning. For speed, sum bytes and traffic in a single list of pairs.
         let mut sums = vec![[0.0; 2]; self.layout.hosts.len()];
         let mut count = |slots: &[Slot], load: ReplicaLoad| {
             for slot in slots {
@@ -214,8 +218,8 @@ impl Draft {
     /// Computes the bytes and the traffic that each node should have. If a node's share of the bytes would exceed its
     /// limit in `most_bytes`, lowers the weight of that node.
     ///
-    /// The targets depend on sizes and capacities, but not on where the replicas are. Moving replicas off a full node
-    /// therefore does not raise its target, and gives a later plan no reason to move them back.
+    /// The targets depend on sizes and capacities, but not on where the replicas are. If a plan moves replicas off a
+    /// full node, the node's target therefore stays the same. A later plan has no reason to move the replicas back.
     fn set_targets(&mut self, topics: &[Topic<'_>], most_bytes: &PerNode) {
         let layout = &self.layout;
         let bytes = topics
@@ -301,8 +305,8 @@ impl Draft {
 
     /// Prefetches the sizes and replicas of small `topics` into the CPU cache.
     ///
-    /// Topics that are sorted by size lie scattered in memory. The processor overlaps their cache misses only in loops
-    /// as short as these.
+    /// `topics` are sorted by size, so their data lies scattered in memory. The processor can overlap the resulting
+    /// cache misses, but only in a very short loop. That is why the prefetching has loops of its own.
     pub(super) fn prefetch(&self, topics: &[&Topic<'_>]) {
         for topic in topics {
             for number in [0, topic.loads.len() / 2, topic.loads.len().saturating_sub(1)] {

@@ -13,7 +13,7 @@ use crate::{
 pub struct PlanOptions {
     /// Nodes to drain. Removed nodes and nodes of weight 0 are always drained.
     pub exclude: BTreeSet<NodeId>,
-    /// Whether to drain nodes that are down too. Otherwise they keep their replicas.
+    /// Whether to also drain the nodes that are down. Otherwise those nodes keep their replicas.
     pub replace_down: bool,
     /// Partitions to leave unchanged.
     pub pins: BTreeSet<(TopicId, u32)>,
@@ -26,11 +26,11 @@ pub struct PlanOptions {
 /// Role of a node in a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Gets its share of replicas.
+    /// The node gets its share of the replicas.
     Recipient,
-    /// Keeps its replicas and gets no new ones.
+    /// The node keeps its replicas, and gets no new ones.
     Frozen,
-    /// Loses all replicas.
+    /// The node gives up all its replicas.
     Drained,
 }
 

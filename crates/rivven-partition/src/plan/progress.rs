@@ -25,8 +25,8 @@ pub struct NodeProgress {
     pub capacity_bytes: Option<u64>,
     /// Number of the node's replicas that are not in sync, or that a rebalance has yet to add.
     pub replicas_left: u64,
-    /// Bytes that the replicas counted in `replicas_left` still lack. Each is compared with the largest replica of its
-    /// partition.
+    /// Bytes that remain to be copied to the replicas counted in `replicas_left`. The full size of a replica is taken
+    /// to be the size of the largest replica of its partition.
     pub bytes_left: u64,
     /// Recent rate at which the node's incomplete replicas have grown.
     pub bytes_per_second: u64,
@@ -47,7 +47,8 @@ impl NodeProgress {
 
 /// Returns the copy progress of each node that has reported its usage, ordered by node id.
 ///
-/// `usage` needs to contain partition sizes only for the partitions that move, or that have a replica out of sync.
+/// `usage` does not need the sizes of all partitions. Only partitions that are moving or have an out-of-sync replica
+/// matter.
 #[must_use]
 pub fn progress(map: &PartitionMap, usage: &Usage) -> Vec<NodeProgress> {
     let rows = usage.nodes.iter().map(|(node, reported)| NodeProgress {

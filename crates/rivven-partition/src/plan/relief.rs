@@ -1,8 +1,10 @@
 //! Moves replicas off the nodes that are still nearly full, even if that spreads their topics unevenly.
 //!
-//! This stage is needed because one large partition can fill a node that has only its fair share of each topic. The
-//! threshold for *nearly full* is above the level up to which any plan fills a node. A later plan therefore cannot make
-//! the node nearly full again.
+//! This stage is needed because one large partition can fill a node, even if the node has only its fair share of each
+//! topic.
+//!
+//! A later plan cannot make the node nearly full again, because every plan stops filling a node below the threshold for
+//! *nearly full*.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,8 @@ use crate::cell::Slot;
 /// floating-point rounding errors.
 pub(super) const EPSILON: f64 = 1e-6;
 
-/// One number for each node. For the slot `VACANT`, which stands for no node, reads return 0 and writes are ignored.
+/// One number for each node, indexed by the node's slot. The special slot `VACANT` stands for no node: it reads as 0,
+/// and writes to it are ignored.
 #[derive(Clone, Debug)]
 pub(super) struct PerNode(pub(super) Vec<f64>);
 
@@ -36,13 +37,13 @@ impl PerNode {
     }
 }
 
-/// Urgency with which a node gives or takes a replica.
+/// How urgently a node needs to give away or to take a replica, judged by its distance from its exact share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The node's replica count differs from its exact share by one or more.
+    /// The node is at least one whole replica away from its exact share.
     Must,
-    /// After the move, the node's replica count is less than one from its exact share, or at least closer to that
-    /// share.
+    /// The node is any distance away from its exact share, even a fraction of a replica. After the move, the node is
+    /// less than one replica from its share, or at least closer than before.
     May,
 }
 
@@ -136,21 +137,24 @@ impl Shares {
             .map_or(0.0, |class| class.fractions.of(slot) * span.replicas)
     }
 
-    /// Fraction of a topic that each slot should hold.
+    /// Fraction of a topic's replicas that each node should hold, indexed by the node's slot.
     pub(super) fn fractions(&self, span: &Span) -> &[f64] {
         self.0.get(span.shape).map_or(&[], |class| &class.fractions.0)
     }
 
-    /// Whether the topic is *wide*, which means that some node's share of it is at least one replica. In a topic that
-    /// is not wide, a node without replicas is always less than one replica from its share. So only the nodes that hold
-    /// replicas need to be checked.
+    /// Whether the topic is *wide*, which means that some node's share of it is at least one replica.
+    ///
+    /// If a topic is not wide, no node can lack a whole replica. Only the nodes that hold replicas of the topic then
+    /// need to be checked.
     pub(super) fn is_wide(&self, span: &Span) -> bool {
         let class = self.0.get(span.shape);
         class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
     }
 
-    /// Splits `amounts` among the nodes by their shares, and returns the sum for each node. Each amount is paired with
-    /// the index of its topic's `Shape` (replication factor and limit per zone), which selects the shares to use.
+    /// Splits `amounts` among the nodes in proportion to their shares, and returns the sum for each node.
+    ///
+    /// The shares depend on a topic's `Shape`: its replication factor and its limit of replicas per zone. Each amount
+    /// therefore comes with the index of its `Shape`.
     pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
         let mut shares = PerNode::zeros(layout);
         for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {
@@ -181,8 +185,8 @@ struct Vessel {
 /// not rounded.
 fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
     let mut level = 0.0;
-    // Water-filling algorithm. The level only rises, and every round except the last fills at least one more vessel to
-    // its cap, which bounds the number of rounds.
+    // Water-filling algorithm: raise `level`, the amount per unit of weight, until `total` is used up. Every round
+    // except the last fills at least one more vessel to its cap, so the number of rounds is bounded.
     for _ in 0..=vessels.len() {
         let is_full = |vessel: &&Vessel| vessel.weight * level >= vessel.cap;
         let taken: f64 = vessels.iter().filter(is_full).map(|vessel| vessel.cap).sum();

@@ -16,7 +16,7 @@ use crate::{PartitionMap, Usage, cell::Slot, ids::PartitionKey, map::usage::NEAR
 pub struct PlanSizes {
     /// Size of the replicas that are copied.
     pub copied_bytes: u64,
-    /// Sum of the bytes by which nodes are below their exact shares before the plan.
+    /// Bytes that the nodes lack before the plan: the sum of each node's shortfall against its exact share.
     pub lacking_bytes: u64,
     /// Combined rate of all copies, if each sending leader sends at its rate limit. `None` if a sending leader reports
     /// no limit, or if nothing is copied.
@@ -34,15 +34,15 @@ pub struct PlanSizes {
 pub struct PlannedNode {
     /// Id of the node.
     pub node: NodeId,
-    /// Size of its replicas before the plan.
+    /// Total size of the node's replicas before the plan.
     pub bytes_before: u64,
-    /// Size of its replicas after the plan.
+    /// Total size of the node's replicas after the plan.
     pub bytes_after: u64,
     /// Maximum total size of the node's replicas; `None` if the node has not reported a capacity.
     pub capacity_bytes: Option<u64>,
-    /// Traffic of its replicas before the plan, in bytes per second.
+    /// Traffic of the node's replicas before the plan, in bytes per second.
     pub traffic_before: u64,
-    /// Traffic of its replicas after the plan.
+    /// Traffic of the node's replicas after the plan, in bytes per second.
     pub traffic_after: u64,
 }
 

@@ -4,8 +4,8 @@
 //! Moves from a node with too many replicas to a node with too few come first, because each such move corrects the
 //! counts of two nodes.
 //!
-//! Where a share can be rounded either way, the node's surplus or deficit over all topics decides. This leaves the
-//! later stages of the plan little to move.
+//! A fractional share can be rounded down or up. The node's load over all topics decides which: nodes with a deficit
+//! are preferred for the extra replica. The later stages of the plan then have little left to move.
 
 mod chain;
 mod forecast;
@@ -27,13 +27,15 @@ use super::{
 };
 use crate::cell::Slot;
 
-/// Limit of the direct moves from node to node that a plan may try, per partition.
+/// Limits how many direct moves from node to node the planner may try. Each partition adds this many tries to the
+/// budget.
 const DIRECT_STEPS: usize = 256;
-/// Limit of the steps, per partition, in the search for chains of moves that pass through intermediate nodes.
+/// Limits the search for chains of moves, which pass through intermediate nodes. Each partition adds this many steps to
+/// the budget of that search.
 const CHAIN_STEPS: usize = 32;
 
-/// When a node needs replicas, this many of the fullest nodes are tried as sources first. The other nodes are listed
-/// only if the fullest nodes do not suffice.
+/// When a node needs replicas, the planner first tries to take them from this many of the fullest nodes. It tries the
+/// other nodes only if those do not suffice.
 const FIRST_GIVERS: usize = 64;
 
 pub(super) struct Outcome {
@@ -138,8 +140,8 @@ impl Spreader<'_> {
         crowded
     }
 
-    /// Where a partition or a zone has one replica too many, drops the replica on the node that is furthest above its
-    /// share of the topic.
+    /// Chooses which replica to drop where a partition, or one of its zones, has a replica too many. Drops the replica
+    /// of the node that is furthest above its share of the topic.
     fn choose_spares(&mut self, topic: &Topic<'_>) {
         for at in topic.span.free.clone() {
             for position in 0..self.draft.layout.set(at).len() {
@@ -159,8 +161,10 @@ impl Spreader<'_> {
         }
     }
 
-    /// Removes from `crowded` and `self.lacking` the nodes that are now less than one replica from their share. Returns
-    /// whether a move may still be possible from a node of urgency `giver` to a node of urgency `taker`.
+    /// Returns whether another move may be possible. `giver` and `taker` say how far from their shares the giving node
+    /// and the taking node must be.
+    ///
+    /// First removes from `crowded` and `self.lacking` the nodes that are now less than one replica from their share.
     fn has_work(
         &mut self,
         topic: &Topic<'_>,
@@ -248,8 +252,9 @@ impl Spreader<'_> {
             let best = able.min_by(|a, b| self.gap(topic, *a).total_cmp(&self.gap(topic, *b)));
             stuck += u64::from(best.is_none());
             let layout = &self.draft.layout;
-            // The partition state refuses a move whose target replicas include a removed node. So fall back to a
-            // removed node only if no other previous node is left.
+            // If no node can take the replica, return it to a node that had it before. Prefer a node that has not been
+            // removed from the cluster, because the state machine refuses a move whose target replicas include a
+            // removed node.
             let previous = || {
                 layout
                     .dropped(place.at)
@@ -264,7 +269,7 @@ impl Spreader<'_> {
 
     fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) {
         let from = self.draft.holder(place);
-        // The ranking already includes the moves that a node must make, so count only optional moves.
+        // Update the ranking only for optional moves. The ranking was built with the unavoidable moves already counted.
         if !Must.gives(self.gap(topic, from)) {
             self.ranking.add(from, -self.unit.of(topic));
         }

@@ -88,8 +88,9 @@ impl Tally {
         from
     }
 
-    /// Nodes whose replica count may be one or more away from their share of the topic. If some node's share is at
-    /// least one replica, these are all nodes. Otherwise they are only the nodes that hold replicas of the topic.
+    /// Nodes that must be checked for being a whole replica above or below their share of the topic. If some node's
+    /// share is at least one replica, returns all nodes. Otherwise returns only the nodes that hold replicas of the
+    /// topic.
     pub(super) fn nodes(&self) -> &[Slot] {
         &self.holders
     }
@@ -109,8 +110,8 @@ impl Tally {
 
     /// Number of replicas of this topic on the node at `slot`, minus the node's exact share.
     ///
-    /// The replicas without a node count as one node (`VACANT`) with a share of 0. For a node that accepts no replicas,
-    /// the result is 0.
+    /// For the special slot `VACANT`, returns the number of replicas that have no node. For a node that accepts no
+    /// replicas, returns 0.
     #[inline]
     pub(super) fn gap(&self, draft: &Draft, topic: &Topic<'_>, slot: Slot) -> f64 {
         if slot != VACANT && !draft.layout.is_recipient(slot) {

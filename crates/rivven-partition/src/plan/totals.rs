@@ -1,4 +1,4 @@
-//! Evens out each node's total number of replicas over several topics, by moves that keep each topic spread.
+//! Evens out the nodes' replica counts, summed over several topics. Uses only moves that keep each topic evenly spread.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,8 @@ use super::{
 };
 use crate::cell::Slot;
 
-/// Limit of the search effort per partition, counted in examined replicas and examined destination nodes.
+/// Limits the search for moves. Each partition adds this many steps to the budget of the search. A step examines one
+/// replica or one destination node.
 const STEPS: usize = 64;
 
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
@@ -58,9 +59,11 @@ struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    /// Passes once over `topics`, and moves replicas from nodes above their share to nodes below it. `giver` and
-    /// `taker` say how far from its share a node must be to take part. With `is_free`, makes only moves that add no
-    /// copy to the plan. Returns the number of moves.
+    /// Passes once over `topics`, and moves replicas from nodes above their share to nodes below their share. Returns
+    /// the number of moves.
+    ///
+    /// `giver` and `taker` say how far from its share a node must be to give or to take a replica. If `is_free` is set,
+    /// makes only moves that need no extra copy of data.
     fn sweep(&mut self, topics: &[Topic<'_>], giver: Urgency, taker: Urgency, is_free: bool) -> usize {
         let recipients = self.draft.layout.recipients.iter().copied();
         let mut givers = recipients
@@ -69,8 +72,9 @@ impl Totals<'_> {
             .count();
         let takers = recipients.filter(|slot| taker.takes(self.gaps.of(*slot)) && self.draft.has_room(*slot));
         let mut takers: VecDeque<Slot> = takers.collect();
-        // A move adds no copy only if it continues or undoes an earlier move of this plan. So the plan must already
-        // have moved a replica to a giving node, or away from a taking node.
+        // A move needs no extra copy of data only if it redirects or undoes an earlier move of this plan. Check whether
+        // there is such an earlier move: one to a node that now gives replicas, or one from a node that now takes
+        // replicas.
         let has_taken = |slot: &Slot| giver.gives(self.gaps.of(*slot)) && self.draft.taken.of(*slot) > 0.0;
         let may_be_free = self.draft.layout.recipients.iter().any(has_taken)
             || takers.iter().any(|slot| self.draft.given.of(*slot) > 0.0);
@@ -132,8 +136,8 @@ impl Totals<'_> {
         if is_free && set.iter().eq(draft.layout.before(at)) {
             return None;
         }
-        // The first replica of a partition is its preferred leader. In two of three partitions, try that replica last.
-        // Otherwise a new node would get only preferred leaders.
+        // The first replica of a partition is its preferred leader. If the search always began with that replica, a new
+        // node would get only preferred leaders. So in two of every three partitions, try the first replica last.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {
             let place = Place { at, position };

@@ -14,7 +14,8 @@ use crate::{PartitionMap, TopicId, Usage, cell::Slot, ids::PartitionKey};
 pub(super) struct Reports {
     /// Reported sizes. `None` while the reports are being fetched; the reconciler then delays copies of replicas.
     pub(super) usage: Option<Arc<Usage>>,
-    /// Whether the last round has delayed a copy because the sizes were missing.
+    /// Whether the reconciler is waiting for size reports. Set if its last round has delayed the copy of a replica
+    /// because the sizes were missing.
     pub(super) are_wanted: bool,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Room<'a> {
     usage: &'a Usage,
     /// Bytes that each node will have once all its replicas are complete, indexed by slot.
     assigned: OnceCell<Vec<Cell<u64>>>,
-    /// Number of replicas on each node, cached for the topics that were asked for.
+    /// Cache of the number of replicas on each node, by topic. A topic is counted when it is first looked up.
     topics: BTreeMap<TopicId, BTreeMap<Slot, u64>>,
 }
 

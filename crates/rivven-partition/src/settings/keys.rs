@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::units;
 use crate::MAX_REPLICATION_FACTOR;
 
-/// Levels at which a key can be set.
+/// Where a setting applies: only to the whole cluster, or also to single topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Scope {
     /// Only for the cluster.
@@ -14,7 +14,7 @@ pub enum Scope {
     Topic,
 }
 
-/// Known setting.
+/// Definition of one setting.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Key {
@@ -26,7 +26,7 @@ pub struct Key {
     pub values: &'static str,
     /// Default value.
     pub default: &'static str,
-    /// First level of the feature `rivven` at which the key exists. At lower levels, the key is refused as unknown.
+    /// Feature level of `rivven` that introduces the key. At lower levels, the key is refused as unknown.
     pub(super) level: u32,
     pub(super) check: fn(&str) -> bool,
 }
@@ -80,8 +80,8 @@ const MAX_BYTES: u64 = 1_000_000_000_000;
 
 /// All settings. Append a new setting at the end, and give it a feature level that is not released yet.
 ///
-/// A released row must not change. The response that refuses a setting contains the text of [`Key::values`], and
-/// replicas compare their responses, so all releases must produce the same text.
+/// Never change a row that has been released. The response that refuses a setting contains the text of [`Key::values`].
+/// Replicas compare their responses, so all releases must produce the same text.
 const TABLE: &[Key] = &[
     Key {
         name: IN_SYNC,

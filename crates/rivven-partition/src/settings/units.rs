@@ -17,7 +17,7 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     parse(text, SIZES)
 }
 
-/// Formats a size for a message, rounded down. Uses GiB or MiB if that leaves at least two digits, and otherwise KiB.
+/// Formats a size for a message, rounded down. Uses GiB from 10 GiB on, MiB from 10 MiB on, and KiB below that.
 #[must_use]
 pub fn rounded_size(bytes: u64) -> String {
     let mut units = [("GiB", 30), ("MiB", 20)].into_iter();

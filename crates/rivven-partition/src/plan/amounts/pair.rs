@@ -10,23 +10,22 @@ use crate::{
     },
 };
 
-/// Cost limit of a *thrifty* trade, which is a move or swap that wastes few copies. The trade may copy this many bytes
-/// for each byte by which it brings the two nodes closer to their targets. The same ratio applies to traffic.
+/// A move or swap counts as *thrifty* if it copies at most this many bytes for each byte by which it brings the two
+/// nodes closer to their targets. The same ratio applies when traffic is balanced.
 const THRIFTY_COST: f64 = 1.1;
-/// Cost limit of a move or swap in a round that accepts wasted copies (a round that is not *thrifty*). The trade may
-/// copy this many bytes for each byte by which it evens out the two nodes. The same ratio applies to traffic.
+/// A move or swap may copy at most this many bytes for each byte by which it evens out the two nodes. The same ratio
+/// applies when traffic is balanced. Rounds with `is_thrifty` set use the stricter `THRIFTY_COST` instead.
 const MAX_COST: f64 = 8.0;
 
-/// Smallest useful gain of a move or swap, as a fraction of the amount that would even out the two nodes. Applies only
-/// to the rounds that accept wasted copies (the rounds that are not *thrifty*).
+/// A move or swap is skipped if it removes less than this fraction of the imbalance between the two nodes. Rounds with
+/// `is_thrifty` set ignore this threshold.
 const MIN_GAIN: f64 = 1.0 / 64.0;
 
-/// When choosing the second replica of a swap, the search tries this many replicas below the ideal size, and as many
-/// above it.
+/// To find the second replica of a swap, the search tries the replicas that are closest to the ideal size. It tries
+/// this many smaller replicas, and this many larger ones.
 const SWAP_TRIES: usize = 4;
 
-/// The search for moves and swaps stops early once it has found this many, provided that together they move the wanted
-/// amount.
+/// The search stops early once it has found this many moves and swaps, and they together shift enough bytes or traffic.
 const ENOUGH_TRADES: usize = 64;
 
 /// Quantity to even out.
@@ -38,13 +37,14 @@ pub(crate) enum Quantity {
 
 /// Tolerated deviations of a node from its target, as fractions of the target.
 pub(super) struct Tolerance {
-    /// Trading continues while any node is more than `far_above` over its target, or more than `far_below` under it.
+    /// Balancing continues while any node exceeds its target by more than the fraction `far_above`. It also continues
+    /// while any node falls short of its target by more than the fraction `far_below`.
     pub(super) far_above: f64,
     pub(super) far_below: f64,
     /// Two nodes exchange no replicas if their deviations from their targets differ by less than this fraction.
     pub(super) aim: f64,
-    /// A node's deviation is computed as a fraction of its target, or of this value if the target is smaller. This
-    /// keeps tiny amounts from causing moves.
+    /// Lower bound for the divisor when a node's deviation is computed as a fraction of its target. Without this bound,
+    /// tiny amounts would look like large deviations and cause moves.
     least_target: f64,
 }
 
@@ -94,7 +94,7 @@ impl Quantity {
 }
 
 /// Entry in a node's list of movable replicas. Packs two numbers: the index of the replica's topic, and the index of
-/// its partition among the partitions of that topic that the plan may change.
+/// its partition. The partition index counts only the topic's partitions that the plan may change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held(u32);
 
@@ -122,8 +122,8 @@ struct Offer<'a> {
     place: Place,
     amount: f64,
     bytes: f64,
-    /// Bytes or traffic that moving this replica adds to what the plan has to copy. Negative if the move returns the
-    /// replica to its original node, which saves a copy.
+    /// Extra copying that the plan needs if this replica moves, measured in bytes or in traffic. Negative if the
+    /// replica returns to its original node, which saves a copy.
     cost: f64,
 }
 
@@ -134,7 +134,10 @@ struct Trade<'a> {
     score: f64,
 }
 
-/// Restrictions on the moves and swaps of one round of balancing. The parent module defines *direct* and *thrifty*.
+/// Restrictions on the moves and swaps in one round of balancing.
+///
+/// - With `is_direct`, data is copied only to nodes that were far below their targets before the plan.
+/// - With `is_thrifty`, a move or swap may copy hardly more than the imbalance that it removes.
 #[derive(Clone, Copy)]
 pub(super) struct Kind {
     pub(super) is_direct: bool,
@@ -154,15 +157,15 @@ impl<'a> Pair<'a> {
     /// Moves or swaps replicas between the two nodes, and updates the replica lists of both. Returns whether any
     /// replica has moved.
     ///
-    /// A *thrifty* round, which allows only trades that waste few copies, makes all trades that it finds. Any other
-    /// round makes only the best trade.
+    /// With `is_thrifty` set, the round allows only moves and swaps that cause little unnecessary copying, and makes
+    /// all that it finds. Otherwise the round makes only the best move or swap.
     pub(super) fn trade(&mut self, [of_giver, of_taker]: [&mut Vec<Held>; 2], effort: &mut Effort) -> bool {
         let mut trades = self.search(of_giver, of_taker, effort);
         trades.sort_by(|a, b| b.score.total_cmp(&a.score));
         let mut all_given = Vec::new();
         let mut all_returned = Vec::new();
-        // Change the replica counts of each topic at most once. A node's count must stay at its exact share, rounded
-        // down or up, which leaves room for only one replica more or less.
+        // Within this call, change the two nodes' replica counts of a topic at most once. A node's count must be its
+        // exact share, rounded down or up, so the count can vary only by one.
         let mut shifted_topics = std::collections::BTreeSet::new();
         for Trade { given, returned, .. } in trades {
             let is_open = |offer: Offer<'_>, from, to| {
@@ -198,8 +201,9 @@ impl<'a> Pair<'a> {
 
     /// Finds the possible moves and swaps between the two nodes.
     ///
-    /// Swapping two replicas of the same topic always keeps the topic evenly spread. A replica is *loose* if the topic
-    /// also stays evenly spread when that replica moves alone.
+    /// Each topic must stay evenly spread. Swapping two replicas of the same topic always keeps it so. A replica is
+    /// *loose* if its topic stays evenly spread even when the replica moves alone. Only loose replicas are moved alone,
+    /// or swapped with a replica of another topic.
     fn search(&self, mut of_giver: &[Held], mut of_taker: &[Held], effort: &mut Effort) -> Vec<Trade<'a>> {
         let mut trades = Vec::new();
         let mut found = 0.0;
@@ -285,8 +289,8 @@ impl<'a> Pair<'a> {
     /// For each replica in `given`, finds the best replica in `returned` to swap it with, and adds that swap to
     /// `trades`.
     fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
-        // Search separately among the replicas that would return to their original node. They are few, and each saves a
-        // copy.
+        // Split the candidates into two groups, and search each group. One group has the replicas that would return to
+        // their original node. These replicas are few, and each saves a copy.
         let saves = |offer: &Offer<'_>| offer.cost < 0.0;
         returned.sort_unstable_by(|a, b| saves(a).cmp(&saves(b)).then(a.amount.total_cmp(&b.amount)));
         for returned in returned.chunk_by(|a, b| saves(a) == saves(b)) {
@@ -313,7 +317,7 @@ impl<'a> Pair<'a> {
             / (giver_scale + taker_scale)
     }
 
-    /// Amount that a trade should move.
+    /// Bytes or traffic that a move or swap should ideally shift from the giving node to the taking node.
     fn wanted(&self) -> f64 {
         let amounts = self.quantity.amounts(self.draft);
         match self.kind.is_thrifty {
@@ -335,7 +339,7 @@ impl<'a> Pair<'a> {
         if self.kind.is_thrifty && (closed < 1.0 || cost > THRIFTY_COST * closed) {
             return None;
         }
-        // The gain is the amount by which the two nodes come closer to each other.
+        // `gain` is how much the move or swap reduces the imbalance between the two nodes.
         let levelling = self.levelling();
         let gain = moved.min(2.0 * levelling - moved);
         if gain < 1.0 || !self.kind.is_thrifty && (cost > MAX_COST * gain || gain < MIN_GAIN * levelling) {
@@ -351,9 +355,9 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Whether a node's bytes stay balanced after adding `change` to them. They do if the distance from the node's
-    /// target does not grow, or stays within the tolerance. The change then gives a later plan no new reason to move
-    /// replicas of this node.
+    /// Whether the node at `slot` stays balanced if its size changes by `change` bytes. The node stays balanced if its
+    /// distance from its target size does not grow, or stays within the tolerance. A later plan then has no new reason
+    /// to move replicas of this node.
     fn keeps_bytes(&self, slot: Slot, change: f64) -> bool {
         let gap = self.draft.bytes.gap(slot);
         let tolerated = Quantity::Bytes.tolerance().aim * Quantity::Bytes.scale(self.draft, slot);

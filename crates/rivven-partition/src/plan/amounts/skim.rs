@@ -16,11 +16,11 @@ use crate::{
     },
 };
 
-/// A node that this pass fills takes no more replicas once it lacks at most this fraction of its target size.
+/// This pass stops filling a node once the node is within this fraction of its target size.
 const NEAR: f64 = 0.01;
 
-/// This pass moves replicas off overfull nodes only if the plan has more partitions than this. Smaller plans leave that
-/// to the full search for moves and swaps, which needs fewer copies.
+/// This quick pass moves replicas off overfull nodes only if the plan has more partitions than this. In a smaller plan,
+/// the full search for moves and swaps relieves those nodes, because it copies less data.
 const FEW_PARTITIONS: usize = 2_000;
 
 /// Maximum number of nodes that are tried as the destination of one replica.
@@ -53,8 +53,11 @@ pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
     }
 }
 
-/// Moves replicas to the nodes in `takers`. A node gives replicas while its relative deviation from its target size is
-/// above `gives_above`. A node takes replicas while its deviation is below `takes_below`.
+/// Moves replicas to the nodes in `takers`.
+///
+/// The two thresholds apply to a node's deviation from its target size, as a fraction of that target. A node gives
+/// replicas while its deviation is above `gives_above`. A node takes replicas while its deviation is below
+/// `takes_below`.
 fn pass(
     draft: &mut Draft,
     topics: &[Topic<'_>],

@@ -143,7 +143,8 @@ impl Layout {
         span.spares = std::mem::take(&mut self.spares) as f64;
     }
 
-    /// Counts the replicas of a partition that the plan must not change.
+    /// Handles a partition that the plan must leave unchanged: adds its replicas to `fixed`, and to the counts of their
+    /// nodes.
     fn leave(&mut self, cell: &Cell, partition: u32, fixed: &mut Vec<Fixed>) {
         let target = cell.moving().map(|moving| &moving.target);
         let replicas: Vec<Slot> = match target {
@@ -162,7 +163,8 @@ impl Layout {
         }
     }
 
-    /// Adds a partition with the replicas that it keeps, and vacancies for missing ones.
+    /// Adds a partition to the layout. Replicas that can stay keep their nodes. Each missing replica gets a vacant
+    /// position, which the plan must fill.
     fn push(&mut self, key: PartitionKey, cell: &Cell, (factor, room): (usize, usize), level: usize) {
         let replicas = cell.replicas();
         for replica in replicas {
@@ -217,9 +219,10 @@ impl Layout {
         }
     }
 
-    /// Fast check that all `replicas` of a partition can stay where they are. Each must be on a node that accepts
-    /// replicas. If the limit per zone (`level`) could be exceeded, they must also be in different zones. May return
-    /// `false` even if all replicas can stay.
+    /// Fast check that all `replicas` of a partition can stay where they are. May return `false` even if they can.
+    ///
+    /// Each replica must be on a node that accepts replicas. `level` is the limit of replicas per zone. If the
+    /// partition has more replicas than `level`, they must also all be in different zones.
     fn all_stay(&self, replicas: &[Replica], level: usize) -> bool {
         let mut zones = 0_u64;
         replicas.iter().all(|replica| {
@@ -231,10 +234,11 @@ impl Layout {
         })
     }
 
-    /// Chooses which replicas leave a zone that has too many replicas of the partition at `start`.
+    /// Chooses which replicas leave a zone that has too many replicas of one partition. `start` is the index in
+    /// `self.is` of that partition's first replica.
     ///
-    /// Prefers to remove the replicas on the nodes with the highest load relative to their weight. Otherwise these
-    /// nodes would have to give up another replica later.
+    /// Prefers to remove replicas from the nodes with the highest load relative to their weight. Otherwise these nodes
+    /// would have to give up another replica later.
     fn thin_out_zone(&mut self, start: usize, replicas: &[Replica]) {
         for (at, replica) in replicas.iter().enumerate() {
             let host = self.host(replica.slot);
@@ -273,8 +277,8 @@ impl Layout {
         (held(a) * weight(b)).cmp(&(held(b) * weight(a)))
     }
 
-    /// Removes one position from the planned replicas of the partition at `start`. Removes a vacant position if there
-    /// is one, and otherwise the last replica.
+    /// Shortens the planned replica list of one partition by one position. Removes a vacant position if there is one,
+    /// and otherwise the last replica. `start` is the index in `self.is` at which the list begins.
     fn drop_one(&mut self, start: usize) {
         let here = self.is.get(start..).unwrap_or_default();
         let vacancy = here.iter().rposition(|slot| *slot == VACANT);
@@ -285,8 +289,8 @@ impl Layout {
 
 /// Prefetches the first partitions of `topics` into the CPU cache.
 ///
-/// Reaching a topic's partitions takes four pointer loads. The processor overlaps the loads of several topics only in
-/// loops as short as these.
+/// Reaching a topic's partitions takes four pointer loads. The processor can overlap the loads of several topics, but
+/// only in a very short loop. That is why the prefetching has loops of its own.
 fn prefetched<'a>(topics: &'a [&'a Topic]) -> &'a [&'a Topic] {
     for topic in topics {
         black_box(topic.cells.len());

@@ -3,8 +3,8 @@
 //! The replica moves to a third node, which passes on one of its own replicas. This is an augmenting path in a
 //! bipartite matching.
 //!
-//! An additional move in a chain is *free* if it adds no copy to the plan. That is the case if its replica was going to
-//! be copied anyway, or if the replica returns to a node that already has its data.
+//! An additional move in a chain is *free* if the plan needs no extra copy of data for it. A move is free if its
+//! replica was going to be copied anyway. It is also free if the replica returns to a node that already has its data.
 
 use crate::{
     cell::Slot,
@@ -24,12 +24,12 @@ pub(super) struct Search {
     pub(super) is_free: bool,
 }
 
-/// Node that the search has reached.
+/// Node that the search for a chain of moves has reached.
 #[derive(Clone, Copy)]
 struct Reached {
     slot: Slot,
-    /// Index of the previous node in the chain, and the replica that this node takes from the previous node. `None` for
-    /// the first node of a chain.
+    /// Move that leads to this node: the index of the previous node in the chain, and the replica that this node takes
+    /// from it. `None` for the first node of a chain.
     by: Option<(usize, Place)>,
 }
 
@@ -54,11 +54,12 @@ impl Search {
         let mut index = 0;
         while let Some(Reached { slot: from, by }) = reached.get(index).copied().filter(|_| effort.is_left())
         {
-            // Search in reverse, because the replicas that the plan has already moved are at the end of the list.
+            // Go through the node's replicas in reverse, so that those which the plan has already moved are tried
+            // first.
             for place in tally.places(from).iter().rev().copied() {
                 effort.spend(1);
-                // Skip a partition that the chain already moves: two moves that each obey the zone rule could break it
-                // together.
+                // Skip a partition that the chain already moves. Each move is checked against the zone rule on its own,
+                // so two moves of one partition could together put too many replicas into one zone.
                 if draft.holder(place) != from
                     || moves(&reached, index).any(|(other, _)| other.at == place.at)
                 {

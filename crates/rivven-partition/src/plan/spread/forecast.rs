@@ -8,7 +8,10 @@ use crate::{
     },
 };
 
-/// Unit in which the total loads of nodes are compared, when a node's share of a topic can be rounded either way.
+/// Unit in which a node's total load over all topics is measured.
+///
+/// A node's share of a topic is often fractional, and must be rounded to whole replicas. The total loads decide which
+/// nodes round up and which round down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     Replicas,
@@ -24,10 +27,11 @@ impl Unit {
     }
 }
 
-/// Effect of the moves that are unavoidable to spread each topic.
+/// Predicted effect of the moves that any plan must make to spread each topic evenly.
 pub(super) struct Forecast<'a> {
     pub(super) uneven: Vec<&'a Topic<'a>>,
-    /// Each node's surplus over its share, summed over all topics, after the unavoidable moves. Negative for a deficit.
+    /// For each node: its load minus its share, summed over all topics. Assumes that the unavoidable moves are already
+    /// made. Negative if the node is below its share.
     pub(super) gaps: PerNode,
     pub(super) copies: f64,
 }
@@ -52,8 +56,8 @@ impl<'a> Forecast<'a> {
             if given + taken > 0.0 {
                 uneven.push(topic);
             }
-            // A spare replica is one that was dropped because its partition or zone had too many. Its node still has
-            // the data, so it can take the replica back without a copy.
+            // `spares` counts the replicas that the plan has dropped because their partition or zone had too many. The
+            // node of such a replica still has the data, so it can take the replica back without a copy.
             copies += vacancies.max(given.max(taken) - topic.span.spares);
             all_given += given - topic.span.spares;
             all_taken += taken - topic.span.spares;
@@ -73,7 +77,8 @@ impl<'a> Forecast<'a> {
 #[derive(Default)]
 struct Obligations {
     vacancies: f64,
-    /// Number of replicas that nodes must give away, plus the replicas that have no node.
+    /// Number of replicas that need a new node. Counts those that overfull nodes must give away, and those that have no
+    /// node at all.
     given: f64,
     taken: f64,
 }
@@ -89,8 +94,10 @@ impl Counter {
         Self(vec![0.0; draft.layout.hosts.len()])
     }
 
-    /// Counts the replicas of `topic` that must move. For each replica that a node holds after those moves, also adds
-    /// `amount` to the node's entry in `gaps`.
+    /// Counts the replicas of `topic` that must move.
+    ///
+    /// Also adds the topic's load to `gaps`: each node gets `amount` for every replica that it will hold after those
+    /// moves.
     fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
         let span = topic.span;
         let layout = &draft.layout;
@@ -121,8 +128,9 @@ impl Counter {
         if draft.shares.is_wide(span) {
             (0..).take(layout.hosts.len()).for_each(settle);
         } else {
-            // Visiting a node twice is harmless. The second visit finds a count of 0. Every node's share of this topic
-            // is below one replica, so a count of 0 requires no move.
+            // A node with several replicas is visited several times, which is harmless. The first visit resets the
+            // node's count to 0. A count of 0 requires no move, because every node's share of this topic is below one
+            // replica.
             layout.holders(span).for_each(settle);
         }
         found

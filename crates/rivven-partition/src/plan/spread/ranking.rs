@@ -5,7 +5,8 @@ use crate::{cell::Slot, plan::shares::PerNode};
 
 pub(super) struct Ranking {
     gaps: PerNode,
-    /// Ranks in ascending order. A sorted list suffices, because it is short and read far more often than it changes.
+    /// The nodes, from the furthest below its share to the furthest above. A sorted list suffices, because it is short
+    /// and is read far more often than it changes.
     order: Vec<Rank>,
 }
 
@@ -20,7 +21,8 @@ impl Rank {
         Self { key, slot }
     }
 
-    /// Sort key that orders by `key` and then by `slot`. A single number lets a binary search compare without branches.
+    /// Packs `key` and `slot` into one number, which sorts by `key` and then by `slot`. A binary search can compare
+    /// such numbers without branches.
     fn number(&self) -> u128 {
         u128::from(self.key) << Slot::BITS | u128::from(self.slot)
     }
