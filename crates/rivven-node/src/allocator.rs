@@ -13,18 +13,18 @@ use std::{
     sync::OnceLock,
 };
 
-/// Alignment of `malloc`, and the step between the sizes of small blocks.
+/// Alignment that `malloc` guarantees. The small size classes are also this many bytes apart.
 const UNIT: usize = 16;
 
-/// Bytes that musl uses for itself in each allocation slot. The small size classes are smaller than a slot by this
-/// much, so that they waste no space.
+/// Bytes that musl uses for itself in each of its allocation slots. Each small size class is this much smaller than a
+/// slot, so that a block fills its slot exactly.
 const HEADER: usize = 4;
 
 /// Number of small size classes. They cover blocks of up to 16 KiB.
 const SMALL: usize = 1_024;
 
-/// Step between the large size classes (`PAGE`), and the number of those classes (`LARGE`). They cover blocks of up to
-/// 256 KiB. Larger blocks are not cached.
+/// The large size classes are `PAGE` bytes apart, and there are `LARGE` of them. They cover blocks of up to 256 KiB.
+/// Larger blocks are not cached.
 const PAGE: usize = 4_096;
 const LARGE: usize = 64;
 
@@ -95,7 +95,8 @@ impl Cache {
         let list = self.lists.get(class.0)?;
         let (block, count) = list.get();
         let count = count.checked_sub(1)?;
-        // SAFETY: `keep` has written the address, and nobody else has used the block since.
+        // SAFETY: `keep` has written the address of the next free block into this block, and nobody has used this block
+        // since.
         list.set((unsafe { block.cast::<*mut u8>().read() }, count));
         self.bytes.set(self.bytes.get() - class.bytes());
         Some(block)
@@ -115,7 +116,7 @@ impl Cache {
             self.clear();
         }
         let (next, count) = list.get();
-        // SAFETY: The smallest class has room for an address, and `malloc` has aligned it.
+        // SAFETY: Even a block of the smallest size class has room for a pointer, and `malloc` has aligned the block.
         unsafe { block.cast::<*mut u8>().write(next) };
         list.set((block, count + 1));
         self.bytes.set(self.bytes.get() + class.bytes());
@@ -125,7 +126,7 @@ impl Cache {
     fn clear(&self) {
         for class in (0..self.lists.len()).map(Class) {
             while let Some(block) = self.take(class) {
-                // SAFETY: The block is from `malloc`, and no longer in a list.
+                // SAFETY: The block comes from `malloc`, and `take` has removed it from its free list.
                 unsafe { free(block) };
             }
         }
@@ -136,7 +137,8 @@ impl Cache {
     fn open(&self) -> bool {
         extern "C" fn close(_: *mut c_void) {
             CACHE.with(|cache| {
-                // Close the cache, because destructors that run later in this thread may still free blocks.
+                // Disable the cache. Destructors that run later in this thread may still free blocks, and those blocks
+                // would leak if they were cached.
                 cache.is_open.set(Some(false));
                 cache.clear();
             });
@@ -147,7 +149,7 @@ impl Cache {
             // SAFETY: The pointer is valid for the call.
             (unsafe { pthread_key_create(&raw mut key, close) } == 0).then_some(key)
         });
-        // SAFETY: The key exists. The value is never read; it only must not be null.
+        // SAFETY: The key was created above. Its value is never read, so any pointer other than null will do.
         let is_open = key.is_some_and(|key| unsafe { pthread_setspecific(key, ptr::dangling()) } == 0);
         self.is_open.set(Some(is_open));
         is_open
@@ -157,8 +159,9 @@ impl Cache {
 /// The system's allocator, with a cache in each thread.
 pub(crate) struct ThreadCached;
 
-// SAFETY: A layout always has the same class. Blocks with a class come from `malloc` with the size of that class, and
-// all others from `System`. A block is in at most one list, which only its thread uses.
+// SAFETY: A given layout always maps to the same size class, or always to none. A block with a size class comes from
+// `malloc`, and has the size of that class. All other blocks come from `System`. A block is in at most one free list,
+// and each list is used by only one thread.
 unsafe impl GlobalAlloc for ThreadCached {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match Class::of(layout.size(), layout.align()) {
@@ -184,8 +187,8 @@ unsafe impl GlobalAlloc for ThreadCached {
         // SAFETY: The caller upholds the contract of `GlobalAlloc`, and a block that is not null has the size of
         // `layout`.
         unsafe {
-            // Leave uncached blocks to the system. It does not have to zero fresh pages, and they take no memory until
-            // they are used.
+            // If the block has no size class, let the system allocator zero it. Fresh pages are already zero, so the
+            // system does not have to touch them. They then take no memory until they are used.
             if Class::of(layout.size(), layout.align()).is_none() {
                 return System.alloc_zeroed(layout);
             }

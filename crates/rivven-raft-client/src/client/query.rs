@@ -39,7 +39,8 @@ impl Inner {
             beyond: floor.checked_sub(1),
             at_most_ms: CATCH_UP_MS,
         };
-        // Try first without letting the follower wait to catch up, because a query that may wait costs the node more.
+        // Send the query without a wait first. Only if the follower is behind, send it again and let the follower wait
+        // until it has caught up. A query that is allowed to wait is more expensive for the follower.
         for wait in [None, Some(catch_up)] {
             let query = WireQuery {
                 consistency: Consistency::Stale,

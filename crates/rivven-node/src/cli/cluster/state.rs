@@ -1,4 +1,4 @@
-//! `rivven-node state`: queries and changes of the states that a program runs with `rivven-state`.
+//! `rivven-node state`: queries and changes the replicated state machines that a program runs with `rivven-state`.
 
 use clap::Subcommand;
 use rivven_admin::StateAnswerBody;

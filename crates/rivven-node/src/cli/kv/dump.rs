@@ -8,11 +8,14 @@ use data_encoding::BASE64;
 use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-/// Prefix of the cluster's own keys. They contain ids and revisions, which mean something else in another cluster.
+/// Prefix of the keys that the cluster itself uses. These keys contain ids and revisions, which would mean something
+/// else in another cluster.
 pub(super) const OWN_KEYS: &str = "rivven/";
 
-/// Line of `kv export`. Unknown fields are refused, because they indicate the output of another program, whose `value`
-/// may be base64 instead of plain text.
+/// One line of the output of `kv export`.
+///
+/// A line with unknown fields is refused, because it probably comes from another program. Its `value` could then be
+/// base64 instead of plain text.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Line {
@@ -34,13 +37,13 @@ impl Line {
     }
 }
 
-/// JSON object in any of the formats, parsed only to detect the format. Only etcd's objects have a header.
+/// JSON object of a key dump, parsed only to detect the dump's format. Only objects from etcd have a `header` field.
 #[derive(Deserialize)]
 struct AnyObject {
     header: Option<IgnoredAny>,
 }
 
-/// Range response of etcd, which omits all fields that are empty or zero.
+/// Response of etcd to a range request. etcd omits all fields that are empty or zero.
 #[derive(Deserialize)]
 struct EtcdRange {
     #[serde(rename = "header")]

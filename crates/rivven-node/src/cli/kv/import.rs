@@ -55,7 +55,7 @@ enum Existing {
     Overwrite,
 }
 
-/// Key that is new, or has another value in the cluster.
+/// Imported key that the cluster either lacks, or has with a different value.
 struct Change<'a> {
     key: &'a str,
     value: &'a Bytes,

@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
-/// Whether a terminal acts on `char` instead of showing it: a control character, a line separator, or an override of
-/// the text direction. Weak direction marks count as printable, because ordinary Arabic and Hebrew text contains them.
+/// Whether a terminal acts on `char` instead of showing it. This is true of control characters, line separators, and
+/// overrides of the text direction. The left-to-right and right-to-left marks count as printable, because ordinary
+/// Arabic and Hebrew text contains them.
 pub(crate) fn is_unprintable(char: char) -> bool {
     char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -39,8 +40,10 @@ fn printable_except(text: &str, kept: &[&str]) -> String {
     printable
 }
 
-/// Escapes the unprintable characters in a JSON text, without changing its value. JSON encoders escape only the
-/// characters below the space. The other unprintable characters can occur only inside strings, where escapes are valid.
+/// Escapes the unprintable characters in a JSON text, without changing its value.
+///
+/// A JSON encoder escapes only the control characters below U+0020, so other unprintable characters may remain. They
+/// can occur only inside JSON strings, so it is always valid to escape them.
 pub(super) fn printable_json(json: String) -> String {
     let needs_escape = |char: char| char > '~' && is_unprintable(char);
     if !json.contains(needs_escape) {

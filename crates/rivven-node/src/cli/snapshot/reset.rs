@@ -20,8 +20,9 @@ const FORMER: &str = "former-";
 /// Files and directories that a reset moves aside, in this order. They tie a data directory to the history of its
 /// cluster. An entry `NAME` also covers every `NAME.SUFFIX`.
 ///
-/// The identity moves first, and the founding file and the log move last. An interrupted reset therefore leaves a log
-/// or a founding file without an identity, and a node refuses to start from such a directory.
+/// The order makes an interrupted reset safe. The identity files move first, and the `founding.*` files and the Raft
+/// log move last. After an interruption, the directory has some of those last files but no identity. A node refuses to
+/// start from such a directory.
 const HISTORY: [&str; 18] = [
     "identity.json",
     "identity.copy",
@@ -68,8 +69,8 @@ pub(crate) fn run(ResetArgs { data_dir }: &ResetArgs, out: &mut Output) -> Resul
         return Err(refused(NodeDirError::Empty { path }));
     }
     let _root_files = super::owner::become_owner(data_dir)?;
-    // Take the lock file directly. A node takes it by opening the data directory, but that would fail if the identity
-    // is damaged.
+    // Lock the lock file directly, instead of opening the data directory as a node would. Opening the directory fails
+    // if the node's identity file is damaged.
     let lock = disk::File::update(&data_dir.join("lock"), 0o600).map_err(failed)?;
     match lock.try_lock(false) {
         Ok(()) => {}

@@ -9,8 +9,8 @@ use crate::{
     client::SnapshotStream,
 };
 
-/// Time limit for the first answer of the node. It exceeds the 600 s that the node allows itself for a snapshot, so
-/// that a timeout is reported by the node, with its cause.
+/// Timeout for the node's first answer. It is longer than the node's own timeout of 600 s for a snapshot. A slow
+/// snapshot therefore times out on the node first, and the node can report the cause.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
 
 #[derive(Debug, Args)]

@@ -62,7 +62,8 @@ pub(crate) fn run(args: &DebugArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses an unusable name before the cluster is asked.
+/// Refuses an output file that already exists, or whose name suggests compression. Runs before any request to the
+/// cluster.
 fn check_target(file: &Path) -> Result<(), Failure> {
     if file.symlink_metadata().is_ok() {
         return Err(archive::exists(file));

@@ -16,7 +16,8 @@ use crate::cli::output::{
 /// Maximum number of topics, and of groups, that are shown without `-o wide`. The rows with the most lag come first.
 const MAX_ROWS: usize = 10;
 
-/// Returns the tables of copies, stores, topics and groups. Empty tables are left out.
+/// Returns four tables: the progress of replica copies, the stores, the topics and the consumer groups. Empty tables
+/// are left out.
 pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item = Table> {
     let stores = health.nodes.iter().filter_map(|node| {
         let store = node.store.as_ref()?;
@@ -59,7 +60,7 @@ pub(super) fn tables(health: &HealthBody, is_wide: bool) -> impl Iterator<Item =
 }
 
 /// Formats the record count of a topic. Only leaders count records, so the count is incomplete if a partition has no
-/// leader. The text then says so, to keep that partition from looking empty.
+/// leader. The text is then "at least N" or "unknown", so that such a partition does not look empty.
 fn records(topic: &TopicStatus) -> String {
     match topic.counted_partitions {
         Some(0) => "unknown".to_owned(),
@@ -68,8 +69,9 @@ fn records(topic: &TopicStatus) -> String {
     }
 }
 
-/// Returns a row for each of the first `most` groups, with the groups that have members first. Up to two further rows
-/// sum up the remaining groups with and without members.
+/// Returns the table rows for at most `most` consumer groups. Groups with members come first.
+///
+/// The remaining groups are summed up in up to two more rows: one for groups with members, and one for groups without.
 fn group_rows(groups: &[GroupStatus], most: usize) -> Vec<[String; 3]> {
     let mut groups: Vec<_> = groups.iter().collect();
     groups.sort_by_key(|group| Reverse((group.summed_groups.is_none(), group.members > 0, group.lag)));

@@ -142,8 +142,8 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     })
 }
 
-/// Prints the consumer's log warnings to standard error. The consumer reports some events only there, such as skipping
-/// records or failing to leave its group.
+/// Sends the warnings that the consumer logs to standard error. Some events are reported only as such warnings, for
+/// example that the consumer has skipped records or has failed to leave its group.
 fn print_warnings() {
     let logger = tracing_subscriber::fmt()
         .with_env_filter("off,rivven_consumer=warn")
@@ -152,7 +152,7 @@ fn print_warnings() {
         .with_target(false)
         .log_internal_errors(false)
         .without_time();
-    // A program that embeds the commands may have a subscriber of its own.
+    // Ignore the error: a program that embeds these commands may already have installed a `tracing` subscriber.
     let _ = logger.try_init();
 }
 
@@ -194,8 +194,8 @@ async fn partitions<'a>(
     Ok(logs)
 }
 
-/// Returns the partitions to read. With `--exit`, partitions whose end offset cannot be determined are left out, and
-/// the returned failure names the first of them.
+/// Returns the partitions to read, and possibly a failure. With `--exit`, a partition is left out if its end offset
+/// cannot be determined. The failure then names the first such partition.
 async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option<Failure>), LogError> {
     let timeout = args.connection.timeout;
     let began = Instant::now();
@@ -204,8 +204,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
         if !args.exit {
             return Ok(u64::MAX);
         }
-        // Once half of the timeout has passed, fail at once for a partition without a leader. Otherwise the waits for
-        // many such partitions would add up.
+        // In the second half of the timeout, do not wait for a partition to get a leader, but fail at once. With many
+        // leaderless partitions, the waits would otherwise add up.
         if began.elapsed() > timeout / 2 {
             client.leader_of(topic, log.partition()).await?;
         }
@@ -213,8 +213,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
             return Ok(until.offset_in(log).await?.min(log.offsets().await?.end));
         }
         match log.offsets().await {
-            // The leader has too few in-sync replicas to know the end, so read without an end. The committed records
-            // can still be read, and the first read beyond them fails.
+            // The leader cannot tell the end offset, because it has too few in-sync replicas. So read without an end
+            // offset. The committed records can still be read, and the first read beyond them fails.
             Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
             offsets => offsets.map(|offsets| offsets.end),
         }
@@ -268,7 +268,7 @@ fn added_partitions<'a>(
     stream::select_all(counts.into_iter().map(of_topic)).boxed_local()
 }
 
-/// Waits until `topic` has the partition `number`. Returns it with its first offset.
+/// Waits until `topic` has the partition `number`. Returns the partition and its first offset.
 async fn await_partition(
     client: &Client,
     logs: &LogClient,
@@ -298,7 +298,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         .buffered(AT_ONCE)
         .collect()
         .await;
-    // Without `--until`, a start beyond the end is a mistake, which the read reports.
+    // With `--until`, a start offset beyond the end offset just means that there is nothing to print. Without
+    // `--until`, such a start offset is a mistake, so keep the partition and let the read report the error.
     let has_until = printer.args.until.is_some();
     let is_empty = |start, end| start == end || (start > end && has_until);
     let mut failure = None;
@@ -311,8 +312,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
             (Err(error), _) => failure = failure.or(give_up(&mut sources, key, error)),
         }
     }
-    // Without `--exit`, stop at the first failure. The other partitions never end, so a failure that is reported after
-    // them would never be shown.
+    // Without `--exit`, stop at the first failure. In that mode the other partitions are read for ever, so a failure
+    // that waited for them to finish would never be shown.
     while !sources.is_empty() && (printer.args.exit || failure.is_none()) {
         let read = tokio::select! {
             biased;
@@ -349,7 +350,7 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
     failure.map_or(Ok(()), Err)
 }
 
-/// Removes a partition that cannot be read from `sources`. Returns a failure that names the partition.
+/// Removes the unreadable partition `key` from `sources`. Returns a failure that names the partition.
 fn give_up(sources: &mut Sources, key: (TopicId, u32), error: LogError) -> Option<Failure> {
     let topic = sources.remove(&key)?.topic;
     Some(Failure::from(error).after(&format!("cannot read {topic}/{}: ", key.1)))
@@ -371,8 +372,8 @@ async fn in_group(
             biased;
             _ = stop.requested() => break Ok(()),
             _ = checks.tick(), if args.exit => {
-                // Ignore a commit error, such as a lost partition. The stored offsets alone decide whether the group
-                // has reached the end.
+                // Ignore a failed commit, for example for a partition that this member no longer owns. Only the group's
+                // stored offsets decide whether the group has reached the end.
                 let _ = consumer.commit().await;
                 let offsets = group.offsets().await.map_err(ConsumeError::from)?;
                 let offset = |(topic, number)| offsets.get(&PartitionId::of(topic, number)).map(|offset| offset.position);

@@ -234,7 +234,7 @@ fn other_input() -> Failure {
     Failure::usage("bad-parameter", message)
 }
 
-/// Waits for the oldest receipt, and removes it.
+/// Waits for the result of the oldest record in `in_flight`, and then removes that record from the queue.
 async fn first(in_flight: &mut VecDeque<Sent>) -> Option<(Sent, Result<Appended, LogError>)> {
     let result = (&mut in_flight.front_mut()?.receipt).await;
     in_flight.pop_front().map(|sent| (sent, result))

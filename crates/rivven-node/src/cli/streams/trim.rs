@@ -89,8 +89,8 @@ pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Trims the chosen partitions, and returns the result of each. A failure of one partition does not stop the others,
-/// because trimming them may free the disk space that the failed partition needs.
+/// Trims the chosen partitions, and returns the result of each. If one partition fails, the others are still trimmed.
+/// That may free the disk space that the failed partition needs.
 async fn trim(client: &LogClient, args: &TrimArgs) -> Result<Vec<Result<Trimmed, Untrimmed>>, Failure> {
     let logs = match args.partition {
         Some(partition) => vec![client.partition(&args.topic, partition).await?],

@@ -7,13 +7,14 @@ use tokio::time::Instant;
 
 use super::{Question, Routes, dial_backoff::Dial, question::Asked};
 
-/// Maximum number of members that a client asks for the leader in one round. The nodes that these members have named as
-/// leader are asked in addition.
+/// Maximum number of members that a client asks in one round which node is the leader. If these members have already
+/// named a leader, the client asks that node too, and it does not count towards the limit.
 const ASKED_PER_ROUND: usize = 8;
 
 impl Routes {
-    /// Returns one round of questions about who leads. They go to the nodes that members have named as leader, and to
-    /// the members that are most likely to answer. The node that the client currently uses is not asked.
+    /// Returns the requests for one round of the search for the leader. The client asks each node that a member has
+    /// named as leader, and the members that are most likely to answer. It does not ask the node that it currently
+    /// uses.
     pub(super) fn ask_members(
         &mut self,
         now: Instant,
@@ -26,13 +27,13 @@ impl Routes {
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
-        // If the last leader had many clients, each client starts at a random member. This spreads their handshakes
-        // over the members, and some of the clients reach the leader at the first try.
+        // If the last leader had many clients, each client starts its search at a random member. This spreads the
+        // clients' handshakes over the members. Some clients also happen to reach the new leader at the first try.
         if !self.queue.is_zero() {
             let first = self.lot.checked_rem(order.len() as u64).unwrap_or(0);
             order.rotate_left(usize::try_from(first).unwrap_or(0));
         }
-        // Members that have failed or are silent come last. Among them, the least recently asked member comes first.
+        // Ask failed and silent members last. Within that group, begin with the member that was asked longest ago.
         order.sort_by_key(|(_, member)| {
             (member.failure().is_some() || member.is_silent(now, silence_timeout)).then_some(member.asked)
         });
@@ -54,8 +55,8 @@ impl Routes {
                 continue;
             };
             let is_silent = member.is_silent(now, silence_timeout);
-            // The first call to a named leader needs no dial attempt of its own. It counts as part of the attempt that
-            // reached the member which named this leader.
+            // If a member has named a leader, the first call to that leader does not wait for the dial backoff. The
+            // call counts as part of the dial attempt that reached the member.
             if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }

@@ -1,15 +1,15 @@
 //! [`DialBackoff`]: spreads handshakes over time when many clients have lost their leader at once.
 //!
-//! If every client dialled all members at once, the members would be overloaded. Most handshakes would time out after
-//! the member had already done their work, and would then start again.
+//! If every client dialled all members at once, the members would be overloaded. Most handshakes would time out,
+//! although the member had already spent the work on them. The clients would then start those handshakes again.
 
 use std::time::Duration;
 
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
-/// Maximum number of times that the upper bound of the pause between dial attempts doubles. The bound starts at the
-/// time that the last leader may need if all its clients call at once.
+/// Limits the exponential backoff between dial attempts: the upper bound of the pause doubles at most this many times.
+/// The initial bound is the time that the last leader may need to answer if all its clients call at once.
 const MAX_DOUBLINGS: u32 = 3;
 
 /// Longest pause between two dial attempts.
@@ -23,7 +23,7 @@ const SEEDS_EVERY: u32 = 4;
 #[derive(Debug)]
 pub(super) struct DialBackoff {
     random: SplitMix64,
-    /// Number of the next attempt, and its time.
+    /// Number of the next dial attempt, and the time at which it is due.
     next: Option<(u32, Instant)>,
 }
 
@@ -33,13 +33,13 @@ pub(super) enum Dial {
     Nothing,
     OneMember,
     Seeds,
-    /// Any number of connections, because the last leader had few clients.
+    /// The client may open any number of connections. No backoff is needed, because the last leader had few clients.
     All,
 }
 
 impl Dial {
-    /// Returns whether the client may dial a member. If only one member may be dialled, the call uses up that
-    /// permission.
+    /// Returns whether the client may dial a member. `OneMember` allows this only once, so this call turns it into
+    /// `Nothing`.
     pub(super) fn take_member(&mut self) -> bool {
         let may = matches!(self, Self::OneMember | Self::All);
         if *self == Self::OneMember {
@@ -63,8 +63,10 @@ impl DialBackoff {
         }
     }
 
-    /// Uses up the dial attempt that is due, if any, and returns which connections the client may open now. `queue` is
-    /// the time that the last leader may need if all its clients call at once.
+    /// Returns which connections the client may open now. If a dial attempt is due, this call uses it up and schedules
+    /// the next one.
+    ///
+    /// `queue` is the time that the last leader may need to answer if all its clients call at once.
     pub(super) fn take(&mut self, queue: Duration, now: Instant) -> Dial {
         if queue.is_zero() {
             return Dial::All;

@@ -43,7 +43,7 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
         }
         Ok(())
     });
-    // Print the deleted topics even after a failure, because the topics before the failure are gone.
+    // Print the deleted topics even if a later deletion has failed, because those topics are already gone.
     if !out.json(&BTreeMap::from([("deleted", &deleted)])) {
         for name in &deleted {
             out.line(format_args!("deleted {name}"));

@@ -1,4 +1,4 @@
-//! Requests for a debug archive.
+//! Sends the requests that collect the contents of a debug archive.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::client::{AdminClient, ClientError};
 /// Timeout of the requests, which run in parallel. The `doctor` request is the slowest, and takes up to 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Answers of the asked node.
+/// Answers from the node that `rivven-node debug` has contacted.
 ///
-/// The fields are the allow-list of the archive: add only an answer that cannot contain a secret, or a name or value
-/// of the key-value store.
+/// Only these fields go into the debug archive. Never add an answer that could contain a secret, or a key or value from
+/// the key-value store.
 pub(super) struct Answers {
     pub(super) status: StatusBody,
     pub(super) health: Result<HealthBody, ClientError>,
@@ -60,8 +60,8 @@ impl Answers {
     }
 }
 
-/// Returns a missing permission as the outer error, which fails the whole command. Any other result is passed on as the
-/// inner result.
+/// Separates permission errors from other results. A permission error becomes the outer error, which fails the whole
+/// command. Any other result is returned as the inner result.
 fn permitted<T>(answer: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
     match answer {
         Err(

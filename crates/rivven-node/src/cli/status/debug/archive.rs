@@ -44,7 +44,7 @@ pub(super) fn save(bytes: &[u8], target: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Failure for a `file` that must not be replaced.
+/// Builds the failure which reports that `file` already exists.
 pub(super) fn exists(file: &Path) -> Failure {
     let message = format!("{} exists; choose another name with --out", file.display());
     Failure::usage("file-exists", message)

@@ -41,7 +41,7 @@ pub(crate) struct DeleteArgs {
     change: ChangeArgs,
 }
 
-/// Sum of the answers to all requests.
+/// Combined result of all deletion requests.
 #[derive(Default, Serialize)]
 struct Outcome {
     deleted: Vec<String>,
@@ -58,7 +58,7 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
         out.done(&done, format!("deleted group {name}"));
         return Ok(());
     }
-    // Request a plan first, so that a wrong name is found before anything is deleted.
+    // Do a dry run first, so that a wrong group name is found before anything is deleted.
     let mut outcome = args.request(args.choices(), true)?;
     if !args.plan {
         args.require_named_unused(&outcome)?;
@@ -88,8 +88,10 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 impl DeleteArgs {
-    /// Deletes the groups. After an interactive confirmation, deletes only the groups in `plan`, even if more groups
-    /// match by now. With `--confirm`, deletes all groups that match, which takes far fewer requests.
+    /// Deletes the groups.
+    ///
+    /// If the user has confirmed at a prompt, deletes only the groups in `plan`, even if more groups match by now. If
+    /// the user has passed `--confirm`, deletes all groups that match, which takes far fewer requests.
     fn carry_out(&self, plan: Outcome) -> Result<Outcome, Failure> {
         if self.confirm.is_some() {
             return self.request(self.choices(), false);
@@ -100,7 +102,8 @@ impl DeleteArgs {
         Ok(outcome)
     }
 
-    /// Query parameters that select the groups which the command line asks for, by name, by prefix or with `--all`.
+    /// Converts the command line's selection of groups to query parameters. Groups are selected by name, by prefix or
+    /// with `--all`.
     fn choices(&self) -> Vec<String> {
         let mut choices: Vec<_> = self.names.iter().map(|name| parameter("name", name)).collect();
         choices.extend(self.prefix.iter().map(|prefix| parameter("prefix", prefix)));

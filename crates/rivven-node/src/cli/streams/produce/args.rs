@@ -1,4 +1,4 @@
-//! [`ProduceArgs`]: the options of `produce`, and the records that they make of its input.
+//! [`ProduceArgs`]: the options of `produce`. Also converts the input to records according to these options.
 
 use std::{io, path::PathBuf};
 
@@ -17,7 +17,8 @@ use crate::cli::{failure::Failure, kv::connection::ConnectArgs};
 /// Maximum number of input lines that are read ahead.
 const MAX_LINES: usize = 64;
 
-/// Receives the lines, delimited parts or files of the input. No item follows an error.
+/// Channel that delivers the items of the input: its lines, its delimited parts, or whole files. An error is always the
+/// last item.
 pub(super) type Texts = mpsc::Receiver<io::Result<Bytes>>;
 
 #[derive(Clone, Debug, Args)]
@@ -92,7 +93,8 @@ impl ProduceArgs {
         content.is_empty() && self.files.is_empty()
     }
 
-    /// Describes item number `line` of the input (counted from 1) for a message, as a file, a record or a line.
+    /// Names an item of the input for a message, such as "line 3", "record 3" or "file a.txt". `line` is the number of
+    /// the item, counted from 1.
     pub(super) fn place_of(&self, line: u64) -> String {
         let file = usize::try_from(line - 1)
             .ok()
@@ -104,8 +106,7 @@ impl ProduceArgs {
         }
     }
 
-    /// Fingerprint of all options that determine the record that is made from an input line, or the partition of that
-    /// record.
+    /// Fingerprint of all options that affect the content or the partition of a record.
     pub(super) fn fingerprint(&self) -> String {
         serde_json::json!([
             self.topic,

@@ -51,8 +51,8 @@ pub(super) struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// Splits `input` into lines or parts. Unless `is_raw` is set, handles byte-order marks, UTF-16, and lines that end
-    /// with CR alone.
+    /// Splits `input` at each `delimiter`, or into lines if there is no delimiter. Unless `is_raw` is set, also handles
+    /// byte-order marks, UTF-16, and lines that end with CR alone.
     pub(super) fn new(input: impl BufRead + 'a, delimiter: Option<&str>, is_raw: bool) -> io::Result<Self> {
         Ok(Self {
             input: if is_raw { Box::new(input) } else { decoded(input)? },
@@ -74,7 +74,7 @@ impl<'a> Lines<'a> {
                 return Ok(Some(line.into()));
             }
         }
-        // A line may contain CR, so treat CR as the line end only in a text without any LF.
+        // Treat CR as the line end only if the input is text and has no LF. In other input, a CR may be part of a line.
         let is_text = || {
             line.iter()
                 .all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace())
@@ -115,11 +115,11 @@ fn not_decodable(cause: &str) -> io::Error {
     ))
 }
 
-/// Removes a byte-order mark from `input`, and converts UTF-16 to UTF-8 if the mark asks for it. Never waits for input
-/// beyond the first line.
+/// Removes a byte-order mark from `input`. If the mark indicates UTF-16, converts the input to UTF-8. Never waits for
+/// input beyond the first line.
 fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let mut head = Vec::new();
-    // A pipe may deliver the mark in parts.
+    // Read until a byte-order mark is complete or ruled out, because a pipe may deliver the mark in parts.
     while MARKS.iter().any(|mark| mark.starts_with(&head)) {
         let count = input
             .fill_buf()
@@ -127,7 +127,7 @@ fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>
             .len();
         input.consume(count);
         if count == 0 {
-            // Do not read again, because a terminal reports the end of its input only once.
+            // The input has ended. Do not read from it again: a terminal reports the end of its input only once.
             head.drain(..Encoding::for_bom(&head).map_or(0, |(_, mark)| mark));
             return Ok(Box::new(Cursor::new(head)));
         }
@@ -165,7 +165,7 @@ fn is_unmarked_utf16(head: &[u8]) -> bool {
         })
 }
 
-/// Converts UTF-16 to UTF-8, and fails where a replacement character would be needed.
+/// Reader that converts UTF-16 to UTF-8. Fails on invalid input, instead of inserting a replacement character.
 struct Utf16<R> {
     input: R,
     /// Decoder of the input, or `None` after the input has ended.

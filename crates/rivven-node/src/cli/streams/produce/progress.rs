@@ -25,18 +25,19 @@ const MODE: u32 = 0o644;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) topic_id: TopicId,
-    /// Number of partitions over which the round is spread.
+    /// Number of partitions over which the records from `start` to `end` are distributed.
     pub(super) partitions: u32,
     pub(super) start: Point,
     pub(super) end: Point,
-    /// For each partition whose batch of this round is not known to be stored: the sequence number of that batch.
+    /// Sequence numbers of the batches that are not yet known to be stored, by partition.
     pub(super) pending: BTreeMap<u32, Sequence>,
-    /// For each pending batch that may already be stored: the time when it was first sent, in milliseconds since 1970.
+    /// Time at which each batch in `pending` was first sent, in milliseconds since 1970. Has entries only for the
+    /// batches that may already be stored.
     #[serde(default)]
     pub(super) first_sent_ms: BTreeMap<u32, u64>,
 }
 
-/// Content of the file, in JSON. A change to how records are spread over partitions needs a new variant.
+/// Content of the progress file, in JSON. If the rule that assigns records to partitions changes, add a new variant.
 #[derive(Serialize, Deserialize)]
 enum Versioned {
     #[serde(rename = "rivven-produce-1")]
@@ -45,13 +46,14 @@ enum Versioned {
 
 pub(super) struct ProgressFile {
     path: PathBuf,
-    /// Lock on a separate file next to the progress file, because each write replaces the progress file.
+    /// Lock that keeps out other runs. It is held on a separate file, because each write replaces the progress file
+    /// with a new one.
     _lock: disk::File,
 }
 
 impl ProgressFile {
-    /// Locks the progress file against a concurrent run, which would store the same records again under other sequence
-    /// numbers.
+    /// Locks the progress file, so that only one import uses it at a time. A concurrent import would use other sequence
+    /// numbers, and so would store the same records again.
     pub(super) fn lock(path: &Path) -> Result<Self, Failure> {
         // Refuse devices and links, because a write would replace them with a regular file.
         if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {

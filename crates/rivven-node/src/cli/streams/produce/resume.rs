@@ -16,8 +16,10 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Position at the beginning of an input. The checksum includes `topic`, so that a resume token is refused for
-    /// another topic, in which the earlier records were never stored.
+    /// Returns the point at the beginning of an input.
+    ///
+    /// The checksum includes `topic`, so a resume token is valid only for its own topic. In another topic, the token
+    /// would skip records that were never stored there.
     pub(super) fn first(topic: &str) -> Self {
         Self {
             records: 0,
@@ -36,7 +38,7 @@ impl Point {
 /// Describes which records of an input are already stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Resume {
-    /// Point before the first record that is not stored.
+    /// Point in the input just before the first record that is not stored.
     pub(super) gap: Point,
     /// Indexes of the records after `gap` that are already stored.
     pub(super) later: BTreeSet<u64>,
@@ -47,7 +49,8 @@ impl Resume {
         index < self.gap.records || self.later.contains(&index)
     }
 
-    /// Whether the checksum at `point` proves that this input differs from the input of the failed run.
+    /// Whether this input differs from the input of the failed run. Can tell only when `point` has reached `gap`, by
+    /// comparing their checksums.
     pub(super) fn contradicts(&self, point: Point) -> bool {
         point.records == self.gap.records && point != self.gap
     }
@@ -61,12 +64,13 @@ impl Resume {
     }
 }
 
-/// Formats the resume token: the number of records before the *gap* (the first record that is not stored), a dot, and
-/// three fields in base64. The fields are:
+/// Formats the resume token. The *gap* is the first record of the input that is not stored.
 ///
-/// - the checksum of the records before the gap;
-/// - one bit for each record from the gap on, which is set if the record is stored;
-/// - a checksum of the first two fields. Without it, a truncated token would be accepted, and records would be stored
+/// The token consists of the number of records before the gap, a dot, and three fields in base64:
+///
+/// - The checksum of the records before the gap.
+/// - One bit for each record from the gap on. The bit is set if the record is stored.
+/// - A checksum of the first two fields. Without it, a truncated token would be accepted, and records would be stored
 ///   twice.
 impl fmt::Display for Resume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

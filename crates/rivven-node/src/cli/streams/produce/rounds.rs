@@ -1,8 +1,10 @@
 //! `produce --progress`: an import that stores each record exactly once, even if it is interrupted and repeated.
 //!
-//! The input is sent in *rounds*, with one numbered batch for each partition. Before a round is sent, its bounds and
-//! sequence numbers are written to the progress file. The round's batches depend only on that file and the input. So
-//! the next run sends identical batches, and a partition that already has a batch only confirms it.
+//! The input is sent in *rounds*. A round has one batch for each partition, and each batch has a sequence number.
+//! Before a round is sent, its range in the input and its sequence numbers are written to the progress file.
+//!
+//! The round's batches depend only on that file and the input, so a run after an interruption sends identical batches.
+//! If a partition already has a batch, it acknowledges the batch without storing it again.
 
 use std::{
     collections::BTreeMap,
@@ -27,10 +29,12 @@ use crate::cli::{
     output::{Output, counted},
 };
 
-/// Time for which a round (one batch per partition) waits for more records after its first record, before it is sent.
+/// Time for which the import collects more records after it has read one. It then sends them together, as one batch per
+/// partition.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// Within a round, records without a key move on to the next partition after this many bytes.
+/// Records without a key go to the same partition until the round has grown by this many bytes. The following records
+/// go to the next partition.
 const STICKY_BYTES: usize = 16 << 10;
 
 /// Most bytes that a record takes in a batch, in addition to its content.
@@ -62,7 +66,7 @@ pub(super) async fn produce(
     }
     while let Some(first) = import.next_text().await? {
         let mut round = import.new_round().await?;
-        // If a line is invalid, store the records before it first, and report the error afterwards.
+        // If a line is invalid, still store the records that come before it. Report the error only afterwards.
         let filled = import.fill(&mut round, first).await;
         import.store(round).await?;
         filled?;
@@ -151,7 +155,8 @@ impl Import<'_> {
         }))
     }
 
-    /// Adds the record of the text `first` to `round`, and the records that follow within [`LINGER`].
+    /// Adds records to `round`: first the record made from the input item `first`, then the records that arrive within
+    /// [`LINGER`].
     async fn fill(&mut self, round: &mut Round, first: Bytes) -> Result<(), Failure> {
         let deadline = Instant::now() + LINGER;
         let mut next = Some(first);
@@ -188,8 +193,8 @@ impl Import<'_> {
         let refused = errors
             .values()
             .filter(|error| error.outcome() == Outcome::NotDone);
-        // No record of the round is stored, so forget the round. The user may then edit its lines, for example to
-        // shorten an overlong line.
+        // All batches of this round were refused, so remove the round from the progress file. The user may then edit
+        // the round's input lines, for example to shorten an overlong line.
         if refused.count() == round.batches.len() {
             round.progress.end = round.progress.start;
             round.progress.pending.clear();
@@ -216,8 +221,8 @@ impl Import<'_> {
             .first_sent_ms
             .retain(|partition, _| errors.contains_key(partition));
         for (partition, error) in &errors {
-            // The batch is certainly not stored, so it can safely get a new producer id. The partition might forget the
-            // old id before the next attempt.
+            // The batch is certainly not stored, so a new producer id cannot cause a duplicate. Switch to a new id,
+            // because the partition might forget the old id before the next attempt.
             if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
                 progress.pending.insert(*partition, new_producer()?);
                 progress.first_sent_ms.remove(partition);
@@ -227,8 +232,8 @@ impl Import<'_> {
         Ok(errors)
     }
 
-    /// Appends the pending batches, and returns the errors of the batches that stay pending. `earlier_ms` has the times
-    /// of earlier attempts that got no answer.
+    /// Appends the round's unacknowledged batches, and returns the errors by partition. For each batch that was sent
+    /// before without an answer, `earlier_ms` has the time of the first attempt.
     async fn append(
         &mut self,
         round: &mut Round,
@@ -291,7 +296,8 @@ impl Import<'_> {
     fn require_stored(&self, round: &Round, errors: BTreeMap<u32, LogError>) -> Result<(), Failure> {
         let failure = match errors.into_values().next() {
             None => return Ok(()),
-            // Replace the message of this error, because it advises the user to accept duplicates.
+            // Use only the cause of this error. Its full message advises the user to accept duplicates, which
+            // `--progress` avoids.
             Some(LogError::Unknown { cause }) => Failure::runtime("unknown-outcome", cause),
             Some(error) => error.into(),
         };
@@ -321,8 +327,10 @@ impl Round {
         }
     }
 
-    /// Adds a record to the round. The choice of its partition is part of the progress file's format, because a later
-    /// run must choose the same partition.
+    /// Adds a record to the round, and chooses the record's partition.
+    ///
+    /// A run that resumes from the progress file must choose the same partition. The rule for this choice is therefore
+    /// part of the file's format.
     fn add(&mut self, line: u64, chosen: Option<u32>, record: NewRecord) {
         let Progress {
             partitions, start, ..
@@ -358,8 +366,10 @@ const fn is_forgotten(error: &LogError) -> bool {
     )
 }
 
-/// Sequence of a new producer with a random id. The id is never 0. It also avoids the range of ids that client handles
-/// use, because a partition forgets such an id after two days, even if it still has that producer's records.
+/// Returns the first sequence number of a new producer, whose id is random and never 0.
+///
+/// The id lies outside the range that ordinary clients use. A partition forgets an id in that range after two days by
+/// default, even if it still has the producer's records.
 fn new_producer() -> io::Result<Sequence> {
     let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
     Ok(Sequence {

@@ -1,4 +1,5 @@
-//! Parts that the commands for backups of records share: input, connection, progress and the table of topics.
+//! Code that the `rivven-node records` commands share: opening the input, connecting, showing progress, and printing
+//! the table of topics.
 
 use std::{
     collections::BTreeMap,

@@ -72,7 +72,8 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     if args.backup.is_none() {
         name_earlier_records(&archive)?;
     }
-    // Plan before verifying, so that a refusal does not have to wait for the verification of a large backup.
+    // Plan the restore before verifying the backup. Verifying a large backup takes long, and the user should not have
+    // to wait for it only to have the restore refused.
     let targets = Session::run(&args.connection, async |session| {
         let targets = plan(session, &archive, args).await?;
         if args.plan {
@@ -109,8 +110,10 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if an earlier backup has records of a topic that the chosen backup lacks. This happens when the chosen backup
-/// was taken after the records were lost. Fails instead if the chosen backup has no records of that topic at all.
+/// Checks whether an earlier backup has records that the chosen backup lacks. That happens, for example, if the cluster
+/// lost the records before the chosen backup was taken.
+///
+/// Prints a warning for each such topic. Fails instead if the chosen backup has no records of that topic at all.
 fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
     let earlier = archive.earlier_records();
     for topic in archive.topics() {
@@ -200,8 +203,8 @@ async fn restore(
     Ok(())
 }
 
-/// Builds the failure for an interrupted restore. Its advice depends on whether another run has finished the topics
-/// meanwhile.
+/// Builds the failure for an interrupted restore. The advice in the message depends on whether another run has finished
+/// restoring the topics in the meantime.
 async fn interrupted(session: &mut Session, targets: &[RestoreTarget], error: &ArchiveError) -> Failure {
     let existing = session.topics().await.unwrap_or_default();
     let is_finished = |target: &RestoreTarget| {

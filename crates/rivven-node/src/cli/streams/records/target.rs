@@ -18,11 +18,11 @@ use crate::{
     client::percent_encoded,
 };
 
-/// Level of the feature `rivven` that a restore needs.
+/// Feature level of `rivven` that a restore needs.
 const LEVEL: u32 = 8;
 
-/// Topic setting that a restore removes, because it refers to damaged files of the cluster that was backed up. The
-/// backup itself has placeholders for the records that were lost in those files.
+/// Name of a topic setting that is not restored. The setting refers to damaged files of the original cluster. The
+/// restored topic does not need it, because the backup has placeholders for the records that were lost in those files.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Debug, Args)]
@@ -51,7 +51,8 @@ pub(super) struct Target {
     step: Step,
 }
 
-/// Step that prepares a topic for the restore. It creates or changes the topic, so that the topic is closed to clients.
+/// Request that prepares a topic for the restore. It creates the topic or changes an existing one. Either way, clients
+/// cannot use the topic until the restore ends.
 enum Step {
     Create(NewTopicBody),
     Change {
@@ -67,8 +68,8 @@ pub(super) struct Planner<'a> {
     args: &'a TargetArgs,
     until_ms: Option<u64>,
     existing: BTreeMap<String, TopicInfo>,
-    /// Whether this cluster is the cluster that was backed up, or was restored from that cluster. If so, equal topic
-    /// ids mean the same topic.
+    /// Whether the backup was taken from this cluster, or from a cluster from which this cluster was restored. If so, a
+    /// topic id means the same topic in the backup and in this cluster.
     is_same_history: bool,
 }
 
@@ -163,7 +164,8 @@ impl<'a> Planner<'a> {
         };
         let mut elections = BTreeMap::new();
         for partition in &partitions {
-            // An interrupted run may have closed the topic, but not elected all leaders.
+            // With `--fill`, check leaderless partitions even when continuing an interrupted restore. That restore may
+            // have closed the topic to clients, and then stopped before it had elected all leaders.
             if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
                 let node = empty_replica(session, partition).await?;
                 elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
@@ -242,8 +244,10 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
     Failure::runtime("topic-exists", message)
 }
 
-/// Parses `value`, the setting that an unfinished restore has left on the topic. Returns the number of partitions whose
-/// records keep the leader epochs from the backup. Fails if the unfinished restore did not use `backup`.
+/// Checks that an unfinished restore can be continued from `backup`, and fails if that restore used another backup.
+/// `value` is the setting that the unfinished restore has left on the topic.
+///
+/// Returns the number of partitions whose records keep their leader epochs from the backup.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
@@ -278,8 +282,9 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     Err(Failure::runtime("topic-exists", message))
 }
 
-/// Counts the partitions, from partition 0 up to the first exception, whose leader will have a higher epoch than all
-/// the partition's records in the backup.
+/// Counts the partitions whose records can keep their leader epochs from the backup. A partition qualifies if its
+/// leader will have a higher epoch than all its saved records. Counting begins at partition 0, and stops at the first
+/// partition that does not qualify.
 fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     let later = partitions
         .iter()
@@ -290,9 +295,11 @@ fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     later.last().map_or(0, |(partition, _)| partition.partition + 1)
 }
 
-/// Chooses a running replica of an empty partition. If the partition has a leader, that leader is chosen. Otherwise the
-/// first replica in the list that answers is chosen, because the list begins with the preferred leader. Fails if any
-/// replica has records.
+/// Chooses the replica that is to lead an empty partition. The replica must be running. Fails if any replica has
+/// records.
+///
+/// If the partition has a leader, chooses that leader. Otherwise chooses the first replica that answers, in the order
+/// of the partition's replica list. That list begins with the preferred leader.
 async fn empty_replica(session: &mut Session, partition: &PartitionBody) -> Result<NodeId, Failure> {
     let topic = &partition.topic;
     let number = partition.partition;
