@@ -49,7 +49,7 @@ pub struct StateBuilder<D = MetadataOnly> {
     effects: Vec<EffectsOf>,
 }
 
-/// Functions of one call of `effects`, with the name and the type of the state that they belong to.
+/// Functions that were passed to one call of `effects`, together with the name and the type of their state.
 struct EffectsOf {
     name: String,
     state: TypeId,

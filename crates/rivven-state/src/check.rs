@@ -77,14 +77,15 @@ impl<M> fmt::Debug for StateCheck<M> {
 }
 
 impl<S: State> StateCheck<S> {
-    /// Check of a state in memory that begins with `initial`.
+    /// Creates a check for a state in memory. `initial` is the initial value of the state.
     pub fn in_memory(initial: S) -> Self {
         Self::of(Box::new(InMemory(initial)))
     }
 }
 
 impl<S: DiskState + 'static> StateCheck<S> {
-    /// Check of a state on disk; `open` is the function for [`disk_state`](crate::WithStates::disk_state).
+    /// Creates a check for a state on disk. `open` is the same function that you pass to
+    /// [`disk_state`](crate::WithStates::disk_state).
     pub fn on_disk(open: impl Fn(&Path) -> Result<S, BoxError> + Send + Sync + 'static) -> Self {
         Self::of(Box::new(OnDisk(open)))
     }
@@ -103,9 +104,11 @@ impl<M: Messages> StateCheck<M> {
         }
     }
 
-    /// Adds sample commands, which are applied in this order. In the [`Context`](crate::Context) of the samples, the
-    /// indexes begin with 1, the times are a minute apart, and there is no caller. Add the command of a timer at the
-    /// place where the timer would fire.
+    /// Adds sample commands, which are applied in this order. To test a timer, include the timer's command at the
+    /// position where the timer would fire.
+    ///
+    /// Each command gets a made-up [`Context`](crate::Context): the indexes begin with 1, the times are a minute apart,
+    /// and there is no caller.
     pub fn commands(mut self, commands: impl IntoIterator<Item = M::Command>) -> Self {
         let encode = |command| EncodedCommand::of::<M>(&command);
         self.samples.commands.extend(commands.into_iter().map(encode));
@@ -119,8 +122,10 @@ impl<M: Messages> StateCheck<M> {
         self
     }
 
-    /// Also checks a rolling upgrade from the previous release. For each sample command of `previous`, one replica
-    /// switches to this release at that command. After the migrations, all these replicas must have the same data.
+    /// Also checks a rolling upgrade from the previous release.
+    ///
+    /// Several replicas apply the sample commands of `previous`. Each replica switches to this release at a different
+    /// command, so that every position is covered. After the migrations, all these replicas must have the same data.
     pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
         self.previous = Some(previous.samples);
         self

@@ -143,7 +143,7 @@ impl fmt::Display for StateError {
     }
 }
 
-/// Shows the code, under which `docs/errors.md` explains the error.
+/// Includes the error code, by which the error can be looked up in `docs/errors.md`.
 impl fmt::Debug for StateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StateError")
@@ -207,18 +207,18 @@ pub(crate) enum StateErrorKind {
     CommandSkipped,
     /// The caller has already used this idempotency key for another command.
     KeyReused,
-    /// The caller has used up its share of the idempotency keys that the state remembers.
+    /// The state remembers only a limited number of idempotency keys, and this caller has used up its share.
     TooManyKeys,
     /// The state has reached the size limit `state-size`.
     SizeQuota,
-    /// The client has as many watches as the setting `client-watches` allows.
+    /// The client has reached the limit on watches that `client-watches` sets.
     WatchQuota,
-    /// The free disk space of the node is down to the reserve for the cluster's Raft log.
+    /// The node's disk has no free space left, apart from the space that is reserved for the cluster's Raft log.
     DiskFull,
     /// Too many commands or queries wait.
     Overloaded,
-    /// Error code of the transport, or of a later release. Only [`Self::of_code`] creates this variant, so it never
-    /// holds the code of a named variant.
+    /// Error code that has no variant of its own, because it comes from the transport or from a later release. Only
+    /// [`Self::of_code`] creates `Other`, so `Other` never holds the code of another variant.
     Other(String),
 }
 

@@ -94,8 +94,8 @@ impl Group {
         let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
-            // The node that founds the group creates its log only once. Creating the log again would discard what the
-            // first log has accepted.
+            // The node that starts a new group must create the log only in its first attempt. Creating the log again
+            // would discard what the first log has accepted.
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
             has_begun |= begins;
             let began = Instant::now();
@@ -118,8 +118,8 @@ impl Group {
             }
             let is_ready = match end {
                 AttemptEnd::Stopped => true,
-                // The leader lacks entries of this log. Keep the log, because it may be the last copy of acknowledged
-                // commands.
+                // This node's log has entries that the leader lacks. Keep the log, because it may be the last copy of
+                // acknowledged commands.
                 AttemptEnd::Failed(cause) if cause.contains(KEEPS_ENTRIES) => {
                     self.view.send_modify(|view| view.contradiction = Some(cause));
                     return local.replaced(record.generation).await;
@@ -154,8 +154,9 @@ impl Group {
         }
     }
 
-    /// Publishes why this node does not take part in the group. A `cause` of `None` means that the node has no log. If
-    /// `log` is [`LogState::Missing`], the leader will remove this node from the group.
+    /// Publishes why this node cannot use its Raft log, and therefore does not take part in the group. `cause` is
+    /// `None` if the node has no log at all. If `log` is [`LogState::Missing`], the leader will remove this node from
+    /// the group.
     fn note_log_failure(&self, cause: Option<String>, log: LogState) {
         let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),
@@ -175,9 +176,10 @@ impl Group {
         });
     }
 
-    /// Asks the leader to confirm that this node is no longer a member of the group. If the leader confirms, replaces
-    /// the log by an empty one. That is safe, because the votes and entries of a removed member no longer count.
-    /// Returns whether the node has a new log.
+    /// Rejoins the group with an empty log. Returns whether the node has a new log.
+    ///
+    /// First asks the leader to confirm that this node has been removed from the group, and replaces the log only then.
+    /// Replacing the log is safe at that point, because the votes and entries of a removed member no longer count.
     async fn join(&self, record: &StateRecord, dir: &LogDir) -> bool {
         let local = &self.local;
         let reports = local.ask_all().await;

@@ -29,7 +29,7 @@ use crate::{
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time that the node allows at shutdown for handing over the leadership of all states, and again for closing them.
+/// Time limit for each of two steps of a shutdown: handing over the leadership of all states, and closing all states.
 const STOP_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
@@ -77,7 +77,7 @@ impl Service for Host {
     fn budget(&self) -> ServiceBudget {
         let mut budget = ServiceBudget::default();
         budget.stop_time = STOP_TIME;
-        // The program's code runs only on blocking threads.
+        // This service runs the program's code only on blocking threads, so its own methods never block.
         budget.never_blocks = true;
         budget
     }
@@ -121,12 +121,12 @@ impl Service for Host {
     fn close(&self) -> BoxFuture<'_, ()> {
         let closed = self.replicas.all.values().cloned().map(|replica| async move {
             replica.group.stop().await;
-            // Store the acknowledged index only in an orderly shutdown. A node that is killed must leave its files as a
-            // crash would.
+            // Store the highest acknowledged command index only in an orderly shutdown. If the node is killed, its
+            // files must look as they would after a crash.
             if replica.local.node.context.stage() == Stage::Stopping {
                 drop(timeout(CLOSE_TIMEOUT, replica.store_acknowledged()).await);
             }
-            // A timeout is ignored here, because the node itself warns if a method of the program does not return.
+            // Ignore a timeout. The node already logs a warning if a method of the program does not return.
             drop(timeout(CLOSE_TIMEOUT, replica.close()).await);
         });
         join_all(closed.collect::<Vec<_>>()).map(drop).boxed()

@@ -27,15 +27,15 @@ pub(crate) struct Mark {
     pub(crate) id: u64,
     /// Generation of the state's Raft group.
     pub(crate) generation: u64,
-    /// Index of the last applied command; 0 if no command of this generation has been applied yet.
+    /// Index of the last applied command; 0 if no command of this Raft group has been applied yet.
     pub(crate) index: u64,
-    /// Version of the last migration that must not be applied again, because the data already includes it or never
-    /// needed it; 0 if there is none.
+    /// Migrations up to this version must not be applied again: the data either includes them already, or never needed
+    /// them. 0 if there is no such migration.
     pub(crate) migrated: u32,
 }
 
 impl Mark {
-    /// Whether this mark belongs to the same Raft group as `lowest`, and its index is at least that of `lowest`.
+    /// Whether `self` and `lowest` belong to the same Raft group, and `self.index` is at least `lowest.index`.
     pub(crate) const fn has_reached(self, lowest: Self) -> bool {
         self.id == lowest.id && self.generation == lowest.generation && self.index >= lowest.index
     }
@@ -154,8 +154,8 @@ impl<'a> ImageReader<'a> {
         Ok(reader)
     }
 
-    /// Reads the trailer that may follow the image in a transfer, and returns the checksum of the sender's data from
-    /// it. Call this only after the whole content has been read.
+    /// Returns the checksum of the sender's data, which the sender may append to the image in a trailer. Call this only
+    /// after the whole content of the image has been read.
     pub(crate) fn trailer(&mut self) -> Option<[u8; 8]> {
         loop {
             match read_array(self.input).ok()? {

@@ -28,7 +28,7 @@ use crate::{
     wire::{AskOrigin, AskReport, DataOrigin, LastHash, Report, ReportRequest},
 };
 
-/// Directory in the data directory with a subdirectory for each state.
+/// Name of the directory that holds one subdirectory for each state. It lies inside the node's data directory.
 pub(crate) const STATES_DIR: &str = "states";
 
 /// A replica counts as lagging if a command waits in its queue for this long.
@@ -40,7 +40,8 @@ pub(crate) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a request for the report of another node.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reports of the nodes that have answered and run the state.
+/// Status reports about one state, by node. A node has no entry if it has not answered, or if its program does not
+/// include this state.
 pub(crate) type Reports = BTreeMap<NodeId, Report>;
 
 /// Whether a request for a node's report also asks that node to check the leader of its Raft group.
@@ -50,7 +51,7 @@ pub(crate) enum LeaderCheck {
     Skip,
 }
 
-/// Activity of a replica.
+/// What a replica is currently doing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The replica loads its data.
@@ -106,8 +107,8 @@ pub(crate) struct Local {
     pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Generation of the Raft group that this process has claimed the right to start, as its founder; 0 if there is
-    /// none.
+    /// Generation of the Raft group that this process is to start; 0 if there is none. Set once the cluster has
+    /// accepted this process's claim to start the group.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -162,7 +163,8 @@ impl Local {
         }
     }
 
-    /// Waits until some node has claimed the right to start a Raft group for the state. Returns the state's record.
+    /// Waits until the cluster has chosen a node to start the state's Raft group. Returns the cluster's metadata of the
+    /// state.
     pub(crate) async fn begun(&self) -> StateRecord {
         self.await_record(|record| record.filter(|record| record.founder.is_some()).cloned())
             .await
@@ -175,7 +177,7 @@ impl Local {
             .await;
     }
 
-    /// Whether the replica applies the commands of the group of `generation`, and is not lagging.
+    /// Whether the replica is applying commands from the Raft group `generation`, and is not lagging.
     pub(crate) fn serves(&self, generation: u64) -> bool {
         let progress = self.progress.borrow();
         progress.is_applying(generation) && self.queue.delay() < MAX_DELAY
@@ -186,7 +188,8 @@ impl Local {
         self.node.raft.get()?.watch().leadership().leader
     }
 
-    /// Report of `node`; `None` if it does not answer, or does not run the state.
+    /// Asks `node` for its status report about this state. Returns `None` if the node does not answer, or if its
+    /// program does not include this state.
     pub(crate) async fn ask(&self, node: NodeId, leader_check: LeaderCheck) -> Option<(NodeId, Report)> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
@@ -198,8 +201,10 @@ impl Local {
         Some((node, report.ok()??))
     }
 
-    /// Asks `node` for the origin of its data: whether the data is a copy, and its last hash during an upgrade. A node
-    /// of release 0.1.3 lacks this call, and gets the hash `LastHash::Untold`.
+    /// Asks `node` whether its data was copied from another node, and for the latest hash of that data during an
+    /// upgrade.
+    ///
+    /// A node of release 0.1.3 lacks this call. For such a node, the returned hash is `LastHash::Untold`.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {
         let context = &self.node.context;
         let ctx = CallCtx::timeout(REPORT_TIMEOUT + context.round_trip(node) * 4);
@@ -223,7 +228,7 @@ impl Local {
         upgrade::members_to_align(self.members(), self.version, reports)
     }
 
-    /// Whether `members` had the same data at their last comparison, as an upgrade requires.
+    /// Whether all `members` had the same data when their replicas were last compared. An upgrade requires equal data.
     pub(crate) async fn are_aligned(&self, members: &BTreeSet<NodeId>) -> bool {
         if members.len() <= 1 {
             return true;

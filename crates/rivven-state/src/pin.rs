@@ -1,4 +1,4 @@
-//! [`pin`]: a test that fails when the encoding of a state changes without its version.
+//! [`pin`]: a test that fails if the encoding of a state changes while its version number stays the same.
 
 mod describe;
 mod sample;

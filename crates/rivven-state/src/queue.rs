@@ -22,10 +22,11 @@ use crate::state::{Context, Stamp, planted::is_planted};
 /// A queue is full at this size in bytes. On a node with a small memory budget, the limit is lower.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The queues of all states together may use the node's memory budget divided by this number.
+/// Divisor of the node's memory budget. The quotient is the memory limit for the queues of all states together.
 const BUDGET_SHARES: usize = 4;
 
-/// A run of commands that are applied together ends once it has reached this size in bytes.
+/// Size limit in bytes for a batch of commands that are applied together. Once a batch has reached this size, no
+/// further queue item is added to it.
 const RUN_BYTES: usize = 4 << 20;
 
 /// Bytes of memory that are counted for each command and each queue item, in addition to its content.
@@ -47,7 +48,8 @@ pub(crate) enum Work {
 
 /// Request to make the state durable.
 pub(crate) struct SyncRequest {
-    /// Whether to sync even if writing an image of the whole state costs more than replaying the commands would.
+    /// Whether to sync regardless of the cost. Without this flag, the replica may skip the sync if writing the whole
+    /// state would cost more than replaying the commands.
     pub(crate) is_forced: bool,
     pub(crate) done: oneshot::Sender<bool>,
 }
@@ -71,7 +73,7 @@ pub(crate) enum Kind {
     Plain,
     /// Command with an idempotency key. Its caller may repeat it for minutes, and must then get the original answer.
     Keyed,
-    /// Entry without content, which only makes the replicas apply the migrations up to its version.
+    /// Log entry that carries a version, but no command. It makes the replicas apply all migrations up to that version.
     NewVersion,
     /// A `NewVersion` entry that an operator has skipped. The replicas never apply its migrations.
     SkippedVersion,
@@ -79,7 +81,7 @@ pub(crate) enum Kind {
     Migration,
 }
 
-/// Latest command time in the log, and the instant at which this node has seen that time.
+/// Latest timestamp of a command in the log, and the instant at which this node saw that timestamp.
 #[derive(Clone, Copy)]
 struct LogTime {
     time_ms: u64,
@@ -87,9 +89,11 @@ struct LogTime {
 }
 
 impl LogTime {
-    /// The log's time, plus 15/16 of the time that has elapsed since `seen`. This matters if the clocks were ahead and
-    /// have been corrected. The result keeps advancing, so timers still fire. It advances more slowly than real time,
-    /// so the corrected clocks eventually catch up with the log.
+    /// Returns the log's latest timestamp, plus 15/16 of the time that has elapsed since `seen`.
+    ///
+    /// This matters after clocks that ran ahead have been set back, which leaves the log's timestamps in the future.
+    /// The result keeps advancing, so timers still fire. The result advances more slowly than real time, so the
+    /// corrected clocks eventually catch up with the log's timestamps.
     fn advanced_ms(self) -> u64 {
         let elapsed = self.seen.elapsed();
         let advance = u64::try_from((elapsed - elapsed / 16).as_millis()).unwrap_or(0);
@@ -110,15 +114,15 @@ pub(crate) enum Next {
     Wait,
 }
 
-/// Way in which the replica uses the queue at present.
+/// Whether the replica currently applies the queued commands, needs them later, or does not need them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     Applying,
     /// The replica does not apply commands now, but will need them later, so the queue keeps them.
     #[default]
     Holding,
-    /// The replica will get a full copy of the data from another replica, so the queue drops the commands. With
-    /// `may_forget`, enough other replicas have the commands, and the Raft log may drop them too.
+    /// The queue drops the commands, because the replica will get a full copy of the data from another replica. If
+    /// `may_forget` is set, enough other replicas have the commands, so the Raft log may drop them too.
     Discarding {
         may_forget: bool,
     },
@@ -140,7 +144,7 @@ struct Items {
     mode: Mode,
     items: VecDeque<Item>,
     bytes: usize,
-    /// Index of the last command of the log that has arrived.
+    /// Index of the last command that the queue has received from the Raft log.
     end: u64,
     /// Whether the queue has dropped items that a replay of the log would bring back.
     has_dropped: bool,
@@ -234,8 +238,8 @@ impl Items {
             match self.pop() {
                 Some(Work::Compare(id)) if is_current => return Next::Compare(id),
                 Some(Work::Sync(request)) => return Next::Sync(request),
-                // Drop the item: the replica has already applied these commands, or is past the position of this
-                // comparison.
+                // Drop the item. It either holds commands that the replica has already applied, or asks for a
+                // comparison at an index that the replica has already passed.
                 Some(Work::Commands { .. } | Work::Compare(_)) | None => {}
             }
         }
@@ -329,8 +333,8 @@ impl Queue {
             items.mode = mode;
             match mode {
                 Mode::Applying => {}
-                // In this mode the replica does not answer sync requests. Drop them, so that the Raft node stops
-                // waiting for an answer.
+                // In the mode `Holding`, the replica does not answer sync requests. Drop those requests, so that the
+                // Raft node stops waiting for an answer.
                 Mode::Holding => {
                     items.items.retain(|item| !matches!(item.work, Work::Sync(_)));
                     items.bytes = items.items.iter().map(|item| item.bytes).sum();

@@ -147,7 +147,7 @@ fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
     })
 }
 
-/// Checks after each sample that the command of the timer has an effect.
+/// After each sample command, checks that the command of the next timer would change the data or the timer.
 fn check_timers(subject: &Subject) -> Result<(), String> {
     let first_stuck = || {
         let mut replica = Replica::new(subject)?;
@@ -213,7 +213,7 @@ fn view_difference(expected: &View, found: &View) -> Option<String> {
     }
 }
 
-/// Whether the answers differ only in the order of their parts.
+/// Whether two answers have the same content in a different order.
 fn is_reordered(expected: &Step, found: &Step) -> bool {
     let Some((expected, found)) = expected.answer.as_ref().zip(found.answer.as_ref()) else {
         return false;

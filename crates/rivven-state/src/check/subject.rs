@@ -1,4 +1,4 @@
-//! A state under test with its samples, and its replicas outside of a cluster.
+//! The state that a `StateCheck` tests, its sample commands and queries, and replicas that run it without a cluster.
 
 use std::{
     path::PathBuf,
@@ -17,8 +17,8 @@ use crate::{
     state::{BoxError, Context},
 };
 
-/// `START` is the time from which the samples count, as a duration since 1970. `STEP_SECONDS` is the time between two
-/// samples, and is long enough for short timeouts of the state to expire.
+/// Timestamps of the sample commands. They count from `START`, which is a duration since 1970. Consecutive commands are
+/// `STEP_SECONDS` apart, which is long enough for short timeouts of the state to expire.
 const START: Duration = Duration::from_secs(1_800_000_000);
 const STEP_SECONDS: u64 = 60;
 
@@ -29,7 +29,7 @@ pub(super) struct Samples {
     pub(super) queries: Vec<Result<Vec<u8>, BoxError>>,
 }
 
-/// State under test, whose types and samples were checked to decode to what was encoded.
+/// State under test. Its types, sample commands and sample queries are known to survive encoding and decoding.
 pub(super) struct Subject {
     pub(super) opener: Box<dyn Opener>,
     pub(super) program: Program,
@@ -55,7 +55,7 @@ impl Subject {
         }
     }
 
-    /// Log entry at `index` that brings the version of this program into use.
+    /// Returns a log entry at `index` that upgrades the state to the version of this program.
     pub(super) fn new_version(&self, index: u64) -> Command {
         let empty = EncodedCommand {
             version: self.program.version,
@@ -82,13 +82,13 @@ fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
     }
 }
 
-/// Hashes of the data of a replica and of its replies, by which the check compares replicas.
+/// Hashes of a replica's data, query replies and next timer. The check compares replicas by these hashes.
 pub(super) struct View {
     /// Hash of the bytes by which replicas compare their data.
     pub(super) data: u64,
     /// Checksum of the reply to each sample query.
     pub(super) replies: Vec<ByteSum>,
-    /// Time and command of the next timer.
+    /// Due time of the next timer, and the checksum of that timer's command.
     pub(super) timer: Option<(u64, ByteSum)>,
 }
 
@@ -161,7 +161,8 @@ impl<'a> Replica<'a> {
             return Ok(false);
         };
         let mut command = logged(self.mark.index + 1, timer.command, Kind::Plain);
-        // The command gets the due time of the timer, or the time of the last sample if that is later.
+        // Stamp the timer's command with its due time. If the last applied command has a later timestamp, use that
+        // timestamp instead.
         let time_ms = &mut command.context.stamp.time_ms;
         *time_ms = timer.due_ms.max(*time_ms - STEP_SECONDS * 1_000);
         let mut copy = self.refilled()?;
@@ -175,8 +176,8 @@ impl<'a> Replica<'a> {
         self.machine.sync(self.mark)
     }
 
-    /// Drops the state without a sync, and reopens its directory with the program of `subject`. The reopened replica
-    /// may lack the latest commands.
+    /// Closes the replica without a sync, and reopens its directory with the state implementation of `subject`. The
+    /// reopened replica may lack the latest commands.
     pub(super) fn reopen(self, subject: &'a Subject) -> Result<Self, Failure> {
         let Self { machine, dir, .. } = self;
         drop(machine);
@@ -190,7 +191,7 @@ impl<'a> Replica<'a> {
         })
     }
 
-    /// New replica from an image of this one.
+    /// Creates a new replica from a full copy of this replica's data.
     pub(super) fn refilled(&self) -> Result<Self, Failure> {
         let mut image = ImageWriter::new(Vec::new(), self.subject.program.version, self.mark);
         self.machine.image()?(&mut image)?;

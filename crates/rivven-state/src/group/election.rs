@@ -50,8 +50,8 @@ use crate::{
     wire::{LogEnd, LogState},
 };
 
-/// Backoff between leader checks while the group has no leader, or this node does not know yet that the log is
-/// complete.
+/// Backoff between leader checks. It applies while the group has no leader, and until this node has confirmed that the
+/// group's log has lost no commands.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Upper bound for the growth of [`ElectionTimer::candidate_timeout`].
@@ -69,8 +69,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let mut pauses = PAUSES;
     let mut timer = None::<ElectionTimer>;
     loop {
-        // Read both leaderships and clear the request before the check. Any change or request during the check then
-        // triggers another check.
+        // Before the check, read the leaders of the group and of the cluster, and clear the flag that requests a check.
+        // A change of leader or a new request during the check then triggers another check.
         let group_leadership = group_watch.leadership();
         let cluster_leadership = cluster_watch.leadership();
         group.leader_check.take();
@@ -112,9 +112,10 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     }
 }
 
-/// Reports a loss of commands that only this replica can see, because its data is ahead of both the group's log and the
-/// cluster's record. Writes the replica's index to the cluster's log, so that the other replicas notice the loss and
-/// stop too.
+/// Tells the other replicas that the group's log has lost commands, if only this replica can see the loss.
+///
+/// That is the case if this replica has applied a higher index than both the group's log and the cluster's metadata
+/// show. The function writes that index to the cluster's log. The other replicas then notice the loss, and stop too.
 async fn report_loss(group: &Group) {
     let local = &group.local;
     // Read both fields under one borrow, so that the loss and the generation belong to the same group.
@@ -132,11 +133,11 @@ async fn report_loss(group: &Group) {
     }
 }
 
-/// Waits until a leader check is requested, or the cluster's log records a command index that this node has not
-/// received.
+/// Waits until a leader check is requested. Also returns once the cluster's metadata shows that the group has a command
+/// that this node has not received.
 ///
-/// Always waits at least `pause`. This limits the rate of checks, because every caller with an overdue answer requests
-/// one.
+/// Always waits at least `pause`, to limit the rate of checks. The limit is needed because every caller with an overdue
+/// answer requests a check.
 async fn leader_check_requested(group: &Group, pause: Duration) {
     sleep(pause).await;
     let local = &group.local;
@@ -163,9 +164,11 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .map(|voter| local.node.context.round_trip(*voter))
         .max();
     let within = within + slowest.unwrap_or_default() * 4;
-    // Read the highest known index before the barrier. After the barrier, an intact log must then contain that index.
+    // Before the read barrier, look up the highest index that the group is known to have reached. If the log lacks that
+    // index after the barrier, the log has lost commands.
     let known = known_index(group);
-    // A new group has no leader and no other voter, so its first check does not wait for an answer.
+    // In a new group, there is neither a leader nor another voter that could answer. So do not wait for the read
+    // barrier.
     let is_alone = status.leader.is_none() && status.voters.len() <= 1;
     let result = raft
         .read_barrier(if is_alone { Duration::ZERO } else { within })
@@ -183,7 +186,7 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
     leader
 }
 
-/// Puts the result of a leader check into the view. Wakes the readers of the view if the leader or the start index has
+/// Stores the result of a leader check in `group.view`. Wakes the view's subscribers if `leader` or `start_index` has
 /// changed.
 fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
     let local = &group.local;
@@ -205,8 +208,8 @@ fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
             Some(extent) => {
                 view.lost = None;
                 let start_index = *view.start_index.get_or_insert(extent.end);
-                // Every acknowledged command is committed. Before its restart, this node therefore cannot have
-                // acknowledged a command beyond `start_index`.
+                // `start_index` was the end of the log after this node restarted, and the log holds every acknowledged
+                // command. So this node cannot have acknowledged a higher index before its restart.
                 local.acknowledged.limit_earlier(view.generation, start_index);
             }
             None => {}
@@ -223,20 +226,23 @@ fn known_index(group: &Group) -> Option<u64> {
         .record()
         .filter(|_| group.local.node.context.has_caught_up())?;
     let own = group.local.progress.borrow();
-    // After a recovery of the cluster, the replica's data may be ahead of a damaged log. The index of the data
-    // therefore counts only once the data includes a command from after the recovery.
+    // A recovery of the cluster may continue from a damaged log, which ends before the replica's data does. That gap
+    // must not count as a loss of commands. So use the replica's index only once the replica has applied a command from
+    // after the recovery.
     let data_is_evidence = own.generation == record.generation && own.index >= record.first_index;
     Some(record.reached.max(if data_is_evidence { own.index } else { 0 }))
 }
 
-/// Decides when this node may stand for election. The wait begins at the first failed leader check. The *controller* is
-/// the leader of the cluster's own Raft group.
+/// Decides when this node may stand for election. The wait begins at the first failed leader check.
 ///
-/// | Node | Waits |
+/// The *controller* is the leader of the cluster's own Raft group. The *candidate timeout* is the time that a candidate
+/// has to win an election.
+///
+/// | Node | Wait before it stands |
 /// |---|---|
-/// | the controller, at first | not at all |
+/// | the controller, if no election has begun yet | none |
 /// | the controller, after it has stood or the term has risen | one candidate timeout |
-/// | any other voter | 1.5 to 2.5 candidate timeouts, by a hash of its id and the term |
+/// | any other voter | 1.5 to 2.5 candidate timeouts, chosen by a hash of the node id and the term |
 ///
 /// The controller goes first, because the group should have the same leader as the cluster. The hash staggers the other
 /// voters, so that they do not split the vote. With each term that has no leader, the candidate timeout grows by half,

@@ -27,20 +27,21 @@ use crate::{
     wire::{LogState, Report},
 };
 
-/// Polling intervals while a state has no founded group. `INTERVAL` applies at first. After [`SILENCE`] has passed,
-/// `LATE_INTERVAL` applies.
+/// Intervals at which a node checks whether it should start a Raft group for a state that has no working group. The
+/// node uses `INTERVAL` at first, and `LATE_INTERVAL` once [`SILENCE`] has passed.
 const INTERVAL: Duration = Duration::from_millis(20);
 const LATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Other voters wait this much longer than the cluster's leader before they claim the Raft group of a state, because
-/// the cluster's leader should lead that group too.
+/// Head start of the cluster's leader in starting a state's Raft group: the other voters wait this much longer before
+/// they try. The cluster's leader goes first because it should lead the state's group too.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// If the node that has claimed a group (the founder) does not run it for this long, a voter may claim a new group.
+/// Timeout for the node that has claimed the right to start a state's Raft group. If that node does not run the group
+/// for this long, a voter may start a new group.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Whenever the state has no working Raft group, claims the right to start one through the cluster's log. Never
-/// returns.
+/// Whenever the state has no working Raft group, tries to become the node that starts one. The node does so by writing
+/// a claim to the cluster's log. Never returns.
 pub(crate) async fn run(local: &Local) {
     local.node.raft.started().await;
     tokio::join!(claim_when_needed(local), remove_restored(local));
@@ -52,7 +53,8 @@ async fn claim_when_needed(local: &Local) {
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
             .await;
         let began = Instant::now();
-        // The wait before a claim restarts with each new group, and whenever this node has a reason not to claim.
+        // This node waits for a while before it claims the right to start a group. Restart that wait whenever a new
+        // group appears, and whenever this node has a reason not to claim.
         let mut watched_generation = 0;
         let mut waiting_since = Instant::now();
         loop {
@@ -80,11 +82,11 @@ async fn claim_when_needed(local: &Local) {
     }
 }
 
-/// Removes the image file that a restore from backup has left for this state. Waits until the new group is founded,
-/// since a majority of the voters then has the data.
+/// Removes the copy of this state's data that a restore from backup has left on disk. First waits until the state's new
+/// Raft group accepts commands, because a majority of the voters then has the data.
 async fn remove_restored(local: &Local) {
-    // Until this node has caught up with the cluster, it may still see the state's record from the backup, which also
-    // says that the state is founded.
+    // `is_founded` alone does not prove that the new group works, because the flag is also set in the metadata that
+    // came from the backup. This node may still see that old metadata until it has caught up with the cluster.
     while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
         local.node.context.pause(LATE_INTERVAL).await;
     }
@@ -115,8 +117,8 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
-/// Time that this node waits before it claims a group. The wait gives priority to the current founder, and then to the
-/// cluster's leader.
+/// Time that this node waits before it claims the right to start the state's Raft group. A node that already holds a
+/// claim has the highest priority. The cluster's leader comes next, and the other voters come last.
 fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
@@ -126,8 +128,8 @@ fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     }
 }
 
-/// Whether this node could start a new Raft group for the state. If the state has had data before, the node needs the
-/// image from a restored backup.
+/// Whether this node could start a new Raft group for the state. If the state has had data before, this node must have
+/// a copy of that data from a restored backup.
 async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     let context = &local.node.context;
     let me = local.me();
@@ -140,8 +142,8 @@ async fn may_claim(local: &Local, record: &StateRecord) -> bool {
     votes && context.has_caught_up() && obstacle(local).await.is_none() && (!record.has_data || has_image())
 }
 
-/// Whether the founder (the node that has claimed the group) still runs the group. If so, no other claim may replace
-/// it.
+/// Whether the node that has claimed the right to start the Raft group is running that group. While it is, no voter may
+/// claim a new group.
 async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((founder, _)) = record.founder else {
         return false;
@@ -149,8 +151,8 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((_, report)) = local.ask(founder, LeaderCheck::Skip).await else {
         return false;
     };
-    // If this node is the founder and its program has failed to create the state, it still counts as running. A new
-    // claim by this node would only fail again.
+    // Special case: this node holds the claim, but its program has failed to create the state. Treat the group as
+    // running anyway, because a new claim by this node would fail in the same way.
     let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
     report.generation == record.generation
         && report.log == LogState::Running
@@ -159,8 +161,8 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
 }
 
 async fn claim(local: &Local, record: &StateRecord) {
-    // If a voter runs an older program, leave the claim to that voter. It could not read the initial state that this
-    // program would create.
+    // If another voter runs an older program, let that voter start the group. The older program could not read the
+    // initial state that this program would create.
     let voters = local.node.raft.started().await.status().voters;
     let is_earlier =
         |(node, report): (&NodeId, &Report)| voters.contains(node) && report.version < local.version;

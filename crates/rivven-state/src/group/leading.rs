@@ -16,11 +16,14 @@ use crate::{
     sequencer::Sequencer,
 };
 
-/// Backoff while the group's members or leader differ from the cluster's, and no step is possible yet.
+/// Backoff between the leader's attempts to give the state's Raft group the same members and leader as the cluster. It
+/// applies while the two differ, but no change is possible yet.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
 
-/// Interval at which the leader of a busy group records its last command index in the cluster's log. An outdated copy
-/// of the group's files is detected only if it ends before such a recorded index.
+/// Interval at which the leader of a busy group writes the index of its last command to the cluster's log.
+///
+/// This index reveals outdated copies of the group's files: a copy is detected if its log ends before the index. A copy
+/// that reaches the index goes undetected.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout of a membership change.
@@ -57,7 +60,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
                 && take(group, raft, generation, step).await
             {
                 pauses = PAUSES;
-                // A node that waits for a membership change may need further steps, so set the request again.
+                // A node that waits for a membership change may need more than one step. Set `request` again, so that
+                // the next iteration looks for a further step.
                 group.request.set();
                 continue;
             }
@@ -72,7 +76,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
     }
 }
 
-/// Records the progress of the group in the cluster's log, while this node leads. Never returns.
+/// While this node leads the group, periodically writes the index of the group's last command to the cluster's log.
+/// Never returns.
 pub(super) async fn record_progress(group: &Group) {
     let local = &group.local;
     loop {
@@ -94,7 +99,8 @@ pub(super) async fn record_progress(group: &Group) {
     }
 }
 
-/// Builds a plan that lacks the members' reports. `None` until this node has caught up with the cluster.
+/// Builds a `Plan` whose `reports` the caller still has to fill in. Returns `None` until this node has caught up with
+/// the cluster.
 fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
     let local = &group.local;
     let me = group.local.me();
@@ -116,14 +122,15 @@ fn plan(group: &Group, raft: &RaftNode<Sequencer>) -> Option<Plan> {
     })
 }
 
-/// Reports of the members about the group of `generation`.
+/// Asks the members for their status reports about the Raft group `generation`.
 async fn reports(group: &Group, generation: u64) -> Reports {
     let mut reports = group.local.ask_all().await;
     for report in reports
         .values_mut()
         .filter(|report| report.generation != generation)
     {
-        // The node runs the state, but does not know this group yet. Keep only the version from its report.
+        // The member's program includes the state, but the member does not know this Raft group yet. Keep only the
+        // version from its report.
         *report = crate::wire::Report {
             version: report.version,
             ..Default::default()

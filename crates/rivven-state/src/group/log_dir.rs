@@ -12,12 +12,16 @@ use rivven_cluster_state::states::StateRecord;
 
 use crate::local::{Local, remove_tree};
 
-/// File with the id of the cluster's founding (the bootstrap that began the cluster's history). The file is written
-/// last when a log is created, so a directory without this file has no complete log.
+/// Name of the file that holds the cluster's founding id. That id identifies the bootstrap with which the cluster's
+/// history began.
+///
+/// When a log is created, this file is written last. A directory without the file therefore has no complete log.
 pub(crate) const FOUNDING_FILE: &str = "founding";
 
-/// Directory beside `states` that records how often each Raft log has been opened (its boot epoch). If a log has a
-/// lower boot epoch than the recorded one, the log is an outdated copy.
+/// Name of the directory that records the boot epoch of each state's Raft log. It lies beside the directory `states`.
+///
+/// The boot epoch counts how often a log has been opened. If a log has a lower boot epoch than this directory records,
+/// the log is an outdated copy.
 const STARTS_DIR: &str = "state-starts";
 
 /// Permission from a leader to join the leader's group with an empty log.
@@ -54,7 +58,8 @@ impl LogDir {
         }
     }
 
-    /// Opens the log; `None` if there is none. After a recovery of the cluster, makes this node the only member.
+    /// Opens the log. Returns `None` if there is no log. If the cluster was recovered from this node, also makes this
+    /// node the only member of the group.
     pub(super) async fn open(&self) -> Result<Option<NodeDir>, String> {
         let this = self.clone();
         self.local.blocking(move || this.open_now()).await
@@ -117,8 +122,8 @@ impl LogDir {
         disk::sync_dir(&self.local.dir)
     }
 
-    /// Fails if the log is an outdated copy, that is, if its boot epoch is lower than the recorded one. If the record
-    /// cannot be read, the log is accepted.
+    /// Fails if the log is an outdated copy. A log is outdated if its boot epoch is lower than the boot epoch in
+    /// `STARTS_DIR`. If the file in `STARTS_DIR` cannot be read, the log is accepted.
     fn refuse_old_copy(&self) -> Result<(), String> {
         let record =
             String::from_utf8(disk::read(&self.starts_file(), 128).unwrap_or_default()).unwrap_or_default();
@@ -146,7 +151,8 @@ impl LogDir {
             .join(&self.local.name)
     }
 
-    /// Opens the log directory, and records its new boot epoch in `STARTS_DIR`.
+    /// Opens the log directory, which raises its boot epoch. Records the new boot epoch in `STARTS_DIR`, so that an
+    /// outdated copy of the log can be detected later.
     fn lock(&self) -> Result<NodeDir, String> {
         let own = &self.local.node.context.local;
         let dir = NodeDir::open(self.path(), own.cluster, own.node, own.instance.to_bytes());
@@ -172,8 +178,8 @@ impl LogDir {
         written.map_err(|error| self.failed(error))
     }
 
-    /// Id of the cluster's current founding (the beginning of its history), followed by the ids of the earlier
-    /// foundings that recoveries have abandoned.
+    /// Returns the cluster's founding ids. Each id identifies one history of the cluster. The current history comes
+    /// first, followed by the earlier histories that recoveries have abandoned.
     fn lineage(&self) -> Vec<String> {
         let founding = self.local.node.context.founders.accepted();
         founding

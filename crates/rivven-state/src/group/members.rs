@@ -55,11 +55,11 @@ impl fmt::Display for Step {
 /// | Step | Condition |
 /// |---|---|
 /// | finish a change of the voters | the group is in a joint configuration |
-/// | demote a voter | it is gone or not wanted, a majority of the other voters runs, and one of them has the data |
-/// | remove a learner | it is gone |
-/// | add a learner | it is a member of the cluster, and runs a log of this group |
-/// | promote a learner | it is wanted, and serves |
-/// | found the state | a majority of the wanted voters votes, no voter is awaited, and the leader serves |
+/// | demote a voter | the voter is gone or not wanted, most other voters are running, and another voter has the data |
+/// | remove a learner | the learner is gone |
+/// | add a learner | a member of the cluster is not in the group yet, but has opened a log for it |
+/// | promote a learner | the learner is a wanted voter, and serves |
+/// | start to accept commands | a majority of the wanted voters votes, no voter is awaited, and the leader serves |
 /// | upgrade | all members of the cluster have a newer version, and the same data |
 /// | hand over | another voter serves, and either that voter leads the cluster or this node is unfit to lead |
 ///
@@ -90,8 +90,10 @@ fn voters(members: &GroupMembers) -> BTreeSet<NodeId> {
 }
 
 impl Plan {
-    /// Whether the group already matches the cluster, so that no step is needed and the leader need not ask for
-    /// reports. Assumes that this replica serves, and that no node has lost its log.
+    /// Whether the state's Raft group already has the same members and leader as the cluster, and needs no other step.
+    /// If so, the leader need not ask the members for their reports.
+    ///
+    /// Assumes that this replica is applying commands without lag, and that no node has lost its log.
     pub(super) fn is_settled(&self, own_version: u32) -> bool {
         let has_same_nodes = self.cluster.nodes.keys().eq(self.group.nodes.keys())
             && !self.group.nodes.keys().any(|node| self.is_gone(*node));
@@ -112,8 +114,8 @@ impl Plan {
         let edit = self
             .shrink(&wanted, &voters)
             .or_else(|| self.grow(&wanted, &voters).map(Step::Edit));
-        // Membership changes have priority over the founding, so that a new state begins with all voters that are
-        // reachable.
+        // Finish the membership changes before declaring the group ready for commands, so that a new state starts with
+        // all reachable voters.
         let has_majority = wanted.intersection(&voters).count() > wanted.len() / 2;
         let is_complete = has_majority && !self.awaits_voter(&wanted, &voters);
         let found = (!self.is_founded && is_complete && self.serves(self.me)).then_some(Step::Found);
@@ -133,15 +135,15 @@ impl Plan {
         able.max_by_key(|node| (Some(*node) == self.controller, wanted.contains(node)))
     }
 
-    /// Whether a voter of the cluster does not vote in this group yet, but is expected to, because it answers and has
-    /// not stopped.
+    /// Whether some voter of the cluster is still expected to become a voter of this group. A node is expected to do so
+    /// if it has sent a report, and its replica has not stopped.
     fn awaits_voter(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
         let may_join = |node: &NodeId| self.reports.get(node).is_some_and(|report| !report.is_stopped);
         wanted.difference(voters).any(may_join)
     }
 
     fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
-        // A voter that the cluster has demoted keeps its vote in this group until the voter that replaces it has the
+        // If the cluster has replaced a voter, the old voter keeps its vote in this group until the new voter has the
         // data.
         let has_spare = voters.len() > wanted.len() || !self.awaits_voter(wanted, voters);
         let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));

@@ -26,15 +26,16 @@ pub(crate) struct View {
     pub(crate) generation: u64,
     pub(crate) log: LogState,
     pub(crate) raft: Option<RaftNode<Sequencer>>,
-    /// Leader that has proven its quorum to this node. While this node has no log, the leader that other nodes report.
+    /// Leader of the group, once it has proven to this node that it has a quorum. While this node has no log, this
+    /// field holds the leader that other nodes report.
     pub(crate) leader: Option<NodeId>,
     /// Time since which this group has had no leader although the cluster has one.
     pub(crate) unled_since: Option<Instant>,
-    /// Index at which the log ended at the first successful leader check after the start. The replica has caught up
-    /// once it has applied this index.
+    /// Last index of the log, as found by the first successful leader check since the Raft node started. The replica
+    /// has caught up once it has applied this index.
     pub(crate) start_index: Option<u64>,
-    /// Set while the group's log lacks a command that the group is known to have had. This means that the members run
-    /// on outdated copies of their logs.
+    /// Set while the group's log ends before an index that the group is known to have reached. Such a loss of commands
+    /// means that the members run on outdated copies of their logs.
     pub(crate) lost: Option<LogExtent>,
     /// Reason why the Raft node has stopped permanently: the leader lacks entries that this node has.
     pub(crate) contradiction: Option<String>,
@@ -42,12 +43,14 @@ pub(crate) struct View {
     pub(crate) log_failure: Option<String>,
 }
 
-/// Last command index in the group's log, and the highest index that the group is known to have reached.
+/// Two command indexes that reveal whether the group's log has lost commands: where the log ends, and how far the group
+/// is known to have got.
 #[derive(Clone, Copy)]
 pub(crate) struct LogExtent {
     /// Index of the last command in the log.
     pub(super) end: u64,
-    /// Highest index that the cluster's record or this replica's data shows.
+    /// Highest index that the group is known to have reached, according to the cluster's metadata or this replica's
+    /// data.
     pub(super) known: u64,
 }
 
@@ -58,7 +61,7 @@ impl LogExtent {
 }
 
 impl View {
-    /// Cause and remedy, if the group has lost commands.
+    /// Returns an error message if the group has lost commands. The message names the cause and the remedy.
     pub(crate) fn loss(&self, name: &str) -> Option<String> {
         let Some(LogExtent { end, known }) = self.lost else {
             return self.contradiction.clone();
@@ -143,13 +146,16 @@ impl Group {
         });
     }
 
-    /// Decides whether `node` may join with an empty log, and returns the term in which it may begin. Returns `None`
-    /// unless this node leads the group of `generation` and `node` is not a member of that group.
+    /// Decides whether `node` may join the group with an empty log. If so, returns the Raft term in which the new log
+    /// starts.
+    ///
+    /// Returns `None` if this node does not lead the group `generation`, or if `node` is still a member of the group.
     pub(crate) async fn admit(&self, node: NodeId, generation: u64) -> Option<u64> {
         let raft = self
             .raft()
             .filter(|_| self.view.borrow().generation == generation)?;
-        // Refuse without a start index: the group may have lost commands, and must then not let a node discard its log.
+        // Refuse while `start_index` is unset, because the group may then have lost commands. In that case no node may
+        // discard its log.
         self.view.borrow().start_index?;
         self.request.set();
         // The lock ensures that no membership change is in flight. The barrier proves that the members read below are

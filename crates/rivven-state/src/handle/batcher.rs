@@ -78,7 +78,7 @@ impl Waiting {
 struct Line {
     waiting: VecDeque<Waiting>,
     bytes: usize,
-    /// Sequence number of the last command that was added to the line.
+    /// Sequence number of the last command that was added to `waiting`.
     last: u64,
     /// Whether the task that sends batches is running.
     is_sending: bool,
@@ -92,7 +92,7 @@ struct Line {
 }
 
 impl Line {
-    /// Removes the next batch from the line: as many commands as can be sent in one request.
+    /// Removes the next batch from the queue `waiting`. The batch has as many commands as can be sent in one request.
     fn take(&mut self) -> Vec<Waiting> {
         let mut taken = Vec::<Waiting>::new();
         let mut bytes = 0;
@@ -195,8 +195,8 @@ impl Batcher {
         if let Ok(answered) = timeout_at(deadline + GRACE, &mut answered).await {
             return answered.unwrap_or_else(|_| Err(self.stopped().or_acted(true)));
         }
-        // The deadline has passed. Close the channel while holding the lock, so that a command that is still in the
-        // line is never sent afterwards.
+        // The deadline has passed. Close the answer channel while holding the lock, so that the command is never sent
+        // if it is still queued.
         let line = lock(&self.line);
         answered.close();
         let is_sent = line.waiting.front().is_none_or(|first| first.number > number);
@@ -241,8 +241,8 @@ impl Batcher {
                 let refused = |_| Answered::refused(error.clone());
                 commands.iter().map(refused).collect()
             });
-            // A state that has reached its size quota refuses the whole request. It still accepts a request in which
-            // every command frees space, so those commands are sent again without the others.
+            // A state that has reached its size quota accepts a request only if every command in it frees space. If
+            // such a state has refused a mixed request, resend only the commands that free space.
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
             let goes_again = |(command, result): &(Waiting, Answered)| {
                 let is_refused =
@@ -283,8 +283,8 @@ impl Batcher {
         lock(&self.line).limit.record(count, largest_answer);
     }
 
-    /// Fetches the missing answers to the `open` commands from the node. Returns `false` if the node has none of these
-    /// answers, or if it runs release 0.1.3, which lacks this call.
+    /// Asks the node for the answers that the commands in `open` still lack. Returns `false` if no answer was fetched.
+    /// That happens, for example, if the node has none of the answers, or runs release 0.1.3, which lacks this call.
     async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();

@@ -1,4 +1,4 @@
-//! [`Receipt`]: a result with its index.
+//! [`Receipt`]: the result of a command or a query, together with a command index.
 
 use serde::de::DeserializeOwned;
 

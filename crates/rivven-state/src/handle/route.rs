@@ -37,8 +37,8 @@ const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 /// should switch to another node.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// Once a call has checked which node to use, the other calls of the handle skip their own check for this long. This
-/// matters if a handle has many watches.
+/// After one call has checked which node the client should use, the handle's other calls skip the same check for this
+/// long. This saves many checks if a handle has many watches.
 const CHECK_AGE: Duration = Duration::from_millis(500);
 
 /// Timeout of one search for a node to talk to.
@@ -47,7 +47,8 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kind of a call. The kind decides whether a type check precedes the call, and whether the call may be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
-    /// The call needs a type check of this half of the handle's types, and may be retried.
+    /// The call may be retried, and needs a type check first. `Half` says whether the types of commands or of queries
+    /// are checked.
     Typed(Half),
     /// The call carries JSON, and may be retried.
     Json,
@@ -113,8 +114,8 @@ impl Route {
         if usage != Use::JsonOnce {
             retry = retry.idempotent();
         }
-        // Error with which a replica has answered the last attempt. It is kept here, because the retry policy gets only
-        // a `Rejection` made from it.
+        // Error that a replica has returned for the last attempt. The retry policy gets only a `Rejection` in its
+        // place, so the original error is kept here for the caller.
         let answered = Mutex::new(None);
         let attempt = || async {
             let attempted = match self.check_types(usage, deadline).await {
@@ -132,8 +133,8 @@ impl Route {
                     *lock(&answered) = Some(error);
                     CallError::Rejected(rejection)
                 }
-                // A node that serves the admin API may run a program without any states. A retry would not change that,
-                // so fail at once.
+                // A JSON request from the admin API can reach a node whose program has no states at all. A retry would
+                // not change that, so fail at once.
                 Err(cause)
                     if self.types.is_none()
                         && self.requester.node_id().is_some()
@@ -226,8 +227,8 @@ impl Route {
     /// Chooses the node that a client talks to. Every error has the outcome "not done".
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
-        // The search does not notice if the client shuts down. The timeout returns control to the retry loop, which
-        // does notice.
+        // The search for a node does not notice if the client shuts down, but the retry loop does. Limit the search by
+        // a timeout, so that control returns to the retry loop.
         let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;
@@ -241,7 +242,7 @@ impl Route {
             CallError::NotSent { cause } if self.requester.node_id().is_some() => {
                 StateError::new(StateErrorKind::NotRunning, &self.name, cause).with_source(error.clone())
             }
-            // The node has refused this caller or this request, as with `request-quota`.
+            // The node has refused this caller or this request, for example with the code `request-quota`.
             CallError::Rejected(rejection) if error.outcome() == Outcome::NotDone && !is_unavailable => {
                 let kind = StateErrorKind::of_code(&rejection.code);
                 StateError::new(kind, &self.name, &rejection.message).with_source(error.clone())

@@ -13,8 +13,8 @@ use crate::{
     pin::Shapes,
 };
 
-/// If a node does not know the call `Describe`, the handle tries the type check again after this time. The node may
-/// only have been starting.
+/// If a node does not know the RPC `Describe`, the handle retries the type check after this time. A retry can succeed,
+/// because the node may still have been starting up.
 const UNCHECKED_TIME: Duration = Duration::from_secs(10);
 
 /// Half of a handle's types: commands with their answers, or queries with their replies. The halves are checked
@@ -47,7 +47,8 @@ impl TypeCheck {
         }
     }
 
-    /// Hash of the handle's types, to send to a node for comparison. `None` if `half` needs no check now.
+    /// Returns the hash of the handle's types, which is sent to a node for comparison. Returns `None` if the types in
+    /// `half` have already passed the check, or if the check is postponed.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
         let passed = lock(&self.passed);
         let has_passed = match half {
@@ -63,8 +64,8 @@ impl TypeCheck {
         lock(&self.passed).unchecked_until = Some(Instant::now() + UNCHECKED_TIME);
     }
 
-    /// Compares the handle's types with `theirs`, the types that a node has reported for the state `name`. `theirs` is
-    /// `None` if the node has found the types equal.
+    /// Checks that the handle's types match the types that a node has reported for the state `name`. `theirs` holds the
+    /// node's types. It is `None` if the node has already found that both sides have the same types.
     pub(super) fn judge(&self, name: &str, half: Half, theirs: Option<&Shapes>) -> Result<(), StateError> {
         let difference = |half| theirs.and_then(|theirs| self.difference(half, theirs));
         let mut passed = lock(&self.passed);
@@ -85,12 +86,13 @@ impl TypeCheck {
         Err(StateError::new(kind, name, cause))
     }
 
-    /// Name of a type in `half` that differs between this handle and `theirs`.
+    /// Returns the name of a message type that differs between this handle and the node's types `theirs`. `half`
+    /// selects the types to compare: commands and answers, or queries and replies.
     fn difference(&self, half: Half, theirs: &Shapes) -> Option<&'static str> {
         let own = &*self.own;
         match half {
-            // Commands are the only messages that may change between versions, so they are compared only if the
-            // versions are equal.
+            // Compare the command types only if both sides have the same version, because the command type may change
+            // between versions. The other message types may not change, so they are always compared.
             Half::Commands if own.version == theirs.version && own.command.contradicts(&theirs.command) => {
                 Some("Command")
             }

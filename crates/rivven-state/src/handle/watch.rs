@@ -12,9 +12,10 @@ use crate::{
     wire::{Freshness, MAX_WAIT, Read, Reading, Replied},
 };
 
-/// Minimum interval between two calls that return an unchanged reply. A connection holds only a limited number of
-/// waiting calls, and the node answers further calls at once. Without this interval, such a watch would poll in a busy
-/// loop.
+/// Minimum interval between two calls of a watch if the reply has not changed.
+///
+/// A node keeps only a limited number of calls waiting on each connection, and answers further calls at once. Without
+/// this interval, a watch whose calls exceed that limit would poll in a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Replies to one query as they change, from [`Replicated::watch`](crate::Replicated::watch).

@@ -54,9 +54,10 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
     });
 }
 
-/// Handles [`Propose`]. That call has no field for the caller's name, so the name would be lost if the call were
-/// relayed to another node. Once all members support [`Submit`], which has such a field, the request is handled as a
-/// `Submit`.
+/// Handles [`Propose`].
+///
+/// `Propose` has no field for the caller's name, so relaying the request to another node would lose the name.
+/// [`Submit`] has such a field. Once all members support `Submit`, the request is therefore converted to a `Submit`.
 async fn propose(
     host: Arc<Replicas>,
     caller: Caller,
@@ -100,8 +101,8 @@ async fn submit(
     served.await
 }
 
-/// Name of the client that has sent a command. The name `claimed` in the request is trusted only if the caller is a
-/// node, which relays the command for a client.
+/// Returns the name of the client that has sent a command. `claimed` is the name that the request states. That name is
+/// trusted only if the caller is a node, because a node relays commands on behalf of clients.
 fn name_of(caller: &Caller, claimed: Option<String>) -> Option<String> {
     match Principal::current() {
         Some(client) => Some(client.name.clone()),

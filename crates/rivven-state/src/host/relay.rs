@@ -18,14 +18,14 @@ use crate::{
     wire::{AskReport, ReportRequest, Request},
 };
 
-/// A node gives up on a request at most this long before the caller's deadline, so that the caller gets the cause of
-/// the failure instead of a timeout.
+/// Maximum time by which a node shortens the caller's deadline. The node gives up early so that the caller receives the
+/// cause of a failure instead of a timeout.
 const MARGIN: Duration = Duration::from_millis(100);
 
-/// Time limit for the members to tell whether they serve the state.
+/// Timeout for asking the members which of them can serve requests for a state.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Function that serves the body `B` of a request on a local replica, within a deadline.
+/// Function that executes a request on a replica of this node, within a deadline. `B` is the body of the request.
 pub(super) type Here<B, R> =
     for<'a> fn(&'a Arc<Replica>, &'a B, Instant) -> BoxFuture<'a, Result<R, StateError>>;
 
@@ -106,17 +106,18 @@ impl<B, R> Routed<B, R> {
             (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
         };
         answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
-            // The other node does not run the state, which can be true even of the cluster's leader. Return this node's
-            // error, since a retry may find a node that runs the state.
+            // The other node's program does not include this state. That can be the case even on the cluster's leader.
+            // Return this node's own error instead, since a retry may find a node that has the state.
             true => error,
             false => there.or_acted(error.may_have_acted()),
         })
     }
 }
 
-/// Returns the first member that reports that it serves the state `name`. If no member serves, returns one that runs
-/// the state, because that member can explain the problem. All members are asked in parallel, so that a slow one does
-/// not use up the time of the request.
+/// Returns the first member that reports that it can serve requests for the state `name`.
+///
+/// If no member can, returns any member whose program includes the state, because that member can explain the problem.
+/// All members are asked in parallel, so that a slow member does not use up the request's timeout.
 async fn find_serving(node: &HostParts, name: &str) -> Option<NodeId> {
     let context = &node.context;
     let request = &ReportRequest {

@@ -26,8 +26,8 @@ impl Replicas {
         self.node.context.local.node
     }
 
-    /// Whether `member` is up and is still a voter in the Raft group of some state. If the cluster removed such a
-    /// member, that group could lose its quorum or its data.
+    /// Whether the cluster must not remove `member` yet, because it is up and still votes in the Raft group of some
+    /// state. Removing the member could cost that group its quorum or its data.
     pub(super) fn needs(&self, member: NodeId) -> bool {
         self.all.values().any(|replica| {
             let votes = replica

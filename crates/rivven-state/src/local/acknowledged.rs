@@ -5,16 +5,16 @@
 //! indexes, without a disk write per command:
 //!
 //! - For this process, the bound is the highest index that it has applied.
-//! - For earlier processes of this node, the bound is the end of the group's log at the time when this process first
-//!   reaches a leader. This holds because every acknowledged command is committed. Until a leader is reached, the bound
-//!   is unknown.
+//! - For the time before the last restart, the bound is unknown until this process first reaches a leader. The bound is
+//!   then the end of the group's log, because every acknowledged command is committed and therefore in that log.
 //! - When a replica stops, at a failed command or at shutdown, it writes its bound to a file. The next process uses the
-//!   bound from the file, which is lower than the end of the log. A restart alone therefore does not make a failed
-//!   command look acknowledged.
+//!   bound from the file, which can be lower than the end of the log. Without the file, a restart would raise the bound
+//!   to the end of the log, and a failed command would look acknowledged.
 //!
-//! The file is removed before the replica acknowledges a command beyond the stored bound. Only the process that
-//! directly follows the writer trusts the file. Otherwise an older release could have run in between, and would not
-//! have removed the file.
+//! The file is removed before the replica acknowledges a command beyond the stored bound.
+//!
+//! The file is valid for one restart only. After two restarts, an older release could have run in between, and that
+//! release would not have removed the file.
 
 use std::{io, path::PathBuf, sync::Mutex};
 
@@ -31,9 +31,9 @@ struct Bound {
     generation: u64,
     /// Highest index that earlier processes of this node may have acknowledged. `None` until that is known.
     earlier: Option<u64>,
-    /// Highest index that this process has applied, or has seen applied on another node.
+    /// Highest command index that this process has applied itself, or knows another node to have applied.
     applied: u64,
-    /// Index that this process may have written to the file.
+    /// Command index that the file `acknowledged` may hold, if this process has tried to write that file.
     stored: Option<u64>,
 }
 
@@ -66,15 +66,17 @@ impl Acknowledged {
         bound.highest().filter(|_| bound.generation == generation)
     }
 
-    /// Records that no earlier process of this node has acknowledged a command beyond `index`.
+    /// Records that this node did not acknowledge any command beyond `index` before its last restart.
     pub(crate) fn limit_earlier(&self, generation: u64, index: u64) {
         self.change(generation, |bound| {
             bound.earlier = Some(bound.earlier.map_or(index, |earlier| earlier.min(index)));
         });
     }
 
-    /// Records that the command `index` was applied. Returns `true` if the file holds a lower index. The caller must
-    /// then call [`Self::remove_file`] before it acknowledges the command.
+    /// Records that the command `index` was applied.
+    ///
+    /// Returns `true` if the file `acknowledged` is now outdated, because it holds a lower index. The caller must then
+    /// call [`Self::remove_file`] before it acknowledges the command.
     pub(crate) fn raise(&self, generation: u64, index: u64) -> bool {
         let is_outdated = self.change(generation, |bound| {
             bound.applied = bound.applied.max(index);
@@ -83,7 +85,8 @@ impl Acknowledged {
         is_outdated.unwrap_or(false)
     }
 
-    /// Loads the bound that the previous process of this node has written to the file, if there is one. Blocks.
+    /// Loads the highest index that this node may have acknowledged before its last restart. Does nothing unless the
+    /// previous process has stored that index in the file `acknowledged`. Blocks.
     pub(crate) fn read_file(&self, generation: u64) {
         let bytes = disk::read(&self.dir.join(FILE), MAX_FILE_BYTES).unwrap_or_default();
         let previous_start = self.node.boot_epoch.0.saturating_sub(1);
@@ -92,25 +95,26 @@ impl Acknowledged {
         }
     }
 
-    /// Writes the bound to the file, for use after a restart. If the write fails, the restarted node assumes a higher
-    /// bound. Blocks.
+    /// Stores the highest index that this node may have acknowledged in the file `acknowledged`, for use after a
+    /// restart. If the write fails, the restarted node assumes a higher index. Blocks.
     pub(crate) fn write_file(&self) {
         let mut bound = lock(&self.bound);
         let Some(index) = bound.highest().filter(|index| bound.stored != Some(*index)) else {
             return;
         };
-        // Record the bound before the write, because even a failed write may have created the file.
+        // Set `stored` before the write, because even a failed write may have created the file.
         bound.stored = Some(index);
         let header = self.header(bound.generation, self.node.boot_epoch.0);
         drop(bound);
         if disk::replace(&self.dir.join(FILE), &encode(&header, index), 0o600).is_err() {
-            // The file may still hold an older bound. With 0 as the stored bound, any further command causes the file
-            // to be removed.
+            // The write has failed, so the file may still hold an older index. Set `stored` to 0, so that the next
+            // applied command causes the file to be removed.
             lock(&self.bound).stored = Some(0);
         }
     }
 
-    /// Removes the file durably, so that the node does not rely on the stored bound after a restart. Blocks.
+    /// Durably removes the file `acknowledged`, so that a restarted node does not rely on the index in that file.
+    /// Blocks.
     pub(crate) fn remove_file(&self) -> io::Result<()> {
         if disk::exists(&self.dir)? {
             disk::remove(&self.dir.join(FILE))?;
@@ -124,7 +128,8 @@ impl Acknowledged {
         format!("1 {} {boot_epoch} {generation} ", self.node.instance)
     }
 
-    /// Changes the bound of the group of `generation`. Does nothing if a later group has replaced that group.
+    /// Runs `change` on the `Bound` of the Raft group `generation`. Does nothing if a later group has replaced that
+    /// group.
     fn change<T>(&self, generation: u64, change: impl FnOnce(&mut Bound) -> T) -> Option<T> {
         let mut bound = lock(&self.bound);
         if bound.generation < generation {

@@ -19,7 +19,7 @@ const REFRESH_AGE: Duration = Duration::from_secs(10);
 /// If the last measurement of the voters' clocks is this old, a command waits for a new measurement.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Timeout for a voter to tell its time. Four round trips are added to it.
+/// Timeout for asking a voter for its current time. The node waits four round trips on top of this timeout.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Two clocks count as agreeing if they differ by at most this many milliseconds.
@@ -91,8 +91,9 @@ impl Clock {
                 .await;
             // Discard a late answer. If this process was suspended, it may see an answer long after the answer arrived.
             let time_ms = answer.ok().filter(|_| at.elapsed() <= limit)?;
-            // Estimate the voter's time at `at`. The voter has read its clock at some moment since then, so subtracting
-            // the whole elapsed time errs on the early side.
+            // Estimate what the voter's clock showed at `at`. The voter read its clock at some moment between `at` and
+            // now. Subtracting the whole elapsed time may give an estimate that is too early, but never one that is too
+            // late.
             Some(time_ms.saturating_sub(millis(at.elapsed())))
         };
         let mut answers: FuturesUnordered<_> = voters.iter().copied().map(ask).collect();

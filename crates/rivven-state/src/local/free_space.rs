@@ -30,7 +30,7 @@ pub(crate) struct FreeSpace {
 #[derive(Debug, Default)]
 struct Known {
     is_measuring: bool,
-    /// Cause and remedy, while the disk has no room.
+    /// Error message with the cause and the remedy. Set while the disk has no room for commands.
     shortage: Option<String>,
 }
 
@@ -44,7 +44,8 @@ impl FreeSpace {
         })
     }
 
-    /// Cause and remedy, if commands must be refused.
+    /// Returns an error message if commands must be refused for lack of disk space. The message names the cause and the
+    /// remedy.
     pub(crate) fn shortage(self: &Arc<Self>, tasks: &TaskGroup) -> Option<String> {
         // A simulated volume without a size is never full, and needs no timer.
         if self.is_simulated && disk::space(&self.data_dir).is_err() {
@@ -58,8 +59,8 @@ impl FreeSpace {
         known.shortage.clone()
     }
 
-    /// Checks that at least half of the reserve stays free if an image of `bytes` is written. The error names the cause
-    /// and the remedy. Blocks.
+    /// Fails if writing a full copy of a state, of size `bytes`, would use up more than half of the space that is
+    /// reserved for the cluster's log. The error names the cause and the remedy. Blocks.
     pub(crate) fn check_image(&self, bytes: u64) -> Result<(), String> {
         let reserve = self.reserve.bytes_at(&self.data_dir);
         match disk::space(&self.data_dir) {
@@ -91,7 +92,8 @@ impl FreeSpace {
     }
 }
 
-/// Cause and remedy, if the disk has less free space than its reserve. Blocks.
+/// Measures the free disk space. If less is free than `reserve` demands, returns an error message with the cause and
+/// the remedy. Blocks.
 fn measure(data_dir: &Path, reserve: &DiskReserve) -> Option<String> {
     let reserve = reserve.bytes_at(data_dir);
     let free = disk::space(data_dir).ok()?.free;

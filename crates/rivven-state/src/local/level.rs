@@ -1,4 +1,5 @@
-//! [`Level`]: whether all members understand the entries and calls of feature level 8.
+//! [`Level`]: tells whether the cluster has finalised feature level 8. If so, all members understand the log entries
+//! and RPCs of that level.
 
 use std::sync::{
     Arc,
@@ -9,12 +10,14 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 
 use crate::error::{StateError, StateErrorKind};
 
-/// Lowest level of the feature `rivven` at which commands can have a time, a caller and a key.
+/// Lowest level of the feature `rivven` at which a command can carry a timestamp, the name of its caller and an
+/// idempotency key.
 const LEVEL: u32 = 8;
 
 pub(crate) struct Level {
     node: Arc<HostParts>,
-    /// Caches that the level is finalised. A finalised level never falls, so `true` need not be checked again.
+    /// Set once the feature level is known to be finalised. A finalised level is never lowered, so the cluster need not
+    /// be asked again.
     is_finalized: AtomicBool,
 }
 

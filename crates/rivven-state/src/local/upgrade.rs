@@ -10,8 +10,9 @@ use crate::{
     wire::{DataOrigin, LastHash, Report},
 };
 
-/// Those of `members` that must have equal data before `version` comes into use. These are all members whose replica
-/// has not stopped. Returns `None` if any member has not reported, or runs another version.
+/// Returns the members that must have equal data before the state is upgraded to `version`. These are all `members`
+/// whose replica has not stopped. Returns `None` if any member has sent no report, or runs a version other than
+/// `version`.
 pub(crate) fn members_to_align(
     mut members: BTreeSet<NodeId>,
     version: u32,
@@ -28,11 +29,13 @@ pub(crate) fn members_to_align(
     Some(members)
 }
 
-/// Whether all members have the same data for an upgrade. Each entry of `origins` is one member's answer, with the hash
-/// that its data had at the last comparison. Every member must have answered, and all hashes must be equal.
+/// Whether all members have the same data, as an upgrade requires.
 ///
-/// A node of release 0.1.3 reports no hash, and never copies the data of another node for an upgrade. The upgrade does
-/// not wait for such a node.
+/// `origins` has one entry for each member. The entry holds the hash of that member's data at the last comparison of
+/// the replicas. Every member must have answered, and all hashes must be equal.
+///
+/// Nodes of release 0.1.3 are ignored. Such a node reports no hash, and never copies the data of another node for an
+/// upgrade.
 pub(crate) fn are_all_aligned(origins: &[Option<DataOrigin>]) -> bool {
     let mut hashes = origins
         .iter()

@@ -13,12 +13,13 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Hash of each of the 256 byte values.
 static HASHES: LazyLock<[u64; 256]> = LazyLock::new(|| array::from_fn(|byte| xxh3_64(&byte.to_le_bytes())));
 
-/// Checksum that ignores the order of the bytes: the sum of the hashes of all single bytes.
+/// Checksum that ignores the order of the bytes. It hashes each byte separately, and adds up the hashes.
 ///
-/// Equal values may be encoded in different orders, as the entries of a `HashMap` are. Neither serde nor an image shows
-/// where the order is arbitrary. Reordering the parts keeps the sum, while changing, removing or adding a part changes
-/// the sum. Different sums therefore prove that the content differs. The only change that the sum misses is one that
-/// swaps bytes.
+/// Two equal values may encode their parts in different orders, as two `HashMap`s do with their entries. Neither serde
+/// nor the encoded bytes show where the order is arbitrary, so this checksum ignores all order.
+///
+/// Changing, removing or adding a part changes the sum, but reordering parts does not. Different sums therefore prove
+/// that the content differs. The only change that the sum misses is one that swaps bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ByteSum(u64);
 

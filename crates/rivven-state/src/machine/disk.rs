@@ -96,13 +96,15 @@ impl<S: DiskState> Replica<S> {
         Ok(input.sum)
     }
 
-    /// Checks that this new replica has the same data as the sender of the image `received`. `source` is the sum of the
-    /// received image. Without this check, the replica could serve other data than the sender.
+    /// Checks that this new replica has the same data as the node that has sent the image `received`. Without this
+    /// check, the replica could serve different data than the sender.
     ///
-    /// The replica passes if its own image has the same sum. If a state's `write_content` differs from its
-    /// `write_image`, equal data may have different images. Such a state is checked by the sum of `write_content`,
-    /// which the sender appends to the image. A backup and a node of release 0.1.3 append no such sum, and the check
-    /// then passes.
+    /// `source` is the checksum of the received image. The check passes if an image of this replica has the same
+    /// checksum.
+    ///
+    /// If a state's `write_content` differs from its `write_image`, equal data may have different images. For such a
+    /// state, the check compares checksums of the output of `write_content` instead. The sender appends its checksum to
+    /// the image. Backups and nodes of release 0.1.3 append no checksum, and the check then passes.
     fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let sum = |content: Content| {
             let mut sum = ByteSum::default();

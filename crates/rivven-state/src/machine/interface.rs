@@ -32,7 +32,7 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Box<dyn Machine>, Failure>;
 }
 
-/// An opened replica, with the position of its data.
+/// An opened replica, and the `Mark` that tells which commands its data includes.
 pub(crate) struct Open {
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) mark: Mark,
@@ -50,13 +50,15 @@ pub(crate) trait Machine: Send + Sync {
     /// The program's state value, for a downcast to its type.
     fn state(&self) -> &dyn Any;
 
-    /// Function that measures the size of an image of the replica as it is now, in bytes.
+    /// Captures the current data of the replica. Returns a function that measures how many bytes a full copy of that
+    /// data takes.
     fn size(&self) -> Result<Measure, Failure>;
 
     /// Syncs the data of the replica to disk. `mark` is the current position of the data.
     fn sync(&self, mark: Mark) -> Result<(), Failure>;
 
-    /// Bytes that [`Self::sync`] writes even if little has changed: the size of the image for a state in memory, else 0.
+    /// Number of bytes that [`Self::sync`] writes even if little has changed. For a state in memory, this is the size
+    /// of the whole encoded state. For a state on disk, it is 0.
     fn sync_bytes(&self) -> u64;
 
     /// Returns a function that writes the current data of the replica as the content of an image.

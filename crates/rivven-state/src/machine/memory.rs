@@ -28,7 +28,7 @@ use crate::{
 /// Name of the only file in the directory of a replica.
 pub(crate) const IMAGE_FILE: &str = "image";
 
-/// Opener of a state in memory. Holds the initial state.
+/// Opens and creates the replicas of a state that is kept in memory. Holds the initial value of the state.
 pub(crate) struct InMemory<S>(pub(crate) S);
 
 struct Replica<S> {

@@ -12,10 +12,11 @@ use crate::{
 
 /// Migrations of a program.
 ///
-/// A migration is applied just before the first command whose version is at least the version of the migration. That
-/// position depends only on the log, so it is the same on every replica, no matter when each node was deployed. The
-/// mark that is stored with the data records the last applied migration. A replay, a refill from an image or a restore
-/// therefore neither repeats nor misses a migration.
+/// A migration to version N is applied just before the first command of version N or higher. That position depends only
+/// on the log, so it is the same on every replica, no matter when each node was deployed.
+///
+/// The version of the last applied migration is stored with the data, in its `Mark`. No migration is therefore repeated
+/// or missed when a replica replays its log, gets a copy of another replica's data, or is restored from a backup.
 pub(crate) struct Migrations {
     /// Encoded commands, by the version that they lead to.
     commands: BTreeMap<u32, Bytes>,
@@ -41,7 +42,7 @@ impl Migrations {
         })
     }
 
-    /// Highest version up to `version` that has a migration; 0 if there is none.
+    /// Returns the version of the newest migration that is not newer than `version`; 0 if there is none.
     pub(crate) fn last_up_to(&self, version: u32) -> u32 {
         let last = self.commands.range(..=version).next_back();
         last.map_or(0, |(version, _)| *version)

@@ -1,4 +1,4 @@
-//! [`Program`]: the constants and functions of a state that need no replica.
+//! [`Program`]: those constants and functions of a state type that can be used without an open replica.
 
 use std::{any::TypeId, sync::Arc};
 
@@ -14,7 +14,7 @@ use crate::{
     state::{Messages, Origin, planted::is_planted},
 };
 
-/// Constants and functions of a state, without its types.
+/// Type-erased constants and functions of a state type.
 pub(crate) struct Program {
     pub(crate) type_id: TypeId,
     pub(crate) version: u32,
@@ -26,7 +26,7 @@ pub(crate) struct Program {
     check: fn(u32, &[u8]) -> Result<Checked, Failure>,
 }
 
-/// Command that a replica can decode.
+/// Result of checking that a replica can decode a command.
 pub(crate) struct Checked {
     pub(crate) frees_space: bool,
 }
@@ -53,9 +53,10 @@ impl Program {
         })
     }
 
-    /// Returns the highest version among the `logged` commands, if it is newer than this program. The replica must stop
-    /// before such a command. It must also stop before a `NewVersion` entry of that version, because it would miss the
-    /// migrations.
+    /// Returns the highest version among the `logged` commands, if that version is newer than this program.
+    ///
+    /// The replica must stop before any entry of a newer version. This includes a `NewVersion` entry, because the
+    /// replica would otherwise miss the migrations of that version.
     pub(crate) fn lacked_version(&self, logged: &[Command]) -> Option<u32> {
         let newest = logged.iter().map(|command| command.version).max();
         newest.filter(|version| *version > self.version && !is_planted("state-old-program-goes-on"))

@@ -51,7 +51,7 @@ pub(crate) fn encode_query<M: Messages>(query: &M::Query) -> Result<Vec<u8>, Box
     Ok(bytes)
 }
 
-/// Checks that `decoded`, which was decoded from `bytes`, has the same content.
+/// Checks that encoding `decoded` again gives the same content as `bytes`, from which it was decoded.
 fn check_decoded(decoded: &impl Serialize, bytes: &[u8]) -> Result<(), BoxError> {
     match ByteSum::of_encoded(decoded) == Ok(ByteSum::of(bytes)) {
         true => Ok(()),
@@ -59,8 +59,8 @@ fn check_decoded(decoded: &impl Serialize, bytes: &[u8]) -> Result<(), BoxError>
     }
 }
 
-/// Checks that `bytes` do not decode to a different value than was encoded. Bytes that do not decode as a `T` at all
-/// pass.
+/// Fails if `bytes` decode to a different value than was encoded. Succeeds if the bytes cannot be decoded as a `T` at
+/// all.
 fn check_unchanged<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(), BoxError> {
     Origin::Caller
         .decode::<T>(bytes)

@@ -21,12 +21,13 @@ const MAX_DEPTH: usize = 64;
 /// Description of a part whose type cannot be determined.
 const UNKNOWN: &str = "unknown";
 
-/// Type at the end of a path.
+/// Description of the type that a `Probe` has found at the end of its path.
 struct Found {
     kind: String,
     /// Names of the parts of the type, such as its fields or variants.
     parts: Vec<String>,
-    /// Rust type name, if the type is a struct or an enum. The name ensures that such a type is described only once.
+    /// Rust type name, if the type is a struct or an enum. A type that occurs in several places is recognised by this
+    /// name, and is described only once.
     identity: Option<&'static str>,
 }
 
@@ -45,15 +46,15 @@ impl Part {
         T::deserialize(Sample::along(&self.path)).ok()
     }
 
-    /// Tokens of the encoding of the smallest `T` that contains this part. If `T` rejects the value, the tokens end at
-    /// the place of the rejection.
+    /// Generates the smallest value of `T` that contains this part, and returns the tokens of its encoding. If `T`
+    /// refuses to deserialize the value, returns the tokens up to the point of the refusal.
     pub(super) fn tokens<T: DeserializeOwned>(&self) -> Vec<Token> {
         let tokens = RefCell::default();
         let sample = Sample::along(&self.path).recording(&tokens);
         let decoded = catch_unwind(AssertUnwindSafe(|| T::deserialize(sample).is_ok()));
         let mut tokens = tokens.into_inner();
-        // Mark the end only if the part has a known type. An unknown type may decode in any way, so its end is not
-        // known.
+        // Append `Token::End` only if the type of this part is known. An unknown type may decode in any way, so there
+        // is no telling where its encoding ends.
         if decoded.unwrap_or(false) && self.kind != UNKNOWN {
             tokens.push(Token::End);
         }
@@ -119,8 +120,11 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Descends one level: returns the number of the next part on the path, and the probe for that part. At the end of
-    /// the path, records the type and returns an error to abort the pass.
+    /// Descends one level into the type. Returns the number of the field, variant or item that the path selects next,
+    /// and a probe for the rest of the path.
+    ///
+    /// If the path has ended, records the type that was found there. Then returns an error, which aborts the
+    /// deserialization.
     fn enter(
         self,
         kind: impl Into<String>,
@@ -274,10 +278,10 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// Gives serde the parts of a compound type. One part is deserialized with `probe`, and the parts before it get made-up
-/// values.
+/// Supplies serde with the fields, items or variant of a compound type. `probe` deserializes the one part that is being
+/// inspected. The parts that precede it get made-up values.
 struct Parts<'a> {
-    /// Number of parts before the part that `probe` inspects.
+    /// Number of parts that precede the inspected part.
     skip: usize,
     /// Name of the field or variant.
     key: Option<&'static str>,
@@ -291,8 +295,8 @@ impl Parts<'_> {
         match self.key.take() {
             Some(name) => seed.deserialize(name.into_deserializer()),
             None if is_skipped => seed.deserialize(Sample::NEW),
-            // Always fail after the probe. A type that ignores the probe's error could otherwise ask for further parts
-            // forever.
+            // Return an error even if the probe appears to succeed. A type may ignore the probe's own error, and could
+            // then keep asking for further fields or items forever.
             None => seed.deserialize(self.probe).and(Err(Error::custom("found"))),
         }
     }

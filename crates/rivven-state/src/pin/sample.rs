@@ -11,8 +11,10 @@ use serde::{
     },
 };
 
-/// Element of the encoding of a value. Types that postcard encodes alike, such as `u32` and `u64`, have the same token.
-/// Variants are appended, never reordered.
+/// One element in the encoding of a value, such as a number or a length. Types that postcard encodes alike, such as
+/// `u32` and `u64`, have the same token.
+///
+/// Add new variants of `Token` only at the end, and never reorder them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Token {
     /// Variant of an enum, an option or a bool.
@@ -34,9 +36,10 @@ pub(super) struct Sample<'a> {
     /// Number of nesting levels that are still allowed. The limit stops the recursion for a type whose first variant
     /// contains the type itself.
     depth: u8,
-    /// Part that the value must contain, as the number of a variant, field or item at each level.
+    /// Path to the nested variant, field or item that the generated value must contain. Each number selects a variant,
+    /// field or item at one level of nesting.
     path: &'a [usize],
-    /// Receives the elements of the value.
+    /// If set, the deserializer appends the tokens of the generated value to this list.
     tokens: Option<&'a RefCell<Vec<Token>>>,
 }
 

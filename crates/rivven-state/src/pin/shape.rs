@@ -15,15 +15,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{describe::parts, sample::Token};
 use crate::state::{Messages, State, encode};
 
-/// Maximum number of tokens in one shape. Samples beyond this limit are left out. That can hide a difference between
-/// two types, but never causes a false mismatch.
+/// Maximum total number of tokens in the sample values of one `Shape`. Sample values that exceed this limit are left
+/// out. Leaving them out can hide a difference between two types, but never causes a false mismatch.
 const MAX_TOKENS: usize = 8_192;
 
-/// Encodings of sample values of a type: one for each variant, field and item.
+/// Description of how a type is encoded. It holds one sample value for each variant, field and item of the type. Each
+/// sample value is stored as the list of tokens that make up its encoding.
 ///
-/// Two values of the same type have the same tokens until they choose different variants or lengths. If the first
-/// difference between two samples is of any other kind, the samples must have different types. Names and additional
-/// variants are ignored, since neither changes what a value decodes to.
+/// Two values of the same type have equal tokens up to the point where they differ in an enum variant or in a length.
+/// If two sample values first differ in any other way, their types must be different. Names and additional variants are
+/// ignored, since neither changes what a value decodes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape(BTreeSet<Vec<Token>>);
 
@@ -63,9 +64,10 @@ pub(crate) struct Shapes {
     pub(crate) answer: Shape,
     pub(crate) query: Shape,
     pub(crate) reply: Shape,
-    /// Shape of the state's own type. Empty in a handle, and for a state on disk.
+    /// Encoding of the type that holds the data of the state. Empty for a state on disk, and in the `Shapes` of a
+    /// handle.
     pub(crate) state: Shape,
-    /// Hash of the fields before `state`.
+    /// Hash of `version`, `uses_context` and the shapes of the four message types.
     pub(crate) messages_hash: u64,
 }
 
@@ -100,8 +102,8 @@ impl Shapes {
         })
     }
 
-    /// If `other` has the same version, but a different stored type or `USES_CONTEXT`, returns the name of what
-    /// differs.
+    /// Detects a change that was made without raising the version. If `other` has the same version, compares the state
+    /// type, `USES_CONTEXT` and the command type. Returns the name of the first of these that differs.
     pub(crate) fn changed_type(&self, other: &Self) -> Option<&'static str> {
         if self.version != other.version {
             None

@@ -1,4 +1,5 @@
-//! Access to the position of a queue, so that the model check of the replicas can rebuild an identical queue.
+//! Methods that count and remove the items of a queue. The model check of the replicas uses them to rebuild an
+//! identical queue.
 
 use rivven_transport_rpc::internal::lock;
 

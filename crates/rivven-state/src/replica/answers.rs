@@ -10,7 +10,8 @@ use crate::{
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
-/// Memory limit in bytes for a list of cached answers once its oldest answer is older than `FETCH_TIME`.
+/// Long-term memory limit in bytes for one list of cached answers. The limit applies whenever the oldest answer in the
+/// list is older than `FETCH_TIME`.
 const LASTING_BYTES: usize = 16 << 20;
 
 /// Bytes of memory that are counted for each answer, in addition to its content.
@@ -23,8 +24,8 @@ const MAX_BURST_BYTES: usize = 1 << 30;
 /// Maximum number of answers in one list.
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
-/// Time that a handle has to fetch the answers that did not fit into its reply. Older answers get less memory, and may
-/// be evicted.
+/// Time for which answers are cached under a higher memory limit, so that a handle can fetch those that did not fit
+/// into the node's reply. After this time, a lower limit applies, and the answers may be evicted.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -90,8 +91,9 @@ impl List {
 
 /// Cache of the answers to the latest commands.
 ///
-/// The size of an answer is known only after its command is applied, so the answers to one batch can have any size.
-/// Answers that are younger than [`FETCH_TIME`] may therefore use the state's whole share of the memory budget.
+/// The size of an answer is known only after its command is applied, so the answers to one batch can be arbitrarily
+/// large. To leave room for such a batch, answers that are younger than [`FETCH_TIME`] may use the state's whole share
+/// of the memory budget.
 #[derive(Default)]
 pub(super) struct Answers {
     recent: List,

@@ -36,11 +36,11 @@ const RUN_ON_DISK: usize = 4_096;
 /// follower applies them at once.
 const GATHER_TIME: Duration = Duration::from_millis(10);
 
-/// A state on disk is synced this long after the first command that was applied since the last sync.
+/// Longest time for which a state on disk leaves an applied command unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Once the commands since the last sync have this size in bytes, a requested sync is carried out, however large the
-/// image of the state is.
+/// Threshold in bytes for the commands that were applied since the last sync. From this size on, the replica carries
+/// out every requested sync, even if writing the whole state is expensive.
 const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
 
 /// Pauses between attempts after a failure.
@@ -82,10 +82,11 @@ pub(super) struct Applier {
     pub(super) index: Option<u64>,
     /// Rises whenever data is opened or replaced.
     data_number: u64,
-    /// Last index of a run that has failed. The commands of that run are applied one by one, to find the one that
-    /// fails.
+    /// Index of the last command in a batch that has failed. The commands of that batch are applied again one by one,
+    /// to find the command that fails.
     pub(super) careful_until: u64,
-    /// Command that has failed when it was applied on its own. The replica stops before this command.
+    /// Command that is known to fail, because it failed when it was applied alone. The replica stops before this
+    /// command.
     pub(super) failed: Option<FailedCommand>,
     pub(super) unsynced: Option<Unsynced>,
     shrink_check: ShrinkCheck,
@@ -189,8 +190,8 @@ impl Applier {
         });
     }
 
-    /// Reloads the cluster's record of the state, if it is still about this Raft group. Fails if the version in use is
-    /// newer than the program.
+    /// Reloads the cluster's metadata of the state into `self.record`, unless the state has a new Raft group by now.
+    /// Fails if the cluster uses a newer version of the state than this program has.
     pub(super) fn update_record(&mut self) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if let Some(record) = local
@@ -215,8 +216,8 @@ impl Applier {
         records.mark_changed();
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
-        // The data may be ahead of the log. Request a leader check, which detects that case and reports it as a loss of
-        // commands.
+        // The replica's data may include commands that the Raft log has lost. Request a leader check, which detects and
+        // reports such a loss.
         replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
@@ -272,7 +273,8 @@ impl Applier {
         }
     }
 
-    /// Performs the timed sync. A state on disk is always synced. A state in memory is synced only if it has shrunk.
+    /// Performs the sync that is due at `sync_at`. A state on disk is always synced. A state in memory is synced only
+    /// if it has shrunk.
     async fn sync_by_time(&mut self) -> Result<(), Interruption> {
         let is_due = !self.replica.opener.is_in_memory() || self.shrink_check.run(&self.replica).await;
         if is_due && !self.sync(true).await? {
@@ -281,8 +283,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Stores the description of the program's types on disk, once the program's version is in use. Until then, the
-    /// description from the previous version stays.
+    /// Stores a description of the program's types on disk. Does nothing until the cluster uses this program's version
+    /// of the state, so the previous version's description stays on disk until then.
     async fn store_types(&mut self) {
         if self.has_stored_types || self.record.version != self.replica.local.version {
             return;
@@ -312,8 +314,8 @@ impl Applier {
         } else {
             RUN_ON_DISK
         };
-        // The failed run ended at `careful_until` and had no more than `most` commands. Only those commands are applied
-        // one by one. Earlier commands are replayed in full runs.
+        // Apply only the commands of the failed batch one by one, and replay earlier commands in full batches. The
+        // failed batch ended at `careful_until`, and had at most `most` commands.
         let before_suspects = self
             .careful_until
             .saturating_sub(index)
@@ -325,8 +327,8 @@ impl Applier {
     }
 
     async fn apply(&mut self, mut commands: Vec<Command>) -> Result<(), Interruption> {
-        // Check the versions of the commands too: the state's log may contain a newer version before this node sees the
-        // upgrade in the cluster's record.
+        // Check the version of each command, and not only the version in the cluster's metadata. A command of a newer
+        // version can reach this node before the metadata shows the upgrade.
         if let Some(version) = self.replica.program.lacked_version(&commands) {
             return Err(Interruption::TooOld(version));
         }
@@ -334,8 +336,9 @@ impl Applier {
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
             let is_skipped = self.record.skipped.contains(&command.index());
-            // Keep a skipped `NewVersion` entry, so that its migrations are recorded as handled. Otherwise the leader
-            // would append the entry again, and the migration would fail again.
+            // If an operator has skipped a `NewVersion` entry, keep the entry as `SkippedVersion`, which marks its
+            // migrations as handled. Otherwise the leader would append the entry again, and the migration would fail
+            // again.
             if is_skipped && command.kind == Kind::NewVersion {
                 command.kind = Kind::SkippedVersion;
                 return false;
@@ -434,8 +437,8 @@ impl Applier {
             .send_modify(|progress| progress.index = last);
     }
 
-    /// Makes the applier reopen the last durable data, after a run of commands that ends at `last` has failed. `alone`
-    /// holds the failure if the run had only that one command.
+    /// Handles the failure of a batch of commands: makes the applier reopen the last durable data. `last` is the index
+    /// of the batch's last command. If the batch had only one command, `alone` holds that command's failure.
     fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
         self.replica.local.queue.set_mode(Mode::Holding);
         self.index = None;
@@ -455,16 +458,16 @@ impl Applier {
             return Ok(true);
         };
         let is_in_memory = self.replica.opener.is_in_memory();
-        // Write no image until the program's version is in use. The node may still be rolled back to the older program,
-        // which could not read an image of this version.
+        // Do not write a state in memory to disk until the cluster has upgraded to this program's version. Before the
+        // upgrade, the node may be rolled back to the older program, which could not read the new version's file.
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
         let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
-            // For a state in memory, a sync writes an image of the whole state. That is worth the cost only once the
-            // commands since the last sync are as large as the image.
+            // Syncing a state in memory writes the whole state to disk. That cost pays off only once the commands since
+            // the last sync are, in total, as large as the encoded state.
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
@@ -476,8 +479,8 @@ impl Applier {
         match synced.await {
             Some(Ok(Some(()))) => {
                 self.unsynced = None;
-                // Reset the backoff, unless this is the sync just before a failed command. That sync is not progress,
-                // so the pauses between the retries of the command must keep growing.
+                // A successful sync resets the backoff, unless the replica is stopping at a failed command. In that
+                // case the sync is not progress, and the pauses between the retries of the command must keep growing.
                 if self.failed.is_none() {
                     self.retry = RETRY;
                 }
@@ -498,8 +501,8 @@ impl Applier {
         Ok(self.unsynced.is_none())
     }
 
-    /// Captures the data for the comparison `id`, and passes it to the task that hashes. Skips this comparison if an
-    /// earlier one still waits for that task.
+    /// Captures the replica's data for the comparison of replicas that has this `id`, and passes the data to the
+    /// hashing task. If an earlier comparison is still waiting for the hashing task, skips the new comparison.
     async fn compare(&mut self, id: u64) {
         let answers = self.answers.replace(0);
         let began = Instant::now();
