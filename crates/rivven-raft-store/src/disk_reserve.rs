@@ -14,8 +14,8 @@ use std::{
 
 use crate::{DiskUsage, node_dir::ballast};
 
-/// Space that is reserved for the Raft log and the snapshots together, so that they can always grow to this size. If
-/// half of the volume is less, only that half is reserved.
+/// Size to which the Raft log and the snapshots together can always grow, because the disk space is reserved for them.
+/// At most half of the volume is reserved in this way.
 ///
 /// For a small state that is often overwritten, log and snapshots take about 120 MiB. For a larger state, they take six
 /// times the size of the state.
@@ -47,8 +47,10 @@ impl DiskReserve {
 
     /// Bytes that a service with files in `dir` must leave free for the Raft log and the snapshots.
     ///
-    /// The amount lets log and snapshots grow by half of their current size. It also lets them reach 1 GiB, or half of
-    /// the volume if that is less. Returns 0 if `dir` is on another file system, or if the space of the volume is
+    /// The amount lets log and snapshots grow by half of their current size. It also lets them grow to a total of 1
+    /// GiB. On a volume of less than 2 GiB, that total is half of the volume instead.
+    ///
+    /// Returns 0 if `dir` is on a different file system than the data directory, or if the space of the volume is
     /// unknown.
     #[must_use]
     pub fn bytes_at(&self, dir: &Path) -> u64 {

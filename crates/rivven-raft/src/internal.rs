@@ -1,4 +1,4 @@
-//! Parts for the crates of `rivven-cluster`. They may change in any release.
+//! Internal API for the other crates of `rivven-cluster`. It may change in any release.
 
 mod attached;
 
@@ -21,20 +21,24 @@ pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::
 
 /// Parts of a [`RaftNode`] that only `rivven-cluster` uses.
 pub trait ClusterHooks {
-    /// Returns a submitter for the commands of sessions. `timeout` applies to each command.
+    /// Returns a `Submitter`, through which client sessions propose their commands. `timeout` applies to each command.
     fn submitter(&self, timeout: Duration) -> Submitter;
 
-    /// With `Some`, makes the node refuse the requests of programs, because its history (its log) must not be
-    /// continued. With `None`, makes the node serve again. The message of `cause` must complete a sentence that begins
-    /// with "node N".
+    /// With `Some`, makes the node refuse the requests of programs, because the node's log must not be continued. With
+    /// `None`, makes the node serve requests again.
+    ///
+    /// The message of `cause` must complete a sentence that begins with "node N".
     fn set_abandoned(&self, cause: Option<Refusal>);
 
-    /// Number of members that count towards the limit on members, as of the last batch of entries that this node has
-    /// applied.
+    /// Number of members that count towards the cluster's member limit. The number is updated after each batch of
+    /// entries that this node applies.
     fn member_count(&self) -> usize;
 
-    /// Returns the earlier copy of the keys that was kept so that a paged listing can continue at `revision`. Returns
-    /// `None` if the current `store` still has that revision, or if no copy was kept.
+    /// Lets a paged listing of keys continue at `revision` after the keys have changed. Returns an earlier copy of the
+    /// key-value store that has this revision.
+    ///
+    /// Returns `None` if no such copy was kept, or if the current `store` still has the revision. In the second case,
+    /// the method may keep a copy of `store` for the later pages.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
     /// Completes when the state has freed a large amount of memory since this method last completed. Only one task may

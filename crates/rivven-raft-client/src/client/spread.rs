@@ -9,8 +9,8 @@ use std::time::Duration;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-/// Longest time by which a follower's answer may lag behind the leader. Followers are used only for this long after the
-/// start of a read that the leader has answered.
+/// Longest time by which a follower's answer may lag behind the leader. To ensure this, the client reads from a
+/// follower only if the leader has answered a read that began less than this time ago.
 const MAX_LAG: Duration = Duration::from_millis(100);
 
 /// A client uses a follower only if it makes at least this many stale reads within [`MAX_LAG`]. Fewer reads are not
@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// State from which one client decides whether a stale read goes to a follower or to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    /// Counter of the client's writes and of the watch results that it has received. The client does not know the log
-    /// indexes of these changes.
+    /// Counts the client's writes, and the watch results that the client has received. A counter is used because the
+    /// client does not know the log indexes of these changes.
     changes: u64,
     floor: Option<Floor>,
     /// Start of the current counting interval, the number of reads in that interval, and the number of reads in the
@@ -48,8 +48,10 @@ struct Floor {
 }
 
 impl Spread {
-    /// Counts a stale read. If a follower may answer the read, returns the *floor*: the node whose answer the follower
-    /// must have caught up with, and the log index that the follower must have applied.
+    /// Counts a stale read, and decides whether a follower may answer it.
+    ///
+    /// If so, returns the leader and a log index that was learned from that leader. The follower must have applied this
+    /// index before it answers.
     pub(super) fn plan(&mut self, now: Instant) -> Option<(NodeId, u64)> {
         let (since, count, before) = match self.reads {
             Some((since, count, before)) if now < since + MAX_LAG => (since, count.saturating_add(1), before),
@@ -69,7 +71,8 @@ impl Spread {
         self.changes += 1;
     }
 
-    /// Returns the start marker of a read that is not sent to the client's follower. Pass the marker to `answered`.
+    /// Notes the start of a read that does not go to the client's follower. Pass the result to `answered` when the
+    /// answer arrives.
     pub(super) const fn begin(&self, at: Instant) -> Began {
         Began {
             changes: self.changes,
@@ -77,8 +80,8 @@ impl Spread {
         }
     }
 
-    /// Records that `node` has answered a read that was started with `begin`. From now on, a follower must have applied
-    /// `index` to answer a stale read.
+    /// Records that `node` has answered a read at the log index `index`. From now on, a follower must have applied
+    /// `index` before it answers a stale read. `began` is the result of `begin` for this read.
     pub(super) fn answered(&mut self, node: NodeId, began: Began, index: Option<u64>) {
         let earlier = self.floor.filter(|floor| floor.node == node);
         self.floor = index.map(|index| Floor {
@@ -88,8 +91,8 @@ impl Spread {
         });
     }
 
-    /// Records that a follower has answered a read at `index`, so that later reads see at least this index. `node` is
-    /// the node that `plan` returned for the read.
+    /// Records that a follower has answered a read at the log index `index`, so that later reads see at least this
+    /// index. `node` is not the follower, but the leader that `plan` returned for the read.
     pub(super) fn follower_answered(&mut self, node: NodeId, index: u64) {
         if let Some(floor) = self.floor.as_mut().filter(|floor| floor.node == node) {
             floor.index = floor.index.max(index);

@@ -16,17 +16,17 @@ const LARGE_BYTES: usize = 4 << 10;
 /// control.
 const LARGE_MESSAGE_BYTES: usize = 256 << 10;
 
-/// Time by which queued bulk proposals may delay other proposals, in addition to the latency of the path. It is well
-/// below the lease of a partition leader.
+/// Time by which queued bulk proposals may delay other proposals. The latency of the path is added to this time. The
+/// value is much shorter than the lease of a partition leader.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Size of bulk proposals in bytes.
+/// Total size in bytes of proposals that are large enough to need flow control.
 #[derive(Clone, Copy, Debug)]
 pub struct Bulk(usize);
 
 impl Proposal {
-    /// Returns the total size of `proposals` if they are large enough to need flow control. Urgent proposals do not
-    /// count.
+    /// Returns the total size of `proposals` if they are large enough to need flow control. Urgent proposals are left
+    /// out of both the total and the decision.
     pub fn bulk(proposals: &[Self]) -> Option<Bulk> {
         let not_urgent = proposals.iter().filter(|proposal| !proposal.is_urgent);
         let sizes = || not_urgent.clone().map(|proposal| proposal.body.len());

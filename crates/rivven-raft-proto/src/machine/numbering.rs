@@ -2,29 +2,31 @@
 
 use std::ops::Range;
 
-/// Number of ids that the counters of revisions, sessions and leases skip after a restore or recovery (a *refounding*),
-/// if no usable clock is available.
+/// Number of ids that a counter skips after a restore or recovery, if no usable clock is available. This applies to the
+/// counters of revisions, sessions and leases.
 ///
 /// See [`ApplyCtx::after_refounding`](crate::ApplyCtx::after_refounding).
 ///
-/// A restore loses the entries after the backup, and a recovery loses the entries that the surviving member lacked. The
-/// ids that these entries assigned may still be in use as names or fencing tokens, so they must not be assigned again.
-/// The gap is larger than any lost part of the log.
+/// A restore loses the log entries that were written after the backup. A recovery loses the entries that the surviving
+/// member lacked. The lost entries have assigned ids that may still be in use as names or fencing tokens, so those ids
+/// must not be assigned again. The gap is larger than any lost part of the log.
 pub const REFOUNDING_GAP: u64 = 1 << 40;
 
 /// Range of clock readings that count as plausible, in microseconds since 1970: the years 2020 to 2199. The range ends
 /// well below 2^53, the limit up to which JSON numbers are exact.
 const PLAUSIBLE_US: Range<u64> = 1_577_836_800_000_000..7_258_118_400_000_000;
 
-/// Returns the value at which a counter continues after a restore or recovery at the time `at_ms`. `last` is the value
-/// that the counter had reached.
+/// Returns the value at which an id counter continues after a restore or recovery. `last` is the value that the counter
+/// had reached, and `at_ms` is the time of the restore or recovery.
 ///
-/// Two clusters that continue from the same state do not know of each other, so only the clock can order their numbers.
-/// The counter therefore continues at the current time in microseconds. It issues fewer than a million numbers per
-/// second, so it never overtakes the clock. It thus stays below the first number of every later restore or recovery.
+/// Two clusters that are restored from the same state do not know of each other. Only the clock can ensure that the
+/// later cluster issues higher ids. The counter therefore continues at the current time in microseconds.
 ///
-/// If the clock is visibly wrong, the counter skips a gap instead. The length of the gap depends on the clock, so two
-/// restores of the same state still continue at different values.
+/// A counter issues fewer than a million ids per second, so it never overtakes the clock. All its ids are thus lower
+/// than the first id after any later restore or recovery.
+///
+/// If the clock is obviously wrong, the counter skips a large range of ids instead. The length of that range depends on
+/// the clock, so two restores of the same state still continue at different values.
 pub(crate) fn continue_at(last: u64, at_ms: u64) -> u64 {
     let at_us = at_ms.saturating_mul(1_000);
     if PLAUSIBLE_US.contains(&at_us) && at_us > last {

@@ -8,19 +8,19 @@ use crate::StateMachine;
 pub enum Needs {
     /// Every release understands the command.
     Nothing,
-    /// This level of a feature must be finalised.
+    /// The cluster must have finalised this level of the named feature.
     Finalized(&'static str, u32),
-    /// Every member must support this level of a feature, which the command finalises.
+    /// The command finalises this level of the named feature, so every member must support the level.
     Supported(String, u32),
 }
 
 impl Needs {
-    /// Condition for a command of the application.
+    /// Returns the feature level that a command of the application requires.
     pub fn of<S: StateMachine>(command: &S::Command) -> Self {
         S::requires(command).map_or(Self::Nothing, |(feature, level)| Self::Finalized(feature, level))
     }
 
-    /// Condition for a command to the system state.
+    /// Returns the feature level that a system command requires.
     pub fn of_system(command: &SystemCommand) -> Self {
         if let SystemCommand::Finalize { feature, level, .. } = command {
             return Self::Supported(feature.clone(), *level);

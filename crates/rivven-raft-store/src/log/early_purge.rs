@@ -20,32 +20,33 @@ pub(super) struct Purge {
     pub(super) record: Vec<u8>,
 }
 
-/// Purge that a checkpoint applies before it copies its frames, and the entries that the checkpoint can therefore skip.
+/// Plan for one checkpoint: the purge to apply before the journal frames are copied to redb, and the entries that need
+/// not be copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Purged {
     /// Purge to apply first.
     pub(super) first: Option<Purge>,
-    /// Index up to which redb is purged once `first` is applied. The checkpoint skips all entries and purges up to this
-    /// index.
+    /// Last purged index in redb, once `first` is applied. The checkpoint skips every entry up to this index, and also
+    /// every purge up to this index.
     pub(super) upto: Option<u64>,
 }
 
-/// Purges and truncations in the frames of a journal.
+/// Tracks the purges and truncations in the journal, to decide which purge a checkpoint may apply early.
 #[derive(Debug, Default)]
 pub(super) struct EarlyPurge {
     /// Number of frames up to and including the newest truncation.
     truncated: u64,
-    /// Newest purge, until a checkpoint takes it.
+    /// Newest purge in the journal. Cleared when the purge is passed to a checkpoint.
     waiting: Option<Waiting>,
-    /// Index of the last purge that a checkpoint has taken.
+    /// Last purged index of the latest purge that was passed to a checkpoint.
     taken: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     purge: Purge,
-    /// Number of journal frames that must reach redb before this purge, or in the same checkpoint. These frames include
-    /// the last truncation before the purge.
+    /// A checkpoint may apply this purge only if redb has at least this many journal frames after the checkpoint. These
+    /// frames include the last truncation that precedes the purge.
     needs: u64,
 }
 
@@ -62,7 +63,8 @@ impl EarlyPurge {
         }
     }
 
-    /// Plans a checkpoint after which redb has the first `frames` frames.
+    /// Decides which purge the next checkpoint applies early. `frames` is the total number of journal frames that redb
+    /// will have after that checkpoint.
     pub(super) fn checkpoint(&mut self, frames: u64) -> Purged {
         let waiting = self.waiting.take_if(|waiting| waiting.needs <= frames);
         let first = waiting.map(|waiting| waiting.purge);

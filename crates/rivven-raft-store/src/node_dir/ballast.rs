@@ -1,5 +1,5 @@
-//! Sizes and releases the [`Ballast`] of a data directory: a file that holds disk space against other programs. All
-//! functions block.
+//! Sizes and releases the [`Ballast`] of a data directory. The ballast is a file that occupies disk space, so that
+//! other programs cannot take that space. All functions block.
 //!
 //! A running node never releases the last part of its ballast. That part lets the node restart even if other programs
 //! have taken the space that was released before.
@@ -10,30 +10,34 @@ use rivven_disk::Ballast;
 
 use crate::log::max_journal_bytes;
 
-/// Lower and upper bound of the size of the ballast file. Both leave room for twice the journal of the Raft log while
-/// the node runs, and for as much again when the node starts. On a small volume, the ballast can be below the lower
-/// bound, because it never takes more than an eighth of the volume.
+/// Minimum and maximum size of the ballast file, which sets disk space aside for the node.
+///
+/// At either size, a running node can release at least twice the size of the Raft log's journal. Another two journal
+/// sizes remain in the ballast for a restart.
+///
+/// The ballast never takes more than an eighth of the volume. On a small volume, it can therefore be below the minimum.
 const MIN_BYTES: u64 = 32 << 20;
 const MAX_BYTES: u64 = 256 << 20;
 
-/// Smallest part of the ballast that is worth keeping for the next start. With less space, a starting node cannot write
-/// its files.
+/// A starting node keeps a part of the ballast file for a later restart only if that part has at least this size. With
+/// less space, a restarting node could not write its files anyway.
 const MIN_KEPT_BYTES: u64 = 128 << 10;
 
 pub(crate) fn hold(dir: &Path) -> io::Result<()> {
     Ballast::of(dir).hold(bytes_on(rivven_disk::space(dir)?.size))
 }
 
-/// Releases ballast space because the running node cannot write its log. Keeps the part that the next start needs.
-/// Returns whether any space was freed.
+/// Shrinks the ballast file to free disk space, when the running node cannot write its log. Keeps the part of the file
+/// that a restart needs. Returns whether any space was freed.
 pub(super) fn release_for_log(dir: &Path) -> bool {
     release(dir, 2 * max_journal_bytes(dir))
 }
 
-/// Releases most of the ballast for a starting node, if the volume's free space is smaller than the ballast.
+/// Frees disk space for a starting node by releasing most of the ballast file. Does nothing unless the volume's free
+/// space is smaller than that file.
 ///
-/// A part is kept for the next start, because a program that keeps filling the volume takes all space that the node
-/// does not use at once.
+/// A part of the file is kept for a later restart. The reason is that another program may keep filling the volume, and
+/// would take all released space that the node does not use at once.
 pub(super) fn release_for_start(dir: &Path) {
     let held = Ballast::of(dir).held();
     if held > 0 && rivven_disk::space(dir).is_ok_and(|space| space.free < held) {

@@ -30,11 +30,13 @@ const PIECE_BYTES: usize = 256 << 10;
 /// Name of an attachment, and the function that writes it.
 pub type Attachment = (String, Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>);
 
-/// Returns the name of the attachment that holds `part` of `service`. If `part` is `None`, returns the name of a marker
-/// which says that the backup lacks the parts of this service.
+/// Returns the name of the backup attachment that holds `part` of the data of `service`.
 ///
-/// The names are unambiguous, because the name of a state never begins with `-`, and the name of a service contains no
-/// `_`.
+/// If `part` is `None`, returns the name of a marker attachment. The marker records that the backup contains no data of
+/// this service.
+///
+/// The result has the form `-SERVICE_PART`. It cannot be mistaken for the name of a state, which never begins with `-`.
+/// It can be split again, because the name of a service contains no `_`.
 #[must_use]
 pub fn service_attachment(service: &str, part: Option<&str>) -> String {
     match part {
@@ -43,7 +45,8 @@ pub fn service_attachment(service: &str, part: Option<&str>) -> String {
     }
 }
 
-/// Parses the name of an attachment into a service and its part. Returns `None` if the attachment belongs to a state.
+/// Splits the name of an attachment into the name of a service and the name of a part of that service's data. Returns
+/// `None` if the attachment holds a state instead.
 pub(crate) fn service_part(name: &str) -> Option<(&str, Option<&str>)> {
     let name = name.strip_prefix('-')?;
     Some(match name.split_once('_') {
@@ -68,10 +71,11 @@ pub fn restored_path(data_dir: &Path, name: &str) -> PathBuf {
 
 /// Adds attachments to a [`Backup`].
 pub trait WithAttachments {
-    /// Writes `attachments` and this backup of `cluster` to `file`, and returns a backup that reads from that file.
+    /// Writes a new backup of `cluster` to `file`. The new backup consists of `attachments` and the content of `self`.
+    /// Returns the new backup, which reads from `file`.
     ///
-    /// The file is unlinked as soon as it is written. Its disk space and `permit` are held until the returned backup is
-    /// dropped.
+    /// The file is unlinked as soon as it is written. The file's disk space and `permit` are released only when the
+    /// returned backup is dropped.
     fn with_attachments(
         self,
         cluster: ClusterId,
@@ -117,8 +121,10 @@ impl WithAttachments for Backup {
     }
 }
 
-/// Returns a reader of the cluster state in the `data` of a backup. Data in memory is in the format of a snapshot file,
-/// so it is first written to `path` and then read from there.
+/// Returns a reader of the cluster state that the backup `data` contains.
+///
+/// A backup in memory has the format of a snapshot file. To decode such a backup, this function writes it to `path`,
+/// and opens that path as a snapshot file.
 fn content(data: &SnapshotData, path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let SnapshotData::Memory(bytes) = data else {
         return Ok(data.content());

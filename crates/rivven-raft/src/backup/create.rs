@@ -24,7 +24,8 @@ use crate::{
 /// already in progress may not contain the required index.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Timeout for a quorum to confirm the log index that a backup must contain. It is longer than an election takes.
+/// Timeout of the linearizable read that determines which log index a backup must contain. The timeout is longer than
+/// an election takes.
 const QUORUM_TIME: Duration = Duration::from_secs(10);
 
 /// Advice that is added to the error when a backup fails for lack of a quorum.
@@ -79,7 +80,7 @@ impl Inner {
         }
     }
 
-    /// Backup from the newest snapshot file, if that contains `index`.
+    /// Returns a backup from the newest snapshot file. Returns `None` unless that file includes the log entry `index`.
     fn stored_file(&self, index: Option<u64>) -> Option<Backup> {
         let (meta, data) = self.snapshots.latest()?;
         let is_usable = matches!(data, SnapshotData::File(_)) && meta.last_log_id.map(|id| id.index) >= index;
@@ -118,12 +119,13 @@ impl Inner {
             asked.await.map_err(|fatal| ReadError::Stopped {
                 cause: fatal.to_string(),
             })?;
-            // Waits for a result, or asks again after the interval if another snapshot was in progress.
+            // Wait for the result of the snapshot, but at most for `ASK_INTERVAL`. The loop then repeats the request,
+            // in case another snapshot was in progress.
             drop(timeout(ASK_INTERVAL, state.changed()).await);
         }
     }
 
-    /// Encodes the current state in memory, in the format of a file.
+    /// Creates a backup in memory, by encoding the current state in the format of a snapshot file.
     async fn encode_in_memory(&self) -> Result<Backup, BackupError> {
         // Allow only one backup in memory at a time on a node with a data directory. Its state may be so large that
         // only one more copy fits into memory.

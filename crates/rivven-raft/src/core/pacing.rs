@@ -17,8 +17,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{status::Metrics, types::RaftMetrics};
 
-/// Time for which a committed large proposal keeps its flow-control permit while a follower has not stored it. If the
-/// commit took longer than this, the proposal waits as long as the commit took.
+/// Time for which the leader waits for slow followers to store a large proposal that is already committed. After this
+/// time, the leader releases the proposal's flow-control permit anyway.
+///
+/// If the commit itself took longer than this, the leader waits as long as the commit took.
 const FOLLOWER_WAIT: Duration = Duration::from_secs(1);
 
 /// Flow control for the large proposals that are in flight in one Raft core.
@@ -31,9 +33,11 @@ pub(crate) struct Pacing {
 
 #[derive(Default)]
 struct Backlog {
-    /// Followers that must store a large proposal before its permit is released, in addition to the quorum.
+    /// Followers that the leader waits for, in addition to the quorum. They must store a large proposal before the
+    /// leader releases its flow-control permit.
     awaited: BTreeSet<NodeId>,
-    /// Proposals in the log: last index, time of admission, and permit.
+    /// Large proposals that are in the log and still hold a flow-control permit. Each tuple has the last log index of
+    /// the proposals, the time at which they were admitted, and the permit.
     written: VecDeque<(u64, Instant, FlowPermit)>,
     /// Deadline until which the oldest proposal in `written` waits for followers to store it. Set once that proposal is
     /// committed.
@@ -41,8 +45,8 @@ struct Backlog {
     is_followed: bool,
 }
 
-/// Proposals that flow control has admitted. Dropping this value does not release their permit: they count as in flight
-/// until they are stored.
+/// Proposals that flow control has admitted. They keep their flow-control permit until they are stored, even if this
+/// value is dropped earlier.
 pub(crate) struct Admitted {
     pacing: Arc<Pacing>,
     at: Instant,
@@ -61,12 +65,12 @@ impl Pacing {
         })
     }
 
-    /// Sets the followers that must keep up.
+    /// Sets the followers that large proposals wait for, in addition to the quorum.
     pub(crate) fn await_followers(&self, followers: BTreeSet<NodeId>) {
         lock(&self.backlog).awaited = followers;
     }
 
-    /// Returns all voters, and the other followers that large proposals wait for.
+    /// Returns all voters, together with the followers that were passed to `await_followers`.
     pub(crate) fn followers(&self) -> BTreeSet<NodeId> {
         let mut followers = lock(&self.backlog).awaited.clone();
         followers.extend(self.metrics.borrow_watched().membership_config.voter_ids());

@@ -26,8 +26,8 @@ use crate::{runtime::scope::NodeScope, types::TypeConfig};
 /// a slow disk or a long link, several batches are therefore in flight at once.
 const MAX_HOLD: Duration = Duration::from_millis(5);
 
-/// New proposals are held back for the next batch only while at least this many messages are unanswered. With this
-/// value, two callers do not delay each other.
+/// The Raft core counts as busy while at least this many calls of `Rounds::write` await their result. Only then are new
+/// proposals held back for the next batch. With a threshold of 2, two callers do not delay each other.
 const BUSY: usize = 2;
 
 /// Limit of the messages in the queue, and also of the messages in one batch.
@@ -37,7 +37,7 @@ const MAX_MESSAGES: usize = 4_096;
 #[derive(Clone)]
 pub(crate) struct Rounds(mpsc::Sender<Message>);
 
-/// Commands that must be adjacent in the log, and their caller.
+/// Commands of one caller, which must be adjacent in the log, and the channel for their result.
 struct Message {
     commands: Vec<LogCommand>,
     answer: oneshot::Sender<Written>,

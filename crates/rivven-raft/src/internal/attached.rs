@@ -26,8 +26,10 @@ use crate::{
     types::{Member, TypeConfig, codec::LogCodec, vote},
 };
 
-/// An attached group uses Raft's RPC methods under shifted ids. `FIRST_OFFSET` is added to the ids for the group in
-/// slot 0, and `SLOT_IDS` is added for each further slot. The unshifted ids must stay below `0x0180`.
+/// Offsets of the RPC method ids of an attached Raft group, which shares a transport with the main group.
+///
+/// The group in slot `n` adds `FIRST_OFFSET + n * SLOT_IDS` to each of Raft's method ids. Raft's own method ids must
+/// stay below `0x0180`.
 const FIRST_OFFSET: u16 = 0x0f00;
 const SLOT_IDS: u16 = 0x80;
 
@@ -89,12 +91,13 @@ pub trait GroupControl {
     /// leader has not expired.
     fn stand(&self) -> BoxFuture<'_, ()>;
 
-    /// Changes the members as the leader, and waits until that is committed.
+    /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.
     fn edit_members(&self, edit: MemberEdit) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Delays the removal of a member for as long as `is_needed` returns `true` for it. Applies while this node leads.
+    /// Delays the removal of a member for as long as `is_needed` returns `true` for that member. The member still loses
+    /// its vote during the delay.
     ///
-    /// The leaving member loses its vote in the meantime. Only the first call of this method has an effect.
+    /// The delay applies only while this node leads. Only the first call of this method has an effect.
     fn delay_removals(&self, is_needed: Box<dyn Fn(NodeId) -> bool + Send + Sync>);
 }
 
@@ -153,8 +156,8 @@ async fn edit_members(node: &Inner, edit: MemberEdit) -> Result<(), String> {
 
 /// Creates the log of a node that `leader` admits to the group in `term`. Blocks.
 ///
-/// The new log starts with a vote for `leader` in `term`. The node may have lost an earlier log together with its vote,
-/// and the new vote keeps it from following the leader of an earlier term.
+/// The new log starts with a vote for `leader` in `term`. This vote keeps the node from following the leader of an
+/// earlier term. It is needed because the node may have lost its previous vote together with its previous log.
 ///
 /// # Errors
 /// Errors of the disk.

@@ -6,7 +6,7 @@ use rivven_transport_rpc::internal::lock;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Resolution of the times at which requests begin and end.
+/// Length of a time slot. The statistics group requests by the time slot in which they began or ended.
 const SLOT: Duration = Duration::from_millis(250);
 
 /// Number of time slots for which a request stays in the statistics after it has ended.
@@ -37,7 +37,7 @@ pub struct Outcomes {
     pub held_back: u64,
 }
 
-/// Recent requests of one kind.
+/// Statistics of the recent writes, or of the recent reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -48,17 +48,17 @@ pub struct RequestOutcomes {
     pub failed: u64,
     /// Requests that were refused as `overloaded`.
     pub refused: u64,
-    /// Mean latency of the answered ones, in microseconds.
+    /// Mean latency of the answered requests, in microseconds.
     pub mean_us: u64,
-    /// Age of the oldest request that still waits, in milliseconds, rounded down by up to 250 ms.
+    /// Age of the oldest request that is still waiting, in milliseconds. The age is rounded down by up to 250 ms.
     ///
-    /// If a new leader has answered no request for a second, the age also covers the requests that were waiting for the
-    /// previous leader.
+    /// A change of the leader normally resets this age. But if requests wait for a second and the new leader has
+    /// answered none, the age also includes the time spent waiting for the previous leader.
     pub waiting_ms: u64,
-    /// Longest time that a request has taken until its end, with or without an answer, in milliseconds.
+    /// Duration of the slowest request that has ended, in milliseconds. Unanswered requests are included.
     pub longest_ms: u64,
-    /// Number of writes in the last 6 s that lost their connection to the leader. They count however briefly they had
-    /// waited.
+    /// Number of writes in the last 6 s that lost their connection to the leader. Such a write is counted even if it
+    /// had waited only briefly.
     pub interrupted: u64,
 }
 
@@ -73,12 +73,12 @@ pub(crate) struct Recorder {
 struct Slots {
     /// Term in which the latest request began.
     term: u64,
-    /// Number of waiting requests, by the slot in which they began.
+    /// Number of waiting requests for each time slot. A request is counted under the time slot in which it began.
     waiting: BTreeMap<u32, u64>,
-    /// Time slot in which the oldest request began that was still waiting when the term changed. Cleared once a request
-    /// is answered, or no request waits.
+    /// Start of the oldest request that was still waiting when the Raft term changed, as a time slot. Reset to `None`
+    /// once any request is answered, or once no request is waiting.
     inherited: Option<u32>,
-    /// Ended requests, by the slot in which they ended.
+    /// Statistics of the finished requests, keyed by the time slot in which they finished.
     ended: BTreeMap<u32, Ended>,
 }
 
@@ -122,7 +122,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// Records a request that begins in `term`, and forgets those of earlier terms.
+    /// Records the start of a request in `term`. If `term` is new, discards the statistics of the earlier term.
     pub(crate) fn begin(&self, term: u64) -> Request<'_> {
         let began = Instant::now();
         let mut slots = lock(&self.slots);

@@ -1,4 +1,4 @@
-//! Reports the proposals and queries that clients and operators send to the [`CommandObserver`].
+//! Tells the [`CommandObserver`] about the proposals and queries of clients and operators.
 
 use std::{mem, sync::Arc};
 
@@ -81,8 +81,8 @@ impl Observer {
     fn answered(&self, proposals: &[WireProposal], responses: &[ProposeResponse]) {
         for (proposal, response) in proposals.iter().zip(responses) {
             match response {
-                // Nothing to report here. A refusal was already reported when it was made. In the other cases, the
-                // caller sends the proposal again.
+                // Nothing to report here. `Refused` was already reported when the proposal was refused. After the other
+                // three responses, the caller sends the proposal again.
                 ProposeResponse::Refused(_)
                 | ProposeResponse::NotLeader { .. }
                 | ProposeResponse::Overloaded

@@ -84,9 +84,10 @@ impl Rounds {
     }
 }
 
-/// Returns the health verdicts that can be judged, because the service was steady for [`NAMING_TIME`] before them.
-/// Steady means that writes were late in every second of that period, or in no second. Each verdict comes with the
-/// worst service of its period.
+/// Returns the health verdicts that can be checked, each with the worst write rating of the [`NAMING_TIME`] before it.
+///
+/// A verdict can be checked only if the writes behaved consistently in that period: they were late either in every
+/// second, or in no second.
 fn steady(samples: &[Sample]) -> impl Iterator<Item = (&ClusterHealth, Service)> {
     let windows = samples.windows(usize::try_from(NAMING_TIME.as_secs()).unwrap_or(0) + 1);
     windows.filter_map(|window| {

@@ -8,7 +8,8 @@ use super::{Routes, Standing};
 const MAX_EXPLAINED: usize = 5;
 
 impl Routes {
-    /// Reason why `node` receives no changes, or cannot be used.
+    /// Returns the reason why the client cannot use `node`, for example that the node has no leader or is no longer a
+    /// member.
     pub(crate) fn failure(&self, node: NodeId) -> Option<String> {
         match self.members.get(&node) {
             Some(member) => member.failure().map(str::to_owned),

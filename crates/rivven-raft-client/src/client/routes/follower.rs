@@ -9,15 +9,16 @@ use super::{Route, Routes, question::Asked};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OwnMember {
     pub(crate) node: NodeId,
-    /// Whether the member's latest answer has named the leader that the client uses.
+    /// Whether this member follows the same leader as the client, according to the member's latest answer.
     pub(crate) follows: bool,
     /// Time at which the client's last question to this member ended.
     pub(crate) asked: Option<Instant>,
 }
 
 impl Routes {
-    /// Returns the member that this client has picked at random for its stale reads. Returns `None` if the pick is
-    /// `leader` itself, or if the client does not send its requests directly to `leader`.
+    /// Returns the member that this client has picked at random for its stale reads. Returns `None` if the picked
+    /// member is `leader` itself. Also returns `None` if the client does not send its other requests directly to
+    /// `leader`.
     pub(crate) fn own_member(&self, leader: NodeId) -> Option<OwnMember> {
         self.route.filter(|route| *route == Route::to(leader))?;
         let position = self.lot.checked_rem(self.members.len() as u64)?;

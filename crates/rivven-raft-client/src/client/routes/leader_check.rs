@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::question::Asked;
 
-/// Shortest time without an answer after which the client asks the leader whether it still leads. Two round trips are
-/// added to this time.
+/// If the leader does not answer, the client waits at least this long before it asks whether that node still leads. The
+/// client waits two round trips on top of this time.
 const MIN_CHECK_DELAY: Duration = Duration::from_millis(25);
 
-/// Upper limit of the delay after which the client asks a silent leader whether it still leads. Round trips are added
-/// to this delay.
+/// If the leader does not answer, the client waits at most this long before it asks whether that node still leads. The
+/// client waits two round trips on top of this time.
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Response time and latest answers of the leader that the client uses.
@@ -23,12 +23,14 @@ pub(super) struct LeaderCheck {
     /// Twice the leader's recent response time.
     expected: Duration,
     answered: Option<Instant>,
-    /// Time at which the client first asked the leader whether it still leads, since the leader's last answer.
+    /// Time at which the client asked the silent leader whether it still leads. Reset to `None` when the leader
+    /// answers.
     silent_since: Option<Instant>,
     asked: Asked,
 }
 
-/// Check that the client should make next, while a request waits for the leader's answer.
+/// Next step for a client whose request waits for the leader: keep waiting, or ask the leader or the other members who
+/// leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing { until: Instant },
@@ -37,7 +39,7 @@ pub(super) enum Due {
 }
 
 impl LeaderCheck {
-    /// Records an answer that only a leader gives.
+    /// Records a response that proves that the node still leads. `took` is the response time.
     pub(super) fn served(&mut self, took: Duration, now: Instant) {
         self.expected = (2 * took).max(self.expected / 2).min(MAX_CHECK_DELAY);
         (self.answered, self.silent_since) = (Some(now), None);
@@ -50,8 +52,8 @@ impl LeaderCheck {
         self.asked.begin(now, Duration::ZERO)
     }
 
-    /// Records that a question to the leader has ended. If the node still leads, the pause before the next question
-    /// doubles.
+    /// Records the end of a call that asked the leader whether it still leads. If the node still leads, the pause
+    /// before the next such call doubles.
     pub(super) fn asked(&mut self, still_leads: bool, now: Instant) {
         self.asked = Asked::Ended(now);
         if still_leads {
@@ -59,8 +61,8 @@ impl LeaderCheck {
         }
     }
 
-    /// Timeout for an answer of the leader. It includes `slack`, the allowance for network delay and for the calls of
-    /// other clients.
+    /// Timeout for an answer from the leader. It includes `slack`, which allows for network delay and for time spent
+    /// queued behind the calls of other clients.
     pub(super) fn answer_timeout(&self, slack: Duration) -> Duration {
         self.pause() + slack
     }

@@ -1,5 +1,5 @@
-//! [`Abandonment`]: makes a node refuse requests when its history (its log) must not be continued, for example because
-//! a recovery has replaced that history.
+//! [`Abandonment`]: makes a node refuse requests when its log must not be continued. That is the case, for example,
+//! after a recovery has continued the cluster from another log.
 //!
 //! Raft keeps running on such a node, so that backups work and the node can serve again later. The node refuses
 //! proposals, reads that must not be stale, the watches of clients, and new members.
@@ -62,8 +62,10 @@ impl Abandonment {
         self.explained().map(ProposeResponse::Refused)
     }
 
-    /// Response that refuses a proposal of a caller with `role`. Another node gets a final refusal. Any other caller
-    /// gets `Stopped`, which makes a client look for a recovered node.
+    /// Returns the response that refuses a proposal, or `None` if this node serves requests.
+    ///
+    /// If the caller's `role` is that of a node, the response is a final refusal. Any other caller gets `Stopped`,
+    /// which makes a client look for a node of the recovered cluster.
     pub(crate) fn response_to(&self, role: Option<Role>) -> Option<ProposeResponse> {
         match role {
             Some(Role::Node) => self.refusal(),

@@ -1,5 +1,5 @@
-//! Asks several members to admit a joining node. A member that is cut off from its leader then delays the answer only
-//! briefly.
+//! Asks members one after another to admit a joining node. If a member is slow to answer, the next member is asked in
+//! parallel. A member that is cut off from its leader therefore delays the join only briefly.
 
 use std::time::Duration;
 
