@@ -1,4 +1,5 @@
-//! Checks that a peer must pass before a call or transfer is sent to it, or before its call or transfer is handled.
+//! Checks of a peer, in both directions. One check runs before this node sends a call or a transfer to the peer. The
+//! other check runs before this node handles a call or a transfer from the peer.
 
 use std::sync::Arc;
 

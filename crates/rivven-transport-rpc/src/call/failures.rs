@@ -10,7 +10,7 @@ pub fn shutting_down() -> Rejection {
     Rejection::new("shutting-down", "this node is shutting down; call another one")
 }
 
-/// Rejection of a request of `len` bytes, if that is too long.
+/// Returns a rejection if a request of `len` bytes exceeds the size limit of its method.
 pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
     (len > spec.max_request).then(|| {
         let text = format!("{}: {len} bytes, the limit is {}", spec.name, spec.max_request);
@@ -18,8 +18,8 @@ pub fn refuse_len(spec: &MethodSpec, len: usize) -> Option<Rejection> {
     })
 }
 
-/// Encodes a rejection, and cuts its code and its message to 4,096 bytes each. Returns `None` if encoding fails, which
-/// cannot happen for any code or message.
+/// Encodes a rejection, after truncating its code and its message to 4,096 bytes each. The result is always `Some`,
+/// because every code and message can be encoded.
 pub fn encode(mut rejection: Rejection) -> Option<Bytes> {
     for text in [&mut rejection.code, &mut rejection.message] {
         let mut end = MAX_REJECTION_TEXT.min(text.len());

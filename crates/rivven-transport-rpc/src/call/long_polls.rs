@@ -18,7 +18,7 @@ const MAX_HELD_OF_METHOD: usize = 128;
 /// of such calls in flight, for each peer and method.
 const MAX_REPLACEMENTS: usize = 32;
 
-/// Permits by peer and method.
+/// Limits on the outgoing long polls, for each peer and for each method at a peer.
 #[derive(Debug, Default)]
 pub(crate) struct LongPolls {
     held: KeyedLimits<NodeId>,
@@ -36,7 +36,8 @@ impl LongPolls {
         ])
     }
 
-    /// Waits for a permit to send a call that returns at once, in place of a long poll that exceeded the limits.
+    /// Waits for a permit for a replacement call. If a long poll exceeds the limits, it is replaced by a call that the
+    /// peer answers at once.
     pub(crate) async fn replace(
         &self,
         node: NodeId,

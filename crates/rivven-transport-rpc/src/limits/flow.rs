@@ -13,8 +13,8 @@ use crate::mutex::lock;
 /// Bytes that may be in flight even if no message has completed recently.
 const MIN_WINDOW: u64 = 64 << 10;
 
-/// Smaller messages may overtake a larger message that waits, but only for a limited time. The limit is this time for
-/// each byte of difference in size, which is 4 s for a megabyte.
+/// Limits how long smaller messages may overtake a larger message that is waiting. The larger message can be overtaken
+/// for this long per byte by which it is larger. A difference of one megabyte thus allows 4 s.
 const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
 
 /// Completions within this interval are summed in one record, which bounds the number of records.
@@ -24,7 +24,8 @@ const RECORD_TIME: Duration = Duration::from_millis(10);
 /// queue.
 const QUEUES: u64 = 61;
 
-/// Bytes that a pause counts as in flight. The amount exceeds every limit, so no message is admitted during the pause.
+/// `FlowControl::pause` adds this many bytes to the bytes in flight. The amount exceeds every limit, so no message is
+/// admitted during the pause.
 const PAUSE_BYTES: u64 = 1 << 44;
 
 /// Adaptive limit on the bytes in flight. The limit follows the speed of links and disks, so that no long queue forms
@@ -71,7 +72,7 @@ struct Window {
     in_flight: u64,
     period: Duration,
     latency: Duration,
-    /// Bytes completed within the period, the oldest first.
+    /// Time and size in bytes of the messages that have completed within the last `period`, oldest first.
     completed: VecDeque<(Instant, u64)>,
     /// Queues that are not empty.
     queues: BTreeMap<u64, Queue>,
@@ -82,8 +83,8 @@ struct Window {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: BTreeMap<QueuePosition, (u32, oneshot::Sender<FlowPermit>)>,
-    /// Time at which the last admitted message of this queue will probably complete. The queue's next message is ranked
-    /// as if it had arrived no earlier than this, so that other senders get their turn.
+    /// Estimated time at which the last admitted message of this queue completes. The queue's next message is treated
+    /// as if it had not arrived before this time, so that other senders get their turn.
     busy_until: Option<Instant>,
 }
 
@@ -124,8 +125,8 @@ impl Window {
 
     /// Records that a message of `bytes` has completed. `self.latency` must already be the latency of that message.
     fn record(&mut self, bytes: u64, now: Instant) {
-        // A batch of messages completes all at once, even if it has taken longer than a period. Count only the share of
-        // its bytes that falls into the last period.
+        // A message may take longer than one period, but all its bytes complete at the same moment. Spread the bytes
+        // evenly over the message's latency, and count only the share of the last period.
         let share = u128::from(bytes) * self.period.as_micros() / self.latency.as_micros().max(1);
         let bytes = bytes.min(share.try_into().unwrap_or(bytes));
         match self.completed.back_mut() {
@@ -136,7 +137,8 @@ impl Window {
 }
 
 impl FlowControl {
-    /// Waits until a message of `bytes` may be sent. Choose a `period` above the usual time of one message.
+    /// Waits until a message of `bytes` may be sent. Choose a `period` that is longer than the usual latency of one
+    /// message.
     ///
     /// Cancel safe: a dropped call leaves the queue.
     pub async fn admit(&self, bytes: usize, period: Duration) -> FlowPermit {
@@ -163,8 +165,8 @@ impl FlowControl {
         };
         let _waiting = Waiting(self, number, position);
         self.admit_waiting();
-        // The channel cannot close without a permit. Its sending half leaves the queue only to send a permit, or when
-        // `_waiting` is dropped.
+        // The fallback is never used, because the channel always delivers a permit. The channel's sender is dropped
+        // unused only when `_waiting` is dropped, and `_waiting` outlives this `await`.
         admitted.await.unwrap_or_else(|_| self.permit(0))
     }
 

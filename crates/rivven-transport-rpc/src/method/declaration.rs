@@ -18,8 +18,10 @@ struct Grant<Request, Response> {
     refuse: Refuse<Request, Response>,
 }
 
-/// Function that builds the answer for a caller that lacks the permission. It may return a normal response instead of a
-/// `Rejection`, because released clients of some methods expect the refusal inside the response.
+/// Function that builds the answer for a caller that lacks the permission.
+///
+/// The function may return a normal response instead of a `Rejection`. For some methods, clients of earlier releases
+/// expect to find the refusal inside the response.
 type Refuse<Request, Response> = fn(&Request, &Principal) -> Result<Response, Rejection>;
 
 impl<Request, Response> Declaration<Request, Response> {
@@ -122,11 +124,11 @@ pub enum Quota {
 }
 
 impl Cost {
-    /// Cost of a call to the core (keys, leases, heartbeats, administration) that may change something. Small calls
-    /// never wait.
+    /// Cost of a call to the core that may change something. The core serves keys, leases, heartbeats and
+    /// administration. Small calls to the core never wait.
     ///
-    /// These calls count against no `Quota`. The handlers for keys enforce a separate rate, so a client that is
-    /// throttled in a service can still renew its leases.
+    /// Calls to the core count against no `Quota`, so a client that is throttled in a service can still renew its
+    /// leases. The handlers for keys enforce a separate rate limit.
     pub const CORE_WRITE: Self = Self {
         tier: Tier::Core,
         quota: None,
@@ -136,8 +138,8 @@ impl Cost {
         answer_bytes: 0,
     };
 
-    /// Cost of a call to the core (keys, leases, heartbeats, administration) that changes nothing. If the answer has to
-    /// wait for memory, the handler runs a second time.
+    /// Cost of a read-only call to the core, which serves keys, leases, heartbeats and administration. If no memory is
+    /// free for the answer, the call waits for memory, and its handler then runs a second time.
     pub const CORE_READ: Self = Self {
         is_read: true,
         ..Self::CORE_WRITE
@@ -155,8 +157,8 @@ impl Cost {
         ..Self::UNMETERED
     };
 
-    /// Call of a service that changes nothing. Counts against [`Quota::Requests`]. Its handler runs a second time if
-    /// the answer had to wait for memory.
+    /// Cost of a read-only call to a service. Counts against [`Quota::Requests`]. If no memory is free for the answer,
+    /// the call waits for memory, and its handler then runs a second time.
     pub const READ: Self = Self {
         is_read: true,
         ..Self::WRITE
@@ -178,14 +180,15 @@ impl Cost {
         self
     }
 
-    /// The same cost for a request that takes `factor` times its length once it is decoded. Default: 2.
+    /// Returns this cost for a request that needs `factor` times its encoded length in memory, once it is decoded.
+    /// Default: 2.
     #[must_use]
     pub const fn expanding(mut self, factor: usize) -> Self {
         self.request_factor = factor;
         self
     }
 
-    /// Whether this is the cost of a service, and not of the core.
+    /// Whether this is the cost of a call to a service, as opposed to a call to the core.
     #[must_use]
     pub fn is_service(&self) -> bool {
         self.tier == Tier::Service

@@ -1,5 +1,5 @@
-//! Admission control for the calls of clients. This module is the only place that checks their grants (permissions for
-//! keys), enforces their quotas and reserves their memory.
+//! Admission control for the calls of clients. This module checks a client's permissions for keys, enforces its quotas
+//! and reserves memory for its calls. No other module does any of this.
 //!
 //! A method states its needs in a [`Declaration`]. The [`Router`](crate::Router) then guards each call of a client:
 //!
@@ -8,12 +8,12 @@
 //! | before the body is read | reserves memory for the request | `overloaded` |
 //! | before the handler | waits for the client's [`Quota`] | `request-quota` or `append-quota` |
 //! | | reserves memory to [build](Cost::building) the answer | `overloaded` at the deadline |
-//! | | checks the client's grant | the declared refusal |
+//! | | checks the client's permission | the declared refusal |
 //! | after the handler | reserves memory for the answer until the client has received it | see below |
 //! | | counts the answer against the quota | the client's next call waits |
 //!
-//! If no memory is free for the answer, a read waits for memory and then runs again. A write fails with an unknown
-//! outcome.
+//! If no memory is free for the answer of a read, the router waits for memory, and then runs the handler again. If no
+//! memory is free for the answer of a write, the call fails with an unknown outcome.
 //!
 //! Calls from members bypass these checks, so votes, heartbeats and replication never wait. Small calls of clients to
 //! the core, such as the renewal of a lease, never wait either.

@@ -26,7 +26,7 @@ impl Claim {
 pub(crate) struct Claims(Arc<Mutex<BTreeMap<&'static str, Weak<()>>>>);
 
 impl Claims {
-    /// Gives `service` to `claim`. Returns `false` if another claim holds it.
+    /// Registers `claim` as the owner of `service`. Returns `false` if another claim already owns the service.
     fn grant(&self, service: &'static str, claim: &Claim) -> bool {
         let mut claims = lock(&self.0);
         let holder = claims.entry(service).or_default();

@@ -16,7 +16,7 @@ use crate::mutex::lock;
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
-    /// Clock offset of the process whose code this thread runs.
+    /// Clock offset of the simulated process that is currently running on this thread.
     static CLOCK_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
     /// Worker thread that runs the blocking work of the current thread. The worker ends when the current thread ends.
     static WORKER: OnceCell<io::Result<mpsc::Sender<Job>>> = const { OnceCell::new() };
@@ -29,7 +29,7 @@ pub(super) struct Process(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     suspended: bool,
-    /// Tasks that were woken while suspended, in order.
+    /// Tasks that were woken while the process was suspended, in the order of their wake-ups.
     waiting: Vec<Waker>,
     clock_offset_ms: i64,
 }

@@ -1,16 +1,18 @@
-//! Admission of handshakes over QUIC: which one begins now, and which one waits.
+//! Admission of incoming QUIC handshakes: decides which handshakes begin now, and which wait.
 //!
-//! A refused peer computes new keys and dials again, so refusing a crowd would multiply its work. A handshake without a
-//! permit therefore waits, once the peer has proven its address.
+//! A handshake needs a permit to begin. If no permit is free, the handshake waits in a queue, provided that the peer
+//! has proven its address. Refusing the handshake would multiply the work, because a refused peer computes new keys and
+//! dials again.
 //!
-//! - **The newest begins first.** Its peer is the least likely to have given up, and a peer that comes after a crowd does
-//!   not wait behind it.
-//! - **A source is [paced](super::source_pace)** by the handshakes that it completes.
-//! - **Members have permits of their own**, if they dial from a known address.
-//! - **Only few wait while strangers hold the permits.** Waiting would make strangers stronger, and costs memory. So all
-//!   waiting handshakes are dropped whenever a silent one has to be replaced.
+//! - **The newest handshake begins first**, because its peer is the least likely to have given up. A peer that arrives
+//!   after a burst of other peers also does not have to wait behind them.
+//! - **Each source address is [paced](super::source_pace).** It begins new handshakes only as fast as it completes
+//!   earlier handshakes.
+//! - **Members have separate permits**, if they dial from a known address.
+//! - **Attackers cannot build up a long queue.** A long queue would help the attack, and would cost memory. Whenever
+//!   the node has to revoke the permit of a stalled handshake, it therefore drops all waiting handshakes.
 //!
-//! A dropped handshake gets no answer. Its peer repeats the first packets, and so arrives again.
+//! A dropped handshake gets no answer. Its peer retransmits the first packets, and the handshake then arrives again.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -35,10 +37,15 @@ use super::{
     source_pace::SourcePace,
 };
 
-/// Number of sources that can have their whole share at once. If one more gets no permit, no source gets one.
+/// Number of source addresses that can hold their maximum number of handshake permits at the same time.
+///
+/// If more sources than this are refused a permit, the cause cannot be the limit per source alone. All permits must be
+/// taken, so `begin_waiting` stops trying further sources.
 const MAX_FULL_SOURCES: usize = HANDSHAKES.permits / HANDSHAKES.per_source;
 
-/// Accepts connections until the endpoint is closed. `crowded` configures those that begin among many others.
+/// Accepts connections until the endpoint is closed.
+///
+/// `crowded` is the configuration for handshakes that begin while the node is busy with many other handshakes.
 pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint, crowded: Arc<ServerConfig>) {
     let mut admission = Admission {
         shared,
@@ -66,7 +73,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, endpoint: Endpoint, crowded
 struct Admission {
     shared: Arc<Shared>,
     crowded: Arc<ServerConfig>,
-    /// Permits for members while the node is busy.
+    /// Separate handshake permits for members of the cluster, which are used while the node is busy.
     members: FairLimit<NodeId>,
     pace: SourcePace,
     /// Handshakes without a permit, the oldest first.
@@ -86,9 +93,10 @@ impl Admission {
         let is_busy = is_held_back
             || !self.waiting.is_empty()
             || self.shared.incoming.handshakes.in_use() >= RETRY_ABOVE;
-        // Before the permit, so that a forged address never takes the place of a real peer.
+        // Make the peer prove its address before it gets a permit. Otherwise a packet with a forged address could take
+        // the permit of a real peer.
         if is_busy && !incoming.remote_address_validated() && incoming.may_retry() {
-            // Fails only without `may_retry`.
+            // `retry` fails only if `may_retry` is false, which was ruled out above.
             let _ = incoming.retry();
             return;
         }
@@ -107,9 +115,9 @@ impl Admission {
         });
     }
 
-    /// Begins the waiting handshakes that get a permit.
+    /// Begins as many waiting handshakes as can get a permit, the newest first.
     fn begin_waiting(&mut self) {
-        // By then, every peer has given its attempt up.
+        // Drop the handshakes that have waited for a whole idle timeout. Their peers have already given up.
         let is_expired = |waiting: &Waiting| waiting.since.elapsed() >= CLIENT_PACE.idle_timeout;
         self.drop_oldest(self.waiting.partition_point(is_expired));
         let mut full = Vec::new();
@@ -134,7 +142,8 @@ impl Admission {
         }
     }
 
-    /// Permit for a handshake from `source`. If it replaces another handshake, all waiting ones are dropped.
+    /// Takes a permit for a handshake from `source`. If the permit had to be revoked from a running handshake, also
+    /// drops all waiting handshakes.
     fn permit(&mut self, source: Source) -> Option<FairPermit> {
         let handshakes = &self.shared.incoming.handshakes;
         let before = handshakes.in_use();
@@ -152,7 +161,8 @@ impl Admission {
         }
     }
 
-    /// Permit of the member that listens at the address of `incoming`. Members dial from that socket.
+    /// Takes one of the permits for members, if `incoming` comes from the address of a known member. The address
+    /// identifies the member, because a member dials from the socket on which it listens.
     fn member_permit(&self, incoming: &Incoming) -> Option<FairPermit> {
         let remote = plain_addr(incoming.remote_address());
         let addr = PeerAddr::from(remote);
@@ -189,12 +199,14 @@ impl Admission {
     }
 }
 
-/// Load under which a handshake begins.
+/// How busy the node is when a handshake begins. This decides the handshake's timeout, and how soon its packets are
+/// retransmitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
     Quiet,
-    /// The node is busy, and the peer is a member, whose lost packets must be repeated soon.
+    /// The node is busy, but the peer is a member. Lost packets are still retransmitted quickly.
     BusyWithOthers,
-    /// The node is busy, and the peer may be one of a crowd.
+    /// The node is busy, and the peer may be one of many clients that connect at once. Packets are retransmitted later
+    /// than usual.
     Crowded,
 }

@@ -23,11 +23,12 @@ use super::{
     tcp::connection::{TcpConnection, TcpRecv, TcpSend},
 };
 
-/// Protocol that carries the calls of a client. Both use mutual TLS 1.3. Members always use QUIC.
+/// Protocol that carries the calls of a client: QUIC or TCP. Both protocols use mutual TLS 1.3. Members always use
+/// QUIC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Carrier {
-    /// QUIC over UDP, which every node serves. The client must reach each node.
+    /// QUIC over UDP, which every node serves. The client must be able to reach every node directly.
     #[default]
     Quic,
     /// TCP, which the nodes serve only if they are configured to.

@@ -16,8 +16,8 @@ const FEW: usize = 32;
 /// Longest queueing delay that a client allows for, even if the node announces a longer delay.
 const MAX_QUEUE: Duration = Duration::from_secs(16);
 
-/// Flag in the number of a pong. It marks the pong as a notice of the node's queueing delay, not as the answer to a
-/// ping. The other bits of the number are the delay in milliseconds. Earlier releases ignore such a pong.
+/// Flag in the 64-bit value of a pong. If it is set, the pong announces the node's queueing delay instead of answering
+/// a ping. The other bits then hold the delay in milliseconds. Earlier releases ignore such a pong.
 const NOTICE: u64 = 1 << 63;
 
 /// Number of the inbound connections of a node, rounded up to a power of two so that it rarely changes.
@@ -45,13 +45,13 @@ impl Crowd {
     }
 }
 
-/// Subscription of one client to a [`Crowd`], with the number of connections on which the last notice to that client
-/// was based.
+/// Subscription of one client to a [`Crowd`]. The second field is the connection count from which the node computed the
+/// last delay that it announced to this client.
 pub(super) struct Notices(watch::Receiver<usize>, usize);
 
 impl Notices {
-    /// Waits until the rounded number of connections changes. Returns the number to send in a pong, which encodes the
-    /// new queueing delay. Cancel safe.
+    /// Waits until the node's rounded connection count changes. Returns the new queueing delay, encoded as the value of
+    /// a pong. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<u64> {
         let known = self.1;
         self.1 = *self.0.wait_for(|count| *count != known).await.ok()?;

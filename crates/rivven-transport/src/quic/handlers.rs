@@ -1,7 +1,10 @@
-//! [`Handlers`]: the waiting handlers of one call stream, which the task of that stream polls itself.
+//! [`Handlers`]: the unfinished call handlers of one stream. The stream's task polls these handlers itself.
 //!
-//! A task and a timer for each call cost more than most handlers do. Here a call has only a waker, which says which handler
-//! to poll. All calls share one timer. It is set to the earliest deadline, and is not changed when that call ends in time.
+//! Spawning a task and a timer for each call would cost more than running most handlers. Instead, each call has only a
+//! waker, which tells the stream's task which handler to poll.
+//!
+//! All calls share one timer, which is set to the earliest deadline. When a call ends before its deadline, the timer is
+//! left unchanged.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,13 +25,14 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
-/// Handlers of type `F` by call number. Each keeps a `T` until it ends.
+/// Unfinished handlers, keyed by call number. `F` is the future of a handler. `T` is a value that is stored with the
+/// handler, and is returned when the handler ends.
 ///
-/// The caller limits their number.
+/// The code that uses this type must limit the number of handlers.
 pub(super) struct Handlers<F, T> {
     waiting: BTreeMap<u64, Handler<F, T>>,
     woken: Arc<Woken>,
-    /// Ends no later than the earliest deadline. `None` only if no handler waits.
+    /// Timer that fires no later than the earliest deadline of all handlers. `None` only if no handler is waiting.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -41,7 +45,7 @@ struct Handler<F, T> {
 
 /// Handler that has ended.
 pub(super) struct Ended<O, T> {
-    /// An error if it has panicked.
+    /// Output of the handler, or an error if the handler has panicked.
     pub(super) outcome: thread::Result<O>,
     pub(super) kept: T,
 }
@@ -55,7 +59,8 @@ struct Woken {
 
 struct CallWaker {
     call: u64,
-    /// Keeps a call from being queued twice, which bounds the queue.
+    /// Whether the call is already in the queue of woken calls. The flag prevents duplicates, and so bounds the length
+    /// of that queue.
     is_queued: AtomicBool,
     woken: Arc<Woken>,
 }
@@ -86,7 +91,9 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
         self.waiting.contains_key(&call)
     }
 
-    /// Polls a new handler. If it has to wait, it is kept until `deadline`, and [`Self::poll`] must follow.
+    /// Polls a new handler once, and returns its result if it is ready.
+    ///
+    /// Otherwise stores the handler until `deadline`, and returns `None`. You must then call [`Self::poll`].
     pub(super) fn start(
         &mut self,
         call: u64,
@@ -126,10 +133,12 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
     /// Polls the woken handlers, and passes those that end to `end`. Drops the handlers whose deadline has passed.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, mut end: impl FnMut(Ended<F::Output, T>)) {
         self.woken.task.register(cx.waker());
-        // A handler that wakes itself is polled in the next turn, so that it holds up neither requests nor answers.
+        // Poll only the handlers that are queued now. A handler that wakes itself must wait for the next call of
+        // `poll`, so that it cannot block the stream's requests and answers.
         let count = lock(&self.woken.calls).len();
         for _ in 0..count {
-            // Without budget, tokio would make every further handler wait.
+            // Yield once the task has used up its Tokio coop budget. Tokio would make all further handlers return
+            // `Pending` anyway.
             if !has_budget_remaining() {
                 cx.waker().wake_by_ref();
                 break;
@@ -143,7 +152,8 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
                 end(Ended { outcome, kept });
             }
         }
-        // Those that were woken before the task was registered have woken nobody.
+        // If calls are still queued, wake this task again. A call that was queued before the task registered its waker
+        // has not woken the task.
         if !lock(&self.woken.calls).is_empty() {
             cx.waker().wake_by_ref();
         }
@@ -167,7 +177,8 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
 
 impl<F: Future + Unpin, T> Handler<F, T> {
     fn poll(&mut self) -> Poll<thread::Result<F::Output>> {
-        // Synchronises with the wake-up, so that the poll sees its cause.
+        // Use `swap` to synchronise with the thread that has woken the handler. The poll below then sees everything
+        // that this thread wrote before the wake-up.
         self.waker.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(Arc::clone(&self.waker));
         let polling = AssertUnwindSafe(|| self.future.poll_unpin(&mut Context::from_waker(&waker)));

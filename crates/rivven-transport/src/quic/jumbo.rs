@@ -1,12 +1,15 @@
 //! Jumbo frames between members.
 //!
-//! Much of the cost of QUIC is that of each packet. So where this host's route allows it, a member searches for larger
-//! packets than those of Ethernet. QUIC uses a size only after the peer has acknowledged a probe of that size, and returns
-//! to small packets if the large ones stop arriving (RFC 8899).
+//! Much of the cost of QUIC is paid per packet, so larger packets are cheaper per byte. If the host's route allows
+//! jumbo frames, a member therefore probes for packet sizes above the normal Ethernet MTU.
+//!
+//! QUIC uses a size only after the peer has acknowledged a probe of that size. If large packets stop arriving, QUIC
+//! falls back to small packets (RFC 8899).
 
 use std::net::SocketAddr;
 
-/// Largest UDP payload in bytes. QUIC passes up to ten packets to the system at once, which must fit into 64 KiB.
+/// Largest UDP payload in bytes. QUIC passes up to ten packets to the operating system in one call, and these packets
+/// together must fit into 64 KiB.
 pub(super) const MAX_PACKET: u16 = 6_500;
 
 /// MTU of Ethernet without jumbo frames.
@@ -15,7 +18,8 @@ const ETHERNET_MTU: u32 = 1_500;
 /// Bytes of the headers of IPv6 and UDP.
 const HEADERS: u32 = 48;
 
-/// Largest UDP payload that is worth a probe on the way from `local` to `remote`. `None` without jumbo frames.
+/// Returns the largest UDP payload to probe for on the route from `local` to `remote`. Returns `None` unless the route
+/// allows jumbo frames.
 pub(super) fn largest_packet(local: SocketAddr, remote: SocketAddr) -> Option<u16> {
     packet_within(route_mtu(local, remote)?)
 }
@@ -25,7 +29,7 @@ fn packet_within(mtu: u32) -> Option<u16> {
     Some(u16::try_from(payload).unwrap_or(u16::MAX).min(MAX_PACKET))
 }
 
-/// Asks the system, and sends nothing.
+/// Asks the operating system for the MTU of the route from `local` to `remote`. Sends no packet.
 #[cfg(target_os = "linux")]
 fn route_mtu(local: SocketAddr, remote: SocketAddr) -> Option<u32> {
     use rivven_transport_rpc::{internal::connect_std_udp, plain_addr};

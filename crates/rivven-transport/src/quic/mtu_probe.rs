@@ -17,8 +17,10 @@ use super::version_probe::count_answers;
 /// The probe starts if a handshake has not completed within this time.
 const DELAY: Duration = Duration::from_millis(400);
 
-/// Number of probe packets that are sent with fragmentation allowed, and also with fragmentation forbidden. With this
-/// many, random loss is unlikely to drop all packets of one kind and no packet of the other.
+/// Number of probe packets that each of the two sockets sends. One socket allows fragmentation, and the other forbids
+/// it.
+///
+/// With this many packets, random loss is unlikely to drop all packets of one socket and none of the other.
 const PACKETS: u16 = 6;
 
 /// Interval between two probe packets.

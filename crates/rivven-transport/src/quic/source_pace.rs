@@ -1,12 +1,13 @@
 //! [`SourcePace`]: limits the concurrent handshakes of one source address, so that new handshakes begin only as fast as
 //! earlier ones complete.
 //!
-//! Many clients on one host share the host's processors. If the host began all handshakes that it is allowed at once,
-//! each handshake would be very slow. The node would take the slow handshakes for unresponsive, and would replace them
-//! with newer handshakes.
+//! Many clients on one host share the host's processors. If that host ran its maximum number of handshakes at once,
+//! each handshake would be very slow. The node would mistake the slow handshakes for stalled ones, and would abort them
+//! in favour of newer handshakes.
 //!
-//! The limit applies only to a source that has recently completed a handshake. So strangers that begin handshakes and
-//! never complete them can delay real clients at the same address for at most [`PACED_FOR`].
+//! The limit applies only for [`PACED_FOR`] after the source has completed a handshake. An attacker may fill the limit
+//! with handshakes that never complete. The limit then expires, so real clients at the same address are delayed for at
+//! most that time.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +41,7 @@ impl SourcePace {
         Arc::clone(self.0.entry(source).or_default())
     }
 
-    /// Whether a further handshake of `source` must wait for a running one.
+    /// Whether a new handshake from `source` must wait, because the source has reached its limit of running handshakes.
     pub(super) fn holds_back(&self, source: Source, now: Instant) -> bool {
         let progress = self.0.get(&source);
         progress.is_some_and(|progress| running(progress) >= PACED_HANDSHAKES && progress.is_recent(now))

@@ -1,7 +1,10 @@
-//! Handshakes of a client over TCP.
+//! Connects a client to a node over TCP.
 //!
-//! A node is tried at its own addresses first. Then follow the *entries*: addresses at which any node has answered, and
-//! which pass the connection on. So one forwarded port suffices, and a client that reaches the nodes needs no relay.
+//! The client first tries the node's own addresses. A client that can reach the nodes directly therefore needs no
+//! relay.
+//!
+//! The client then tries the *entries*, which are the addresses at which any node has answered before. The node behind
+//! an entry relays the connection to the target node. One forwarded port is therefore enough to reach all nodes.
 
 use std::{
     net::SocketAddr,
@@ -34,8 +37,10 @@ use super::{
 };
 use crate::identity::dns_name;
 
-/// Time after which the next address is tried although a node has taken the connection. It may only be busy with the
-/// handshakes of others, to which a second attempt would add.
+/// Extra delay before the client tries the next address, if the current address has accepted the TCP connection but has
+/// not finished the handshake.
+///
+/// The node may just be busy with the handshakes of other clients. A second attempt would add to that load.
 const QUEUED_STAGGER: Duration = Duration::from_secs(2);
 
 pub(super) async fn reach_peer(
@@ -46,7 +51,8 @@ pub(super) async fn reach_peer(
 ) -> Result<Connection, DialError> {
     let entries = lock(&client.entries).all().to_vec();
     let mut addrs = peer.addrs();
-    // A node that has answered at its only address needs no relay, which would only find that it is down.
+    // Try no relay if the node has only one address, and the client has reached that address before. If the address
+    // fails now, a relay would only find that the node is down.
     if !matches!(addrs.as_slice(), [only] if entries.contains(only)) {
         addrs.retain(|addr| !entries.contains(addr));
         let (own, others): (Vec<_>, Vec<_>) = entries
@@ -84,7 +90,8 @@ pub(super) async fn reach_peer(
     }
 }
 
-/// Calls `on_queued` once the host at `addr` has taken the connection.
+/// Connects to `node` through `addr`. Calls `on_queued` once the TCP connection is established, before the TLS
+/// handshake begins.
 async fn reach_node(
     shared: &Shared,
     client: &TcpClient,
@@ -106,7 +113,8 @@ async fn reach_node(
     )
 }
 
-/// Connects to whichever node answers at `remote`, if it takes the connection by `until`.
+/// Connects to whichever node answers at `remote`. `until` is the deadline for the TCP connection, and does not cover
+/// the TLS handshake.
 pub(super) async fn reach_any(
     shared: &Shared,
     client: &TcpClient,

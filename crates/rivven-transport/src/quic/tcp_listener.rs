@@ -1,7 +1,10 @@
-//! Accepts clients over TCP, and passes those that ask for another node on to it.
+//! Accepts clients over TCP. If a client asks for another node, relays the connection to that node.
 //!
-//! A client behind a load balancer or a tunnel cannot choose the node that it reaches. So it names the wanted one as the
-//! server name of TLS, and this node relays the bytes. TLS stays between the client and that node, which applies all guards.
+//! A client behind a load balancer or a tunnel cannot choose which node it reaches. The client therefore names its
+//! target node in the TLS server name (SNI).
+//!
+//! The relaying node only copies bytes. The TLS session runs between the client and the target node, and the target
+//! node applies all checks and limits.
 
 use std::{io, mem::MaybeUninit, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -33,19 +36,21 @@ use super::{
 };
 use crate::identity::dns_name;
 
-/// Length of the system's queue of connections. Handshakes are admitted from it in turn.
+/// Length of the operating system's listen queue. Connections wait in that queue until the node admits their
+/// handshakes, in order of arrival.
 const BACKLOG: i32 = 8_192;
 
-/// Time after which a handshake can lose its place to a waiting connection.
+/// Once a handshake has run for this long, the node may abort it to make room for a waiting connection.
 const PROTECTED: Duration = Duration::from_secs(1);
 
 /// Pause after a failure to accept, such as a lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// First byte of a relayed connection, with which no TLS record begins. It is not relayed again, so there are no loops.
+/// Marker byte that a node sends first when it relays a connection to another node. No TLS record begins with this
+/// byte. A marked connection is never relayed a second time, which prevents loops.
 const RELAYED: u8 = 0;
 
-/// Longest `ClientHello` of TLS.
+/// Maximum size of a TLS `ClientHello` in bytes.
 const MAX_HELLO_BYTES: usize = 16 << 10;
 
 /// Size of one read of a relay.
@@ -56,7 +61,8 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    // A restart must not wait for the connections of the last run. On Windows this would share the port instead.
+    // Let a restarted node bind the port while connections of the previous process still linger. Windows is excluded,
+    // because there the option would let two sockets share the port.
     socket.set_reuse_address(cfg!(unix))?;
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
@@ -64,14 +70,15 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts connections until the node shuts down. The port is closed then, so that a balancer chooses other nodes.
+/// Accepts connections until the node shuts down. Then closes the port, so that a load balancer sends new clients to
+/// other nodes.
 pub(super) async fn listen(shared: Arc<Shared>, socket: std::net::TcpListener, tls: rustls::ServerConfig) {
     let socket = match TcpListener::from_std(socket) {
         Ok(socket) => socket,
         Err(error) => return error!(%error, "cannot accept clients over TCP"),
     };
     let budget = shared.connection_limits.tcp;
-    // All clients behind a balancer are one source.
+    // Let a single source address take all permits, because all clients behind a load balancer share one address.
     let handshakes = FairLimit::new(FairShare {
         permits: budget.handshakes,
         per_source: budget.handshakes,
@@ -117,7 +124,7 @@ impl Listener {
         let start = match routed {
             Ok(Some(start)) => start,
             Ok(None) => return,
-            // Health checks of balancers end here too.
+            // Log only at debug level, because the health checks of load balancers also cause this error.
             Err(error) => return debug!(%remote, %error, "no connection over TCP"),
         };
         let shared = Arc::clone(&self.shared);
@@ -140,11 +147,13 @@ impl Listener {
         shared.tasks.spawn(accept::serve(Arc::clone(&shared), arrival));
     }
 
-    /// Returns the connection if it is for this node and still open. Starts its relay if it is for another node.
+    /// Reads the `ClientHello`, and routes the connection. Returns the connection if it is meant for this node and is
+    /// still open. If it is meant for another node, starts a relay to that node and returns `None`.
     async fn route(&self, mut stream: TcpStream) -> io::Result<Option<StartHandshake<TcpStream>>> {
         stream.set_nodelay(true)?;
         let (accepted, bytes) = read_client_hello(&mut stream).await?;
-        // Handshakes for clients that have given up in the queue would make the later ones give up too.
+        // Skip a client that has hung up while it waited in the listen queue. A handshake for that client would only
+        // delay the clients behind it, until they give up too.
         if has_hung_up(&stream) {
             return Ok(None);
         }
@@ -166,9 +175,11 @@ impl Listener {
         let mut onward = self.connect(node).await.ok_or(io::ErrorKind::HostUnreachable)?;
         onward.set_nodelay(true)?;
         onward.write_all(&[&[RELAYED], bytes.as_slice()].concat()).await?;
-        // From its first byte on, the other node counts the connection among its own handshakes.
+        // Keep this node's handshake permit until the target node sends its first byte. From then on, the connection
+        // counts against the handshake limit of the target node.
         onward.peek(&mut [0]).await?;
-        // The transport's own thread must stay free for the pings of members.
+        // Run the relay outside the transport's own thread, because that thread must stay free for the pings of
+        // members.
         let sockets = [stream.into_std()?, onward.into_std()?];
         self.shared.streams.spawn(async move {
             let _permit = permit;
@@ -177,7 +188,8 @@ impl Listener {
         Ok(None)
     }
 
-    /// Connects to a member at its known addresses. A client cannot name any other target.
+    /// Connects to the member `node` at one of its known addresses. A client can therefore use the relay only to reach
+    /// members.
     async fn connect(&self, node: NodeId) -> Option<TcpStream> {
         let peer = self.shared.peer(node).filter(|_| !self.shared.is_denied(node))?;
         let until = Instant::now() + DIAL_TIMEOUT;
@@ -189,7 +201,8 @@ impl Listener {
         let connect = |addr| async move {
             first_of(resolve(&self.shared, &addr, until).await?, until, connect_to).await
         };
-        // The address of a connection is proven to be that member's.
+        // Prefer the address of an existing connection to the member, because that address is proven to belong to the
+        // member.
         let addrs = peer
             .remote()
             .map_or_else(|| peer.addrs(), |remote| vec![remote.into()]);
@@ -200,7 +213,7 @@ impl Listener {
     }
 }
 
-/// Returns the first message of TLS, and all bytes that were read for it.
+/// Reads the TLS `ClientHello`. Returns the parsed message, and all bytes that were read from the socket.
 async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<u8>)> {
     let mut acceptor = Acceptor::default();
     let mut bytes = Vec::with_capacity(2 << 10);
@@ -220,11 +233,11 @@ async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<
 }
 
 fn has_hung_up(stream: &TcpStream) -> bool {
-    // Asks the system, because the runtime may not have seen any event of a new socket yet.
+    // Ask the operating system directly, because Tokio may not have received any readiness event for a new socket yet.
     matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(0))
 }
 
-/// Node with this [`dns_name`].
+/// Returns the id of the node whose [`dns_name`] is `name`.
 fn node_named(name: &str) -> Option<NodeId> {
     let node = name
         .trim_matches(|sign: char| !sign.is_ascii_digit())
@@ -233,7 +246,8 @@ fn node_named(name: &str) -> Option<NodeId> {
     (dns_name(node) == name).then_some(node)
 }
 
-/// Copies in both directions until the node closes its side, or either side falls silent.
+/// Copies bytes between the client and the target node, in both directions. Ends when the target node closes its side,
+/// or when either side has been idle for too long.
 async fn relay([client, node]: [std::net::TcpStream; 2]) -> io::Result<()> {
     let mut client = TcpStream::from_std(client)?;
     let mut node = TcpStream::from_std(node)?;

@@ -27,11 +27,11 @@ pub(super) struct Limited<'de> {
     depth: usize,
     /// Address on the stack at which decoding began.
     stack_start: usize,
-    /// Number of elements that the remaining lists and maps may have together.
+    /// Total number of elements that the lists and maps in the rest of the input may still have.
     ///
-    /// Every element that is not zero-sized takes at least one byte, so the limit starts at the length of the input
-    /// plus `MAX_EMPTY_ELEMENTS`. A false length prefix therefore cannot cost time or memory out of proportion to the
-    /// bytes that were sent.
+    /// The initial value is the length of the input plus `MAX_EMPTY_ELEMENTS`. That is enough for valid input, because
+    /// every element takes at least one byte unless it is zero-sized. The limit keeps a forged length prefix from
+    /// costing time or memory out of proportion to the input.
     elements_left: usize,
     /// Whether decoding has reached the limit of nesting or of stack. This flag is needed because postcard's error type
     /// has no variant for that failure.

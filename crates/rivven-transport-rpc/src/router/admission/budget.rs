@@ -1,14 +1,17 @@
 //! [`Budget`]: memory that many clients share, in such a way that no client can use it all up.
 //!
-//! A *holder* is the combination of a client, a tier (core or service) and a purpose (requests or answers). A holder
-//! that already has memory gets more only if its new total is at most the memory that then remains free (Choudhury and
-//! Hahne, "Dynamic queue length thresholds for shared-memory packet switches"). One greedy holder thus gets at most
-//! half of the budget, two greedy holders settle at a third each, and a new holder always finds free memory.
+//! Memory is accounted per *holder*. Each client has four holders: its requests and its answers count separately, and
+//! so do its calls to the core and its calls to services.
 //!
-//! A holder that has no memory yet gets any amount, as long as some memory is free. This lets the largest call run even
-//! on the smallest node. The budget is exceeded by at most one such amount.
+//! A holder that already has memory may reserve more only if, afterwards, it holds no more than remains free. One
+//! greedy holder thus gets at most half of the budget, and two greedy holders settle at a third each. A new holder
+//! always finds free memory. The rule is from Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
+//! packet switches".
 //!
-//! Calls to services may fill only three quarters of the limit. The last quarter is left for calls to the core.
+//! A holder that has no memory yet may reserve any amount, as long as some memory is free. This lets the largest call
+//! run even on the smallest node. The budget is exceeded by at most one such reservation.
+//!
+//! Calls to services may fill only three quarters of the budget. The last quarter is left for calls to the core.
 
 use std::{
     collections::BTreeMap,
@@ -20,8 +23,10 @@ use tokio::sync::oneshot;
 
 use crate::{method::declaration::Tier, mutex::lock};
 
-/// Purpose for which memory is reserved. Requests and answers have separate shares. Otherwise requests that wait for
-/// memory for their answers could hold a client's whole share, and leave nothing for the answers.
+/// Purpose for which memory is reserved.
+///
+/// A client has separate shares for requests and for answers. With a single share, the client's requests could fill the
+/// share, and would then wait in vain for the memory for their answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     Requests,
@@ -139,8 +144,8 @@ impl State {
             while let Some(first) = queue.first_entry()
                 && ledger.try_add(holder, first.get().bytes)
             {
-                // Sending fails if the waiter has just been dropped. Dropping its permit then releases these bytes
-                // again.
+                // Sending fails if the waiting call has just been cancelled. The bytes do not leak, because the call's
+                // `MemoryPermit` releases them when it is dropped.
                 let _ = first.remove().granted.send(());
             }
             !queue.is_empty()
@@ -159,7 +164,8 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// Adds `bytes` to those of `holder`, if the rules of this module allow it.
+    /// Reserves `bytes` more for `holder`, if the rules of this module allow it. Returns whether the bytes were
+    /// reserved.
     fn try_add(&mut self, holder: &Holder, bytes: usize) -> bool {
         let ceiling = match holder.tier {
             Tier::Core => self.limit,
@@ -199,13 +205,14 @@ pub struct MemoryPermit {
     budget: Budget,
     holder: Holder,
     bytes: usize,
-    /// Serial number under which this permit waits in its holder's queue. Once that number has left the queue, the
-    /// bytes are reserved.
+    /// Key of this permit in the queue of waiting reservations, if the permit had to wait. Once the queue no longer
+    /// contains the key, the permit's bytes are reserved.
     waiter: Option<u64>,
 }
 
 impl MemoryPermit {
-    /// Sets the size of the reservation. It may exceed the limit, because the memory is already in use.
+    /// Sets the size of the reservation, without checking the budget. A check would be pointless, because the caller
+    /// has already allocated the memory.
     pub(super) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let mut state = lock(&self.budget.0);

@@ -6,17 +6,17 @@ use tokio::time::Instant;
 
 use crate::mutex::lock;
 
-/// Allowed burst: a client may use this much time's worth of its rate in advance, without waiting.
+/// Allowed burst. A client's calls are not delayed until the client is more than this time ahead of its allowed rate.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Upper limit of the time for which a client's earlier calls can delay its next call.
 const MAX_DEBT: Duration = Duration::from_secs(3_600);
 
-/// Once the table has this many clients, adding a client first removes all clients whose past use no longer counts
-/// against their rate.
+/// Size of the table at which idle clients are removed. A client is idle if its past calls no longer count against its
+/// rate. The removal runs when a new client is added.
 const MAX_IDLE_CLIENTS: usize = 1_024;
 
-/// For each client, the time until which its past calls have used up its allowed rate.
+/// State of the rate limit for each client: the time at which the client's past calls stop counting against its rate.
 #[derive(Default)]
 pub(super) struct Rates(Mutex<BTreeMap<String, Instant>>);
 

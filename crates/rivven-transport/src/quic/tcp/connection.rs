@@ -91,7 +91,7 @@ impl TcpConnections {
     }
 }
 
-/// Handle to a connection, which is closed when the last handle and stream are dropped.
+/// Handle to a connection. The connection is closed once all its handles and all its streams are dropped.
 #[derive(Clone)]
 pub(in crate::quic) struct TcpConnection(Arc<CloseOnDrop>);
 
@@ -403,7 +403,7 @@ impl Driver {
         self.inner.with(|state| state.mux.fail(error));
     }
 
-    /// Reads to the end of the socket.
+    /// Reads from the socket until end of file or an error.
     async fn read(&self, socket: std::net::TcpStream) -> io::Result<()> {
         let (mut input, output) = TcpStream::from_std(socket)?.into_split();
         self.inner.with(|state| {
@@ -463,7 +463,7 @@ impl Drop for Driver {
     }
 }
 
-/// Error of TCP or TLS, as QUIC would report it.
+/// Converts a TCP or TLS error to the error that QUIC would report in the same case.
 pub(in crate::quic) fn connection_error(error: &io::Error) -> ConnectionError {
     let of_alert = |alert: AlertDescription| TransportErrorCode::crypto(alert.into());
     let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {

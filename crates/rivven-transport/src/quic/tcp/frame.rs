@@ -4,9 +4,9 @@ pub(super) const HEAD_LEN: usize = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The client opens the stream with the next number.
+    /// The client opens a new stream. Streams must be numbered consecutively.
     Open = 0,
-    /// `value` bytes of the stream follow.
+    /// Carries data of a stream. The data follows the header, and has `value` bytes.
     Data = 1,
     /// Grants flow-control credit: the receiver of this frame may send `value` more bytes on the stream.
     Credit = 2,

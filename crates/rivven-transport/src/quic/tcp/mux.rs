@@ -50,7 +50,8 @@ pub(super) struct Mux {
     acceptor: Option<Waker>,
     /// Bytes received so far of an incomplete frame header, or of the reason in a `Close` frame.
     partial: Vec<u8>,
-    /// Frame whose body is arriving. Its `value` counts the missing bytes.
+    /// Header of the frame whose body is being received. Its field `value` counts down the bytes that are still
+    /// missing.
     arriving: Option<Head>,
     /// Bytes for the peer. The driver removes them, and then calls [`Self::handle_sent`].
     pub(super) unsent: Vec<u8>,
@@ -70,7 +71,7 @@ enum Probe {
 #[derive(Default)]
 struct Stream {
     received: BytesMut,
-    /// Bytes that were read, and not given back as credit yet.
+    /// Bytes that were read from the stream, but for which the peer has not been sent flow-control credit yet.
     consumed: u32,
     incoming: Incoming,
     /// Bytes that were sent, and for which the peer has given no credit yet.
@@ -178,8 +179,8 @@ impl Mux {
         max: usize,
         waker: &Waker,
     ) -> Poll<Result<Option<Bytes>, ReadError>> {
-        // If this side has closed the connection, it may have refused the peer. Requests that are already buffered must
-        // then not be served.
+        // After this side has closed the connection, return no buffered data. The reason for closing may be that the
+        // peer was refused, and the buffered requests of a refused peer must not be served.
         if self.closed == Some(ConnectionError::LocallyClosed) {
             self.check_open()?;
         }
