@@ -32,7 +32,7 @@ const MAX_SNAPSHOT_BYTES: u64 = 32 << 20;
 /// Entry of the log. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Entry {
-    /// Batch of commands. Their indexes are at least `lowest`.
+    /// Batch of commands. The sequencer gives the commands indexes of at least `lowest`.
     Commands { batch: Batch, lowest: u64 },
     /// Every replica hashes its state at this entry, so that the replicas can be compared.
     Compare,
@@ -42,8 +42,8 @@ pub(crate) enum Entry {
         lowest: u64,
         time_ms: u64,
     },
-    /// Start of a new version. The entry uses one index, at which the replicas apply their migrations up to `version`.
-    /// Needs feature level 8.
+    /// Switches the state to a new version. The entry takes one command index. At that index, the replicas apply their
+    /// migrations up to `version`. Needs feature level 8.
     NewVersion { version: u32, lowest: u64, time_ms: u64 },
 }
 
@@ -63,8 +63,8 @@ pub(crate) enum Sequenced {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     numbering: Numbering,
-    /// Encoded after `numbering`, and omitted until an entry with a timestamp has been applied. Release 0.1.3 can read
-    /// the snapshots that omit it.
+    /// In a snapshot, this field follows `numbering`. The field is left out until an entry with a timestamp has been
+    /// applied, so that release 0.1.3 can read the snapshot until then.
     timed: Timed,
 }
 
@@ -77,15 +77,14 @@ struct Timed {
 
 /// Assigns indexes to commands, and detects duplicate batches so that each batch is applied only once.
 ///
-/// A client handle sends one batch at a time, with rising numbers. It is therefore enough to remember the last batch of
-/// each handle. The table shows how an arriving batch is treated.
+/// A client handle sends one batch at a time, and gives its batches rising sequence numbers. It is therefore enough to
+/// remember the last batch of each handle. An arriving batch is treated as follows:
 ///
-/// | The handle's last remembered batch | The arriving batch is | Result |
-/// |---|---|---|
-/// | has the same number | a duplicate | the earlier indexes |
-/// | has a higher number | a delayed copy of a batch that the handle has abandoned | expired |
-/// | is unknown, and batches after [`Batch::since`] were forgotten | possibly a duplicate | expired |
-/// | anything else | a new batch | the next indexes |
+/// - If it has the same number as the handle's last batch, it is a duplicate. The result is the earlier indexes.
+/// - If it has a lower number, it is a delayed copy of a batch that the handle has abandoned. The result is `Expired`.
+/// - If the handle is unknown, its last batch may have been evicted from the table. If any evicted batch has an index
+///   above [`Batch::since`], the arriving batch could be a duplicate. The result is then `Expired`.
+/// - Any other batch is new, and gets the next indexes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbering {
     /// Index of the last command.
@@ -99,7 +98,7 @@ struct Numbering {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct LastBatch {
     number: u64,
-    /// Index of its first command.
+    /// Index of the first command of the batch.
     first: u64,
 }
 

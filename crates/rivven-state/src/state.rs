@@ -47,8 +47,10 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// test with [`pin`](crate::pin()) reminds you to do so.
     const VERSION: u32 = 1;
 
-    /// Set this to `true` to implement [`Self::apply_with`] instead of [`Self::apply`]. The commands of a version that
-    /// sets it need feature level 8.
+    /// Set this to `true` to implement [`Self::apply_with`] instead of [`Self::apply`].
+    ///
+    /// If a version of your state sets this constant, the cluster accepts the commands of that version only at feature
+    /// level 8 or higher.
     const USES_CONTEXT: bool = false;
 
     /// Set this to `true` to accept queries and commands as JSON, through the admin API and `rivven-node state`. This
@@ -92,9 +94,11 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// Answers a query. No command is applied meanwhile. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Reply;
 
-    /// Returns a copy of the state on which one query runs, so that the query delays neither commands nor other
-    /// queries. Implement this only if copying is cheap, as with an `Arc` or a persistent map. Default: `None`, which
-    /// runs the query on the state itself.
+    /// Returns a copy of the state for one query. The query runs on the copy, and so delays neither commands nor other
+    /// queries.
+    ///
+    /// Implement this only if copying is cheap, as with an `Arc` or a persistent map. The default returns `None`, and
+    /// the query then runs on the state itself.
     fn query_view(&self) -> Option<Self> {
         None
     }
@@ -111,11 +115,12 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
         None
     }
 
-    /// Returns the commands that migrate the data to a new version, each paired with that version. Default: none.
+    /// Returns the migrations: commands that bring the data up to a new version. Each is paired with its target
+    /// version. Default: none.
     ///
-    /// Every replica applies a migration once, at the log entry where its version comes into use. The migration comes
-    /// before any other command of that version. A state that was created with that version or a later one never
-    /// applies the migration.
+    /// Every replica applies a migration once, at the log entry where the target version comes into use. The migration
+    /// runs before any other command of that version. If the state was created with the target version or a later
+    /// version, the migration never runs.
     ///
     /// Keep a migration in this list for as long as any cluster or backup may have an earlier version.
     fn migrations() -> Vec<(u32, Self::Command)> {
@@ -143,8 +148,8 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Returns the lowest version that can read `command`. Default: [`Self::VERSION`].
     ///
-    /// A command is refused until every member has the returned version. For commands that have not changed, return the
-    /// earlier version, so that they keep working during an upgrade.
+    /// A command is refused until every member runs at least the returned version. If a command has not changed since
+    /// an earlier version, return that earlier version. The command then keeps working during an upgrade.
     fn version_of(_command: &Self::Command) -> u32 {
         <Self as State>::VERSION
     }
@@ -160,9 +165,9 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Decodes the state of an earlier version. The default works if the type has not changed.
     ///
-    /// Each node calls this method at a different point in the log, so data derived here can differ between replicas.
-    /// Derive data in [`Self::migrations`] instead. If the replicas differ nevertheless, they all copy one replica
-    /// before the new version comes into use.
+    /// Do not compute new data from the existing data here; do that in [`Self::migrations`]. Each node calls this
+    /// method at a different point in the log, so the replicas could compute different results. If the replicas do
+    /// differ, they all copy the data of one replica before the new version comes into use.
     ///
     /// # Errors
     /// The state cannot be decoded. The file with the state is then kept.
@@ -251,7 +256,8 @@ pub trait DiskState: Messages + Send + Sync {
     /// Consistent view of all data at one moment, such as a read transaction.
     type Image: Send + 'static;
 
-    /// Returns the `mark` that the last call of [`Self::apply`] has stored; `None` in a new directory.
+    /// Returns the `mark` that the last call of [`Self::apply`] has stored. The mark tells the node which commands are
+    /// applied. Returns `None` in a new directory.
     ///
     /// # Errors
     /// After an error, the node copies the data from another replica, and keeps the old directory.
@@ -297,9 +303,10 @@ pub trait DiskState: Messages + Send + Sync {
     /// An error fails only this query.
     fn query(&self, query: Self::Query) -> Result<Self::Reply, BoxError>;
 
-    /// Returns a view of the current data on which one query runs, such as a closure that owns a read transaction. The
-    /// query then delays neither commands nor other queries. This method must return quickly. Default: `None`, which
-    /// makes the node call [`Self::query`].
+    /// Returns a function that answers one query from a snapshot of the current data, such as a closure that owns a
+    /// read transaction. Such a query delays neither commands nor other queries.
+    ///
+    /// This method must return quickly. The default returns `None`, and the node then calls [`Self::query`].
     ///
     /// # Errors
     /// An error fails only this query.
@@ -340,19 +347,20 @@ pub trait DiskState: Messages + Send + Sync {
         Self::write_image(image, out)
     }
 
-    /// Loads an image into a state that was opened in a new directory. `version` is the version of the image, and is
-    /// never above the version of the program. `input` is buffered.
+    /// Loads an image, as `write_image` has written it, into a state that was opened in a new directory. `version` is
+    /// the version of the image, and is never above the version of the program. `input` is buffered.
     ///
-    /// You may use many transactions, because the node uses the directory only once it is complete.
+    /// You may use many transactions, because the node uses the directory only after this method has succeeded.
     ///
-    /// The result must equal the image. So remove any rows that `open` creates in a new directory.
+    /// Afterwards, the state must contain exactly the data of the image. If your `open` creates rows in a new
+    /// directory, remove those rows here.
     ///
     /// # Errors
     /// After an error, the node deletes the new directory, and tries again later.
     fn read_image(&mut self, version: u32, input: &mut dyn Read) -> Result<(), BoxError>;
 }
 
-/// Command or state as an earlier version has encoded it.
+/// Bytes of a command or of a state, in the encoding of an earlier version of your program.
 #[derive(Clone, Copy, Debug)]
 pub struct Encoded<'a> {
     pub(crate) version: u32,

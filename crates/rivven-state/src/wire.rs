@@ -69,7 +69,8 @@ methods! {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> =
             Request::writes(Cost::READ);
     };
-    /// Applies commands in any of the forms of `Commands`. Needs feature level 8.
+    /// Applies commands of any variant of `Commands`: a batch, commands with idempotency keys, or a single command.
+    /// Needs feature level 8.
     pub(crate) Submit = 0x0708, "state.submit", Client, REQUEST => REPLY,
         Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
@@ -86,8 +87,10 @@ methods! {
             Some(at_once)
         }
     };
-    /// Returns the shapes (structural descriptions) of the state's types. Returns `None` if the request already has the
-    /// hash of the message types.
+    /// Returns a description of the structure of the state's types.
+    ///
+    /// The request may carry a hash of the caller's message types. If the node's message types have the same hash, the
+    /// result is `None`.
     pub(crate) Describe = 0x070a, "state.describe", Client, 256 => 256 << 10,
         Request<Option<u64>> => Result<Option<Shapes>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
@@ -102,8 +105,8 @@ methods! {
         Request<JsonCommand> => Result<JsonReply, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
-    /// Asks whether the data of a replica is a copy from another node, and for its last hash. Returns `None` if the
-    /// node does not run the state.
+    /// Returns the node's `DataOrigin`, which says whether its data was copied from another node, and gives the most
+    /// recent hash of the data. Returns `None` if the node does not run the state.
     pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 64, String => Option<DataOrigin>;
     /// Clock of the node, in milliseconds since 1970.
     pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
@@ -202,12 +205,12 @@ pub(crate) struct QueryBody {
 /// Batch of commands from one client handle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch {
-    /// Random id of the handle.
+    /// Random id of the client handle that sends the batch.
     pub(crate) proposer: [u8; 16],
     /// Sequence number, which rises with each batch of the handle.
     pub(crate) number: u64,
-    /// Highest index that the handle had seen before it first sent this batch. If any attempt was applied, that attempt
-    /// got a higher index.
+    /// Highest command index that the client handle had seen when it first sent this batch. If an earlier attempt of
+    /// this batch was applied, its commands have indexes above this value.
     pub(crate) since: u64,
     pub(crate) version: u32,
     pub(crate) commands: Vec<Bytes>,
@@ -237,7 +240,8 @@ pub(crate) struct Submission {
     pub(crate) commands: Commands,
 }
 
-/// Commands of one version. Also part of the log: variants are appended, never reordered.
+/// Commands that all have the same version. This type is also stored in the log, so variants are appended, never
+/// reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Commands {
     /// Commands that are applied once, however often the client handle sends the batch.
@@ -325,7 +329,8 @@ pub(crate) struct Reading {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Replied {
-    /// Reply that the caller does not have yet. `index` is the last command that the queried data included.
+    /// The reply differs from the reply that the caller already has. `index` is the index of the last command that the
+    /// queried data included.
     New {
         index: u64,
         hash: u64,
@@ -370,21 +375,25 @@ pub(crate) struct GroupId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct DataOrigin {
-    /// Node from which the data was copied. Cleared once a comparison has confirmed the copy.
+    /// Node from which the data was copied. Cleared once a comparison of the replicas' hashes has confirmed that the
+    /// copy is correct.
     pub(crate) copied_from: Option<NodeId>,
     pub(crate) last_hash: LastHash,
 }
 
-/// Most recent hash of a replica's data during an upgrade. A copy inherits this hash from its source. Replicas with the
-/// same last hash therefore hold the result of the same conversion to the new version.
+/// Most recent hash of a replica's data during an upgrade.
+///
+/// Each node converts its data to the new version on its own, and the results may differ. Replicas with the same
+/// `LastHash` hold the same result. A replica that copies the data of another replica also takes over that replica's
+/// `LastHash`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) enum LastHash {
-    /// The data has not been hashed since it was opened or converted, or a copy from another replica is about to
-    /// replace the data.
+    /// No valid hash exists. Either the data has not been hashed since it was opened or converted, or the data is about
+    /// to be replaced by a copy from another replica.
     #[default]
     Missing,
-    /// The data had the hash `state` at the comparison with the log index `id`.
+    /// `state` is the hash of the data. `id` is the log index of the comparison for which the hash was computed.
     Known { id: u64, state: u64 },
     /// The data comes from a node of release 0.1.3, which does not report the origin of its data.
     Untold,
@@ -394,7 +403,7 @@ pub(crate) enum LastHash {
 pub(crate) struct ImageRequest {
     pub(crate) name: String,
     pub(crate) generation: u64,
-    /// The image must include the commands up to this index.
+    /// The requested copy of the state must include all commands up to this index.
     pub(crate) at_least: u64,
 }
 
@@ -424,7 +433,7 @@ pub(crate) struct Report {
     pub(crate) generation: u64,
     pub(crate) log: LogState,
     pub(crate) log_end: Option<LogEnd>,
-    /// Leader of the state, once that leader has proven to this node that it has a quorum.
+    /// Leader of the state's Raft group. Set only after the leader has proven to this node that it has a quorum.
     pub(crate) leader: Option<NodeId>,
     /// Index of the last applied command; `None` while the replica is not applying commands.
     pub(crate) index: Option<u64>,

@@ -2,13 +2,13 @@
 //! entry, and compares its hash with those of the other replicas to decide whether its own data is wrong. [`Poll`] has
 //! the rules of that decision.
 //!
-//! Hashing reads the whole state, so the leader begins a comparison only in these cases:
+//! Hashing reads the whole state, so the leader pauses between comparisons:
 //!
-//! | Case | Pause since the last comparison, whichever is longer |
+//! | Case | Minimum pause since the last comparison |
 //! |---|---|
-//! | commands were applied, or a node has started | [`INTERVAL`], or [`REST_FACTOR`] times the duration of a hash |
+//! | commands were applied, or a node has started | [`INTERVAL`], or [`REST_FACTOR`] times the hashing time if longer |
 //! | nothing has changed | [`IDLE_STATE_INTERVAL`] |
-//! | an upgrade waits for the replicas to have the same data | a second, or the duration of a hash |
+//! | an upgrade waits for the replicas to have the same data | one second, or the hashing time if longer |
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +44,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_STATE_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// The interval between comparisons is at least this many times as long as hashing the state has taken.
+/// The interval between two comparisons is at least this factor times the time that the last hashing took.
 const REST_FACTOR: u32 = 50;
 
 /// A replica keeps its hashes from this many recent comparisons, so that slower replicas can still ask for them.
@@ -100,8 +100,9 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
                 continue;
             }
         }
-        // The restart of a member counts as a change. The restarted node may have different data, or may now run the
-        // same version as the other nodes.
+        // Treat the restart of a member like a change of the data, so that it triggers a comparison. The restarted node
+        // may have different data. It may also run the same version as the other nodes now, and so have become
+        // comparable.
         let members = local
             .node
             .context
@@ -125,12 +126,16 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
 /// Stage of the *alignment*, in which the replicas make their data equal before the version of this program comes into
 /// use.
 enum Alignment {
-    /// No alignment is due: the version is already in use, or some member does not run it yet.
+    /// The replicas need not make their data equal now. Either the program's version is already in use, or some member
+    /// does not run that version yet.
     NotDue,
     NeedsComparison,
-    /// No comparison is needed: replicas are still copying data, or all are aligned. A copy inherits the hash of its
-    /// source, and a new comparison would make that hash outdated. A state that is not deterministic would then never
-    /// be upgraded.
+    /// The upgrade needs no further comparison now. Either some replicas are still copying data, or all replicas
+    /// already have the same hash.
+    ///
+    /// A comparison now could block the upgrade. A replica that copies data takes over the hash of its source, and a
+    /// new comparison would make that hash outdated. If the state is not deterministic, the hashes would then never
+    /// match.
     Proceeds,
 }
 
@@ -150,8 +155,8 @@ async fn alignment(replica: &Replica) -> Alignment {
     }
 }
 
-/// Hashes the data, and compares the hash with those of the other replicas. Returns the time that the hashing has
-/// taken. `later` is the channel of the comparisons that wait behind this one.
+/// Hashes the data, and compares the hash with the hashes of the other replicas. Returns the time that the hashing
+/// took. `later` is the queue of the comparisons that follow this one.
 async fn compare(
     replica: &Arc<Replica>,
     comparison: Comparison,
@@ -176,15 +181,16 @@ async fn compare(
     };
     let hashed = local.blocking(hash).await;
     let took = began.elapsed();
-    // A state in memory is hashed without writing an image. A successful hash of such a state therefore must not clear
-    // an earlier failure to write an image.
+    // Record the result as that of writing an image, which is a full copy of the data. The exception is a successful
+    // hash of a state in memory. Such a hash writes no image, so it must not clear an earlier failure to write an
+    // image.
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
-    // Decide now whether this comparison belongs to an upgrade. The new version may come into use before the other
-    // hashes arrive, but the hashes still describe data that each node has converted on its own.
+    // Decide now whether this comparison is part of an upgrade, because the upgrade may finish before the other hashes
+    // arrive. Those hashes would still be from the time of the upgrade, when the replicas were allowed to differ.
     let is_alignment = local.is_upgrading();
     {
         let mut notes = lock(&replica.notes);
@@ -212,8 +218,8 @@ async fn compare(
         judge(replica, &asked.poll, own, data_number);
         return took;
     }
-    // Each node has converted its data to the new version at a different command, so the replicas may differ. Copy the
-    // data of other replicas only once all members run the new version.
+    // During an upgrade the replicas may differ, because each node converts its data at a different point in the log.
+    // Wait until all members run the new version, and only then copy the data of other replicas.
     if asked.has_all_upgraded
         && local.is_upgrading()
         && let Some(majority) = asked.poll.side_to_copy()
@@ -267,13 +273,17 @@ fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
     lock(&replica.notes).difference = difference;
 }
 
-/// Confirms this replica's copied data, so that it counts as independent of its source in later comparisons.
+/// Marks this replica's copied data as confirmed. Later comparisons then count this replica and its source as two
+/// independent votes.
 ///
-/// `counts` are the counters from the time of the hash. Does nothing if the data was replaced since then, or if another
-/// replica has copied it since then. That other replica would still name the old source and count separately, although
-/// both replicas may share a divergence that arose after the hash.
+/// `counts` are the counters from the time at which the data was hashed. The function does nothing in two cases:
+///
+/// - The data was replaced after the hash.
+/// - Another replica copied this replica's data after the hash. The data may have diverged between the hash and the
+///   copy, and both replicas would then share the fault. A confirmation would make them count as two votes, because the
+///   other replica is still recorded as a copy of the original source.
 async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
-    // While the data is locked for writing, no refill can replace the directory, and no image can be taken.
+    // Take the write lock, so that the data can neither be replaced nor be copied for another replica meanwhile.
     let confirmed = replica.write(move |replica, data| {
         if data.is_none() || lock(&replica.notes).counts != counts {
             return;
@@ -289,13 +299,15 @@ async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
 
 struct Asked {
     poll: Poll,
-    /// Whether all members run the version of this program, and the poll has a hash from each member that the upgrade
-    /// waits for.
+    /// Whether all members run the version of this program, and `poll` has a hash from every member whose replica has
+    /// not stopped.
     has_all_upgraded: bool,
 }
 
-/// Collects the hashes of the other replicas for this comparison. Stops when all replicas have reported a hash, when
-/// `within` has passed, or when a later comparison waits. Returns `None` if no other replica has a hash.
+/// Collects the hashes of the other replicas for this comparison. Returns `None` if no other replica has a hash.
+///
+/// Stops collecting when all replicas have reported a hash, when the time `within` has passed, or when the next
+/// comparison is queued in `later`.
 async fn ask(
     replica: &Replica,
     own: Digest,
@@ -335,16 +347,16 @@ async fn ask(
     }
 }
 
-/// For each replica in `digests` whose data is a copy that no comparison has confirmed yet, returns the node that it
-/// was copied from. Returns `None` if one of the replicas does not answer.
+/// Asks the replicas in `digests` whether their data was copied from another node. Returns a map from each copy to its
+/// source. Copies that an earlier comparison has confirmed are left out. Returns `None` if a replica does not answer.
 async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Option<BTreeMap<NodeId, NodeId>> {
     let all_agree = digests
         .values()
         .zip(digests.values().skip(1))
         .all(|(one, next)| one.state == next.state);
     let mut sources = BTreeMap::new();
-    // The sources matter only if the hashes differ, or if this replica's data is a copy that no comparison has
-    // confirmed yet.
+    // Skip the calls if their result cannot matter. The sources are needed only to count the votes when the hashes
+    // differ, or to confirm data that this replica has copied.
     if all_agree && replica.origin().copied_from.is_none() {
         return Some(sources);
     }

@@ -1,4 +1,5 @@
-//! [`Replica`]: the parts that the tasks of a replica share, and their access to its data.
+//! [`Replica`]: the fields that all tasks of one replica share, and the methods with which they access the replica's
+//! data.
 
 use std::{
     collections::BTreeMap,
@@ -26,14 +27,16 @@ use crate::{
 /// Maximum number of images of one state that a node sends at the same time.
 const TRANSFERS: usize = 2;
 
-/// After an image, the sender computes a checksum of its data. It sends a keep-alive byte each time it has processed
-/// this many bytes, so that the transfer does not time out.
+/// Number of bytes between two keep-alive signals at the end of a transfer.
+///
+/// After it has sent a copy of its data, the sender computes a checksum of the data. Each time it has processed this
+/// many bytes, it sends a keep-alive byte, so that the transfer does not time out.
 const TRAILER_STEP_BYTES: usize = 8 << 20;
 
 /// Result of a query, with the index of the last command that the queried data included.
 type Asked = (u64, Result<Reply, Failure>);
 
-/// State as the program has given it to the builder of a node.
+/// Definition of a state, as the program has passed it to the node's builder.
 pub(crate) struct Declared {
     pub(crate) name: String,
     pub(crate) opener: Box<dyn Opener>,
@@ -50,44 +53,49 @@ pub(super) enum Purpose {
     Refill,
 }
 
-/// Image that this replica has asked for, and whose transfer has not arrived yet.
+/// Pending request of this replica for a full copy of another replica's data. The transfer of the copy has not begun
+/// yet.
 pub(super) struct ExpectedImage {
     pub(super) request: ImageRequest,
     pub(super) arrived: oneshot::Sender<ArrivedImage>,
 }
 
-/// Incoming transfer of an image, which the transport's handler passes to the task that refills the replica.
+/// Incoming transfer of a full copy of the data. The transport's handler passes the transfer to the task that installs
+/// the copy.
 pub(super) struct ArrivedImage {
     pub(super) offered: Offered,
-    /// Tells the transport's handler that the refill has ended, so that the handler can return.
+    /// Signals that the installation of the copy has ended. The transport's handler waits for this signal before it
+    /// returns.
     pub(super) done: oneshot::Sender<()>,
 }
 
 /// Result of a comparison in which this replica was outvoted, so that its data must be replaced.
 #[derive(Default)]
 pub(super) struct Outvoted {
-    /// The applier's `data_number` at the time of the comparison; 0 if there is no result. The result does not apply to
-    /// data that was opened later.
+    /// Identifies the data that was outvoted: the value of `Applier::data_number` at the time of the comparison. If the
+    /// data has been reopened or replaced since then, the result is ignored. 0 means that there is no result.
     pub(super) data_number: u64,
     /// Nodes that have the correct data.
     pub(super) majority: Vec<NodeId>,
 }
 
-/// Records that a state has no founded Raft group yet, and so accepts no commands, although the cluster has a leader.
+/// Records that the cluster has a leader, but the state's own Raft group has not been created yet. The state accepts no
+/// commands until the group exists.
 pub(super) struct Unfounded {
     pub(super) since: Instant,
-    /// Cause and remedy, if they are known.
+    /// Reason why the state's Raft group has not been created, and the remedy, if they are known.
     pub(super) obstacle: Option<String>,
 }
 
-/// Counts the events in this process after which an earlier hash of the data can no longer be fully trusted.
+/// Counters of the events that can invalidate a hash of the data. A comparison reads the counters when it hashes the
+/// data, and later checks whether they have changed. They count only the events of this process.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct DataCounts {
-    /// Number of attempts to open or refill the data. If it has risen since a hash was taken, that hash says nothing
-    /// about the current data.
+    /// Number of attempts to open the data, or to replace it by a copy. If this number has risen since a hash was
+    /// computed, the hash says nothing about the current data.
     pub(super) replacements: u64,
-    /// Number of images that were taken to refill other replicas. If it has risen since a hash was taken, that hash
-    /// cannot confirm the data as independent of its source.
+    /// Number of copies of the data that were taken for other replicas. If this number has risen since a hash was
+    /// computed, the hash must not be used to confirm this replica as an independent vote.
     pub(super) images: u64,
 }
 
@@ -102,7 +110,7 @@ pub(super) struct Notes {
     /// Persistent failures of the work that the leader does. The key is 0 for the timers, and otherwise the number of a
     /// kind of effect.
     pub(super) work_failures: BTreeMap<usize, String>,
-    /// Last failure to write an image. Cleared when an image is written successfully.
+    /// Last failure to write an image, which is a full copy of the data. Cleared by the next successful write.
     pub(super) image_failure: Option<String>,
     /// Directory with former data of the replica, which was replaced but is kept for the operator.
     pub(super) set_aside: Option<String>,
@@ -110,8 +118,10 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Records that the data is about to be opened or refilled. Forgets the last hash, because the new data may have
-    /// been converted to the new version at a different command.
+    /// Records that the data is about to be opened, or replaced by a copy.
+    ///
+    /// Also forgets the last hash. During an upgrade, the new data may have been converted at another point in the log,
+    /// so the hash may not describe it.
     pub(super) const fn begin_replacement(&mut self) {
         self.counts.replacements += 1;
         self.origin.last_hash = LastHash::Missing;
@@ -120,9 +130,11 @@ impl Notes {
     /// Records that an image has replaced the data.
     pub(super) fn refilled(&mut self, origin: DataOrigin, is_upgrading: bool) {
         self.origin = origin;
-        // Drop the hashes of the former data, so that no comparison attributes them to the source of the new data.
-        // During an upgrade, keep them: those comparisons ignore where data came from, and slower replicas still need
-        // the hashes of all members.
+        // Drop the hashes of the replaced data. Otherwise a comparison would count them as votes of the node from which
+        // the new data was copied.
+        //
+        // During an upgrade, keep the hashes. Comparisons then ignore where data came from, and slower replicas still
+        // need the hashes of all members.
         if !is_upgrading {
             self.digests.clear();
         }
@@ -142,8 +154,8 @@ pub(crate) struct Replica {
     pub(super) outvoted: watch::Sender<Outvoted>,
     pub(super) expected: Mutex<Option<ExpectedImage>>,
     pub(super) readers: Readers,
-    /// Notified when a caller waits for commands to be applied. A follower then stops collecting commands, and applies
-    /// them at once.
+    /// Notified when a caller waits for commands to be applied. A follower that is gathering commands into a larger
+    /// batch then applies them at once.
     pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) pace: Arc<Pace>,
@@ -229,7 +241,8 @@ impl Replica {
 
     /// Image of the data as it is now.
     pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
-        // A state in memory needs no checksum after its image, because it verifies the image when it encodes it.
+        // A state in memory needs no checksum after the copy of its data. The sender has already checked that the
+        // encoded bytes decode to the same value.
         let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
         let this = Arc::clone(self);
         let taken = self.read(move |open| {
@@ -282,8 +295,8 @@ impl Replica {
     }
 }
 
-/// Computes the checksum of `comparable`, and writes it as the trailer of an image. A receiver that does not need the
-/// checksum ends the transfer, which also aborts this computation.
+/// Computes the checksum of `comparable`, and writes it to `out`, where it follows the copy of the data. If the
+/// receiver does not need the checksum, it ends the transfer, which aborts the computation.
 fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
     let mut summing = Summing {
         sum: ByteSum::default(),

@@ -66,8 +66,8 @@ impl Schedule {
         pending
     }
 
-    /// Records the end of an attempt, and schedules a retry. The retry is dropped if the command with the result has
-    /// removed the effect from the state.
+    /// Records the end of an attempt, and schedules a retry even if the attempt has succeeded. `start` cancels the
+    /// retry once the state no longer lists the effect as pending.
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
         if let Some(begun) = self.begun.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());
@@ -138,7 +138,7 @@ pub(super) async fn run(replica: &Arc<Replica>, number: usize, kind: &EffectKind
             _ = progress.changed() => None,
             () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => None,
         };
-        // Collect all attempts that have ended, so that the state is asked only once for them.
+        // Collect all attempts that have ended, so that one poll of the state's pending effects covers them all.
         while let Some(joined) = ended {
             if let Ok(Some((id, result))) = joined {
                 schedule.ended(id, result, Instant::now());
@@ -161,7 +161,8 @@ async fn attempt(replica: Arc<Replica>, effect: Effect, token: u64) -> (u64, Res
             );
         }
     };
-    // The effect has already happened. If its command is refused, retry only the command, and not the effect.
+    // The effect has already happened. If the command that records its result is refused, retry only that command, and
+    // not the effect.
     let end = Instant::now() + ATTEMPT_TIMEOUT;
     loop {
         let deadline = Instant::now() + COMMAND_TIMEOUT;

@@ -14,7 +14,7 @@ use crate::{local::remove_tree, machine::Failure};
 
 /// Data directories of a replica.
 struct Listing {
-    /// Complete directories, oldest first.
+    /// Data directories that were written completely, oldest first.
     complete: Vec<PathBuf>,
     /// Number for a new directory.
     next_number: u64,
@@ -47,7 +47,7 @@ pub(super) fn current(dir: &Path) -> Result<Option<PathBuf>, Failure> {
     Ok(listing.complete.pop())
 }
 
-/// Oldest directory that is no longer in use.
+/// Returns the oldest data directory that was replaced by a newer one, but is still on disk.
 pub(super) fn set_aside(dir: &Path) -> Option<PathBuf> {
     let mut complete = list(dir).ok()?.complete;
     complete.pop();
@@ -79,8 +79,8 @@ pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failur
     Ok(filled)
 }
 
-/// Records that the directory `data` is an unconfirmed copy of the data of `node`. `None` removes that record, so that
-/// the data counts as independent when the replicas are compared.
+/// Records that the directory `data` was copied from `node`. When the replicas are compared, the copy and `node` then
+/// count as one vote. `None` removes the record, so that the data counts as an independent vote.
 pub(super) fn set_source(data: &Path, node: Option<NodeId>) -> io::Result<()> {
     let path = data.with_extension("source");
     match node {

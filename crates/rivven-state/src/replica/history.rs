@@ -16,7 +16,7 @@ use crate::{
 /// log it must replay before it serves reads.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reason why a command may have been acknowledged to a client, although the replicas now fail to apply it.
+/// Reason to suspect that a failing command was acknowledged to a client earlier, although no replica can apply it now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Risk {
     /// The named node may have applied the command earlier: before a crash, or with another build of the program.
@@ -34,8 +34,7 @@ impl fmt::Display for Risk {
 }
 
 impl Replica {
-    /// Writes the highest index that this node may have acknowledged to disk, so that the node knows it after a
-    /// restart.
+    /// Saves on disk the highest index that this node may have acknowledged, so that the index survives a restart.
     pub(crate) async fn store_acknowledged(&self) {
         let local = Arc::clone(&self.local);
         self.local.blocking(move || local.acknowledged.write_file()).await;
@@ -77,8 +76,9 @@ impl Replica {
         {
             Ok(Some(highest)) => highest >= index,
             Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
-            // The node runs an earlier release, or a program without this state, so it cannot tell us. If it is a voter
-            // of the state's group, it has run the state before and may have applied the command.
+            // The node cannot answer the question, because it runs an earlier release or a program without this state.
+            // If the node is a voter in the state's Raft group, it has held a replica before. Assume then that it may
+            // have applied the command.
             Ok(None) | Err(_) => {
                 let group = self.group.raft();
                 group.is_none_or(|raft| raft.status().voters.contains(&node))

@@ -16,7 +16,8 @@ pub(super) enum Interruption {
     /// The data cannot be opened or synced.
     DataFailed(Failure),
     CommandFailed(FailedCommand),
-    /// Commands in the log may have this version, and the program is too old to read them.
+    /// The program is too old to read the commands that the log may contain. The value is the version that the program
+    /// needs.
     TooOld(u32),
     /// The program has changed the named type without raising the version of the state.
     OtherType(&'static str),

@@ -51,11 +51,13 @@ async fn work(replica: &Arc<Replica>, effects: &[EffectKind], leadership: Leader
     }
     let is_founded = |record: Option<&StateRecord>| record.filter(|record| record.is_founded).cloned();
     let record = replica.local.await_record(is_founded).await;
-    // The fencing token must rise with each new leader. Within one Raft group, the term rises. A restore or a recovery
-    // may lower the term, but it raises `first_index` by a larger amount, so the sum still rises.
+    // The fencing token must rise with each new leader. Normally the Raft term ensures that. A restore or a recovery
+    // may lower the term, so the token also includes `first_index`, the lowest index for new commands. Those operations
+    // raise `first_index` by more than they lower the term.
     let token = record.first_index.saturating_add(leadership.term);
     let run_effects = async {
-        // Catch up first. Stale data would list effects as pending that the previous leader has already completed.
+        // Catch up with the log first. Otherwise this leader would repeat effects that the previous leader has already
+        // completed.
         while !effects.is_empty() && !has_caught_up(replica).await {
             sleep(PAUSE).await;
         }

@@ -1,21 +1,22 @@
 //! Recovers a replica from an [`Interruption`]. The replica reopens its data, creates the initial state, copies the
 //! data of another replica, or retries.
 //!
-//! A *refill* replaces the data by an image (a full copy) from another replica, which is called the *source*. During
-//! the recovery, a replica has the status *stopped* if the fault is its own and an operator may have to act. Otherwise
-//! it has the status *refilling*.
+//! A *refill* replaces the data by a full copy from another replica. That other replica is the *source*.
+//!
+//! During the recovery, the replica has the status *stopped* if its own program or disk has failed, because an operator
+//! may have to act. Otherwise it has the status *refilling*.
 //!
 //! | Interruption | When the replica retries | When the replica is refilled | Status meanwhile |
 //! |---|---|---|---|
-//! | no data | after a pause | at once; the founder of a group creates the data instead | refilling |
+//! | no data | after a pause | at once; the node that creates a Raft group creates the data instead | refilling |
 //! | gap in the log | never | at once | refilling |
 //! | outvoted | during an upgrade, if it has no source | at once, from a node of the majority | refilling |
 //! | an error of the data or of a command | after a pause | once the pause has grown to [`LASTING`] | stopped |
 //! | a panic of the program | never | at once | stopped |
 //! | a program that is too old, or has other types | never | never | stopped |
 //!
-//! If a command has failed, the source must have applied that command. The replica also resumes once an operator has
-//! skipped the command.
+//! If a command has failed, only a replica that has applied that command can be the source. An operator can also skip
+//! the failed command, and the replica then resumes without a refill.
 //!
 //! An error is retried first, because it may be temporary, as with a full disk, and a retry costs far less than a
 //! refill. A panic is not retried, because it would happen again.
@@ -54,7 +55,7 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_s
 const LASTING: Duration = Duration::from_millis(800);
 
 impl Applier {
-    /// Opens the newest data.
+    /// Opens the replica's newest data directory.
     pub(super) async fn open(&mut self) -> Result<(), Interruption> {
         self.update_record()?;
         lock(&self.replica.notes).begin_replacement();
@@ -96,14 +97,15 @@ impl Applier {
         let mut retry_at = began + self.retry.advance();
         let mut refill_at = began;
         for attempt in 0.. {
-            // Reload the cluster's record of this state, which lists the skipped commands. Ignore the error for a
-            // version that is too new: the replica detects that version when it resumes.
+            // Reload the cluster's record of this state, to learn whether an operator has skipped a command. The call
+            // returns an error if the state's version is too new for this program. That error can be ignored here,
+            // because the replica detects it again when it resumes.
             let _ = self.update_record();
             if self.may_go_on(&interruption, retry_at) {
                 return;
             }
-            // Store the highest acknowledged index. Otherwise, after a restart, the node would have to assume that it
-            // may have acknowledged the failed command.
+            // Write to disk the highest index that this node may have acknowledged. Without that index, a restarted
+            // node would have to assume that it has acknowledged the failed command.
             if interruption.failed_index().is_some() {
                 replica.store_acknowledged().await;
             }
@@ -154,8 +156,10 @@ impl Applier {
         }
     }
 
-    /// Records the highest index that the other replicas have applied. Even if those replicas are lost later, this node
-    /// then knows that the failed command may have been acknowledged.
+    /// After a command has failed here, records the highest index that the other replicas have applied.
+    ///
+    /// Another replica may have applied the failed command, and acknowledged it to a client. With the recorded index,
+    /// this node still knows that if the other replica is lost later.
     fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);
@@ -187,8 +191,8 @@ impl Applier {
         !may_pass || self.retry.pause() >= LASTING
     }
 
-    /// Whether the replica should try to resume now. It resumes if an operator has skipped the failed command. After an
-    /// error, or if its data is missing, it also resumes at `retry_at`.
+    /// Whether the replica should try to resume now. That is the case if an operator has skipped the failed command. It
+    /// is also the case once `retry_at` has passed, if the interruption is an error or missing data.
     fn may_go_on(&mut self, interruption: &Interruption, retry_at: Instant) -> bool {
         let failed_index = interruption.failed_index();
         let is_skipped = failed_index.is_some_and(|index| self.record.skipped.contains(&index));
@@ -276,9 +280,9 @@ impl Applier {
             );
         }
         self.set_phase(phase);
-        // Another replica can supply the data, so this replica's queue may drop commands. If a majority of the voters
-        // has applied those commands, the log may be compacted past them too. Without this, the log would grow for as
-        // long as the program fails.
+        // Keep the log from growing for as long as the program fails. If another replica can supply a copy of the data,
+        // this replica may drop its queued commands. If a majority of the voters can supply a copy, the log may also be
+        // compacted past those commands.
         if !sources.is_empty() {
             let voters = self
                 .replica
@@ -340,8 +344,8 @@ impl Applier {
         }
         local.queue.set_mode(Mode::Holding);
         let needed = interruption.failed_index().unwrap_or(0);
-        // During an upgrade, being outvoted is no fault. The nodes have converted their data separately, and this
-        // replica copies the others so that all have the same data.
+        // During an upgrade, it is normal for a replica to be outvoted, because each node has converted its data
+        // separately. The replica copies the chosen data so that all replicas are equal again.
         let aligns = matches!(interruption, Interruption::Outvoted(_)) && local.is_upgrading();
         let reason = match aligns {
             true => format!("after the upgrade, {}", interruption.reason()),
@@ -371,13 +375,14 @@ impl Applier {
         Ok(())
     }
 
-    /// Returns the current data directory if it may be removed once new data is in place.
+    /// Decides what happens to the current data directory after new data has replaced it. Returns the directory if it
+    /// may be deleted, and `None` if it must be kept for the operator.
     ///
-    /// Data that is merely too old for the log is removed. Any other data may be the last copy of something, so it is
-    /// set aside for the operator.
+    /// The directory is deleted if its data is only outdated, which means that the log no longer has the commands that
+    /// follow it. Any other directory is kept, because it may hold the last copy of some data.
     ///
-    /// One exception keeps repeated refills from filling the disk. If an earlier directory is already set aside, data
-    /// that this process has received from another replica is removed.
+    /// One exception keeps repeated replacements from filling the disk. If an older directory is already being kept,
+    /// and this process has received the current data from another replica, the current directory is deleted.
     async fn replaced_data(&self, interruption: &Interruption) -> Option<PathBuf> {
         let dir = self.replica.local.dir.clone();
         let is_received = self.is_received;
@@ -398,7 +403,7 @@ impl Applier {
         *lock(&self.replica.answers) = Answers::default();
         lock(&self.replica.notes).difference = None;
         if let Some(old) = old {
-            // If the removal fails, the old directory is reported as set aside.
+            // If the removal fails, the old directory stays on disk, and the node's status reports it to the operator.
             drop(self.replica.local.blocking(move || files::remove(&old)).await);
         }
         self.replica.note_set_aside().await;

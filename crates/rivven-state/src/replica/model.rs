@@ -1,5 +1,5 @@
-//! Model check of the protocols for refill (copying the data of another replica) and upgrade. For each short script of
-//! events, it explores every order of the steps of three replicas.
+//! Model check of two protocols: copying the data of another replica, and upgrading to a new version. For each short
+//! script of events, the check explores every order of the steps of three replicas.
 //!
 //! `docs/design/state-replicas.md` states the bounds, and what is not covered.
 

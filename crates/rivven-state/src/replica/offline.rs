@@ -82,7 +82,7 @@ fn check_log(dir: &Path) -> Result<u64, String> {
     Ok(checked.log.entries)
 }
 
-/// Checks the current data directory if it holds the image of a state in memory. Other data is not checked.
+/// Checks the current data directory of a state in memory. The files of a state on disk are not checked.
 fn check_data(dir: &Path) -> Result<Option<u64>, String> {
     let data = files::current(dir).map_err(|failure| failure.to_string())?;
     let data = data.ok_or_else(|| format!("{} has no data", dir.display()))?;
@@ -98,7 +98,7 @@ fn check_data(dir: &Path) -> Result<Option<u64>, String> {
         .transpose()
 }
 
-/// Returns the index of the last command in the image.
+/// Reads the whole image file at `path` to verify it. Returns the index of the last command that the image includes.
 fn check_image(path: &Path) -> Result<u64, String> {
     let read = || {
         let file = File::open(path)?;

@@ -1,4 +1,4 @@
-//! Serves queries, and watches that wait for the reply to a query to change.
+//! Serves queries and watches. A watch is a query that waits until its reply changes.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -15,8 +15,10 @@ use crate::{
 /// If a query has no reply after this time, another thread is started for the waiting queries.
 const HURRY_AFTER: Duration = Duration::from_millis(20);
 
-/// Minimum interval between two runs of a watch's query. The interval is also at least `WATCH_REST_FACTOR` times the
-/// duration of the query, so the query runs for at most a quarter of the time.
+/// A watch runs its query repeatedly, at most once per `WATCH_INTERVAL`.
+///
+/// If the query is slow, the interval grows to `WATCH_REST_FACTOR` times the query's duration. The query therefore runs
+/// for at most a quarter of the time.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 const WATCH_REST_FACTOR: u32 = 4;
 

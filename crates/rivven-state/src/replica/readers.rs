@@ -10,7 +10,7 @@ use rivven_cluster::transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
 use tokio::sync::oneshot;
 
-/// Arriving queries start at most `THREADS` threads. If queries are stuck behind slow queries, more threads are
+/// Normally, at most `THREADS` threads answer queries. If queries are stuck behind slow queries, more threads are
 /// started, up to `MAX_THREADS` in total.
 const THREADS: usize = 4;
 const MAX_THREADS: usize = 16;
@@ -22,8 +22,8 @@ pub(super) const MAX_WAITING: usize = 16_384;
 struct Line {
     waiting: VecDeque<Box<dyn FnOnce() + Send>>,
     threads: usize,
-    /// Whether a new thread has not yet taken its first query. Queries that arrive meanwhile do not start another
-    /// thread.
+    /// Whether a thread has been started, but has not taken its first query yet. While this flag is set, an arriving
+    /// query does not start another thread.
     is_starting: bool,
 }
 

@@ -28,11 +28,14 @@ impl Replica {
         leader.or_else(|| self.local.controller())
     }
 
-    /// Returns the shapes (structural descriptions) of the state's types. Returns `None` if `known` equals the hash of
-    /// the message types, which means that the caller has the same types.
+    /// Returns a description of the structure of the state's types.
+    ///
+    /// `known` is a hash of the caller's message types. If this node's message types have the same hash, the result is
+    /// `None`.
     pub(crate) fn describe(&self, known: Option<u64>) -> Result<Option<Shapes>, StateError> {
         let progress = self.local.progress.borrow().clone();
-        // The program's types are known to match the state only after the program has opened the data.
+        // Answer only after the program has opened the data. Until then, it is not known whether the program's types
+        // match the stored state.
         let has_data = matches!(
             progress.phase,
             Phase::Applying | Phase::Searching | Phase::Stopped { index: Some(_), .. }
@@ -127,8 +130,8 @@ impl Replica {
         progress.borrow().clone()
     }
 
-    /// Returns this node's Raft node in the state's group. Fails unless this node is an up-to-date member of both the
-    /// cluster and the group.
+    /// Returns the local `RaftNode` of the state's Raft group. Fails unless this node is an up-to-date member of both
+    /// the cluster and that group.
     pub(super) fn current_raft(&self) -> Result<RaftNode<Sequencer>, StateError> {
         let context = &self.local.node.context;
         if let Some(cause) = context.abandonment() {

@@ -1,7 +1,7 @@
-//! [`ShrinkCheck`]: detects that a state in memory has become much smaller than its image file.
+//! [`ShrinkCheck`]: detects that a state in memory has become much smaller than its *image*, which is its copy on disk.
 //!
-//! Normally the image is rewritten once the commands since the last image add up to the size of that image. But one
-//! small command can delete all data, and the large image would then stay on disk.
+//! Normally the image is rewritten once the commands since the last rewrite are together as large as the image. But one
+//! small command can delete all data. Without this check, the large image would then stay on disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,8 +12,8 @@ use super::data::Replica;
 /// Minimum delay between a command and the check whether the state has shrunk.
 const DELAY: Duration = Duration::from_secs(30);
 
-/// The delay before a size check is at least this many times the duration of the previous check, because a check blocks
-/// commands.
+/// The delay before a size check is at least this factor times the duration of the previous check. Checks must be rare,
+/// because no command is applied while a check runs.
 const REST_FACTOR: u32 = 500;
 
 /// An image file below this size in bytes is not rewritten merely because the state has shrunk.
@@ -34,7 +34,7 @@ impl ShrinkCheck {
         self.due_at.get_or_insert_with(|| Instant::now() + delay);
     }
 
-    /// Returns whether a new image would have at most half the size of the stored one.
+    /// Measures the state. Returns whether it has shrunk to at most half the size of its file on disk.
     pub(super) async fn run(&mut self, replica: &Arc<Replica>) -> bool {
         let began = Instant::now();
         let measured = replica.read(|open| {
@@ -57,8 +57,8 @@ impl ShrinkCheck {
         self.due_at
     }
 
-    /// Size of the state, if the last check found that the state has shrunk. The disk may have room for an image of
-    /// this size even if it has no room for one of the previous size.
+    /// Size of the state in bytes, if the last check found that the state has shrunk. A nearly full disk may have room
+    /// for a file of this size, even if it has no room for a file of the previous size.
     pub(super) const fn shrunk_bytes(&self) -> Option<u64> {
         self.shrunk_bytes
     }

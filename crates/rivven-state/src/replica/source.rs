@@ -1,6 +1,8 @@
-//! Rules for the *source* of a refill. A refill replaces the data of a replica by an image (a full copy) from another
-//! replica, the source. The rules decide which replicas may be the source, and which node the new data counts as a copy
-//! of.
+//! Rules for copying the data of one replica to another replica. Such a copy is called a *refill*, and the sending
+//! replica is its *source*.
+//!
+//! The rules decide which replicas may be the source. They also decide which node is recorded as the origin of the
+//! copied data.
 
 use rivven_cluster::NodeId;
 
@@ -14,7 +16,7 @@ use crate::{
 /// Replica that needs an image (a full copy of the data) from another replica.
 pub(super) struct ImageReceiver {
     pub(super) node: NodeId,
-    /// Version of its program.
+    /// Version of the program on the receiving node.
     pub(super) version: u32,
     pub(super) generation: u64,
 }
@@ -38,11 +40,12 @@ impl ImageReceiver {
     }
 }
 
-/// Whether an outvoted replica stops waiting for a copy during an upgrade, because no node can supply one. The replica
-/// then continues with its own data, until a later comparison chooses again which data to copy.
+/// Whether an outvoted replica should stop waiting for a copy of other data. That is the case during an upgrade, if no
+/// node can supply the copy. The replica then continues with its own data, until a later comparison chooses again which
+/// data to copy.
 ///
-/// This avoids a deadlock. The data chosen for the upgrade may exist on a single node. If that node loses its data, it
-/// needs a copy from the same replicas that are waiting for it.
+/// This avoids a deadlock. The data that all replicas are to copy may exist on a single node. If that node loses its
+/// data, it needs a copy from the other replicas, while they wait for a copy from that node.
 pub(super) const fn gives_up_alignment(
     interruption: &Interruption,
     is_upgrading: bool,
@@ -51,8 +54,10 @@ pub(super) const fn gives_up_alignment(
     matches!(interruption, Interruption::Outvoted(_)) && is_upgrading && sources.is_empty()
 }
 
-/// Determines where the data in an image came from. The source reports the origin of its data `before` and `after` it
-/// takes the image. Returns `None` unless both reports are equal; the image must then not be used.
+/// Returns the origin of the data that a source node has sent.
+///
+/// The source reports its origin twice: `before` and `after` it captures the data. Returns `None` if the second report
+/// is missing or differs from the first. The received data must then not be used.
 pub(super) fn origin_of_image(before: DataOrigin, after: Option<DataOrigin>) -> Option<DataOrigin> {
     (after == Some(before) || is_planted("state-origin-precedes-image")).then_some(before)
 }
@@ -63,22 +68,23 @@ pub(super) struct ReceivedImage {
     /// Result of [`origin_of_image`].
     pub(super) origin: DataOrigin,
     pub(super) index: u64,
-    /// Whether the image has an earlier version than the program of the receiver.
+    /// Whether the received data has an earlier version than the receiver's program, so that the receiver converts the
+    /// data.
     pub(super) is_converted: bool,
 }
 
 impl ReceivedImage {
     /// Origin of the receiver's new data.
     pub(super) fn origin_of_copy(&self) -> DataOrigin {
-        // If the source is itself an unconfirmed copy of a third node, the new data counts as a copy of that third
-        // node.
+        // The source may itself have copied its data from a third node. Unless that copy was confirmed, record the
+        // third node as the origin.
         let original = self.origin.copied_from;
         let witness = original
             .filter(|_| !is_planted("state-copy-of-copy-is-witness"))
             .unwrap_or(self.source);
         DataOrigin {
-            // Data without any applied command cannot have diverged from the other replicas, so it need not count as a
-            // copy.
+            // If no command has been applied yet, do not record the data as a copy. Such data cannot have diverged from
+            // the other replicas.
             copied_from: Some(witness).filter(|_| self.index > 0),
             last_hash: match self.is_converted {
                 true => LastHash::Missing,

@@ -16,9 +16,11 @@ use crate::{
     wire::{DataOrigin, LogEnd, LogState, Report},
 };
 
-/// A state that is not yet founded (created), or has no leader, keeps its node unready for at most this time. The limit
-/// avoids a deadlock: the state may need further nodes, which a rolling deployment starts only after this node is
-/// ready.
+/// While a state's Raft group does not exist yet or has no leader, the node reports as not ready. After this time, the
+/// node reports as ready anyway.
+///
+/// The limit avoids a deadlock. The group may need further nodes, but a rolling deployment starts those nodes only
+/// after this node is ready.
 const READINESS_GRACE: Duration = Duration::from_secs(5);
 
 /// Condition of a replica, as its status shows it.
@@ -202,7 +204,7 @@ impl Replica {
         Assessment::SERVING
     }
 
-    /// Reason why the state is not founded yet, that is, why its Raft group does not take commands yet.
+    /// Returns the reason why the state's Raft group has not been created yet, and so accepts no commands.
     pub(super) fn founding_cause(&self) -> String {
         let obstacle = lock(&self.notes)
             .unfounded
@@ -211,8 +213,8 @@ impl Replica {
         obstacle.unwrap_or_else(|| "it takes commands once more than half of the voters run it".into())
     }
 
-    /// While the state waits to be founded (created), records since when it has waited and why, for the status. Never
-    /// returns.
+    /// Watches a state whose Raft group has not been created yet. Records when the wait began and what blocks the
+    /// creation, so that the node's status can show both. Never returns.
     pub(super) async fn watch_founding(&self) {
         let local = &self.local;
         loop {

@@ -19,7 +19,7 @@ use crate::{
     wire::{Answered, Commands, KEY_TIME, MAX_BATCH, MAX_REPLY_BYTES, Submission, Submitted, check_size},
 };
 
-/// Permission to add an entry to the log.
+/// Result of the checks in `Replica::admit`. It holds the values that are needed to append an entry to the log.
 struct Admitted {
     raft: RaftNode<Sequencer>,
     /// Lowest index that a new command may get.
@@ -134,9 +134,10 @@ impl Replica {
         }
     }
 
-    /// Handles commands that cannot be appended, because the disk is full or the quota is reached. New commands get the
-    /// `refusal`. A retry of a command with an idempotency key gets the index of the earlier attempt, because the
-    /// caller must not be told that an applied command has failed.
+    /// Answers commands that cannot be appended, because the disk is full or the quota is reached.
+    ///
+    /// A new command gets the `refusal`. If a command's idempotency key shows that it is a retry, the command gets the
+    /// index of its earlier attempt instead. The caller must not be told that an applied command has failed.
     async fn find_repeats(
         &self,
         raft: &RaftNode<Sequencer>,
@@ -229,8 +230,9 @@ impl Replica {
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
         let level = &self.local.level;
-        // An upgrade may turn on `USES_CONTEXT`, which requires feature level 8. Commands of the earlier version must
-        // not wait for that level, so they get no context until the level is finalised.
+        // The new version of a program may set `USES_CONTEXT`, which requires feature level 8. Commands of the earlier
+        // version must keep working before the cluster has finalised that level. Until then, they are logged without a
+        // time and a caller.
         let is_earlier = submission.commands.version() < self.program.version;
         let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {

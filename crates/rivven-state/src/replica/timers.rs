@@ -12,18 +12,20 @@ use crate::{
     machine::Timer,
 };
 
-/// Id under which `note_work` records failures of timers. The kinds of effects use the ids from 1 on.
+/// Task id that is passed to `note_work` for failures of timers. The tasks that run effects use the ids from 1 upwards.
 const WORK: usize = 0;
 
-/// Bounds of the pause after the leader has polled the state for its next timer or its pending effects. Within these
-/// bounds, the pause is [`REST_FACTOR`] times the duration of the poll.
+/// The leader pauses each time it has polled the state for its next timer or its pending effects. The pause is
+/// [`REST_FACTOR`] times the duration of the poll, but at least `MIN_REST` and at most `MAX_REST`.
 const MIN_REST: Duration = Duration::from_millis(10);
 const MAX_REST: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 10;
 
-/// If the same timer fires this many times in a row, the leader reports that the timer's command does not remove the
-/// timer. Shorter runs are normal: all commands of one log entry have the same timestamp, so they can set identical
-/// timers.
+/// If the same timer fires this many times in a row, the leader reports a failure, because the timer's command does not
+/// seem to remove the timer.
+///
+/// A smaller number of repeats is normal. All commands of one log entry have the same timestamp, so they can set
+/// identical timers.
 const MAX_EQUAL_TIMERS: u32 = 4_096;
 
 /// Backoff after a failure.

@@ -31,20 +31,27 @@ use crate::{
     wire::{DataOrigin, Describe, Image, ImageRequest, Request, SendImage},
 };
 
-/// Number of chunks of an image that the sender and the receiver buffer between the program and the network. The
-/// receiver's buffer holds 32 MiB, so that the transfer continues while the receiving program syncs.
+/// Number of chunks that are buffered between the program and the network while a copy of the data is transferred.
+/// `SENT_PIECES` applies to the sender, and `RECEIVED_PIECES` to the receiver.
+///
+/// The receiver's buffer holds 32 MiB, so that the transfer continues while the receiving program syncs to disk.
 const SENT_PIECES: usize = 8;
 const RECEIVED_PIECES: usize = 128;
 
 /// While it receives an image, the node checks its free disk space each time this many bytes have arrived.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
-/// Timeout of the request for an image, during which the source catches up and takes the image. It is also the idle
-/// timeout of the transfer, within which the program must make progress.
+/// Timeout for two steps of copying the data of another replica:
+///
+/// - The request for the copy. Within this time, the sender must catch up and capture its data.
+/// - Each pause of the transfer. Within this time, the program must read or write further bytes.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time for which the sender of an image waits to apply the requested index. Also the timeout for asking the sender for
-/// its types, and for the transfer to begin.
+/// Timeout for three steps of copying the data of another replica:
+///
+/// - The receiver asks the sender for its types.
+/// - The sender waits until it has applied the requested index.
+/// - The receiver waits for the transfer to begin.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reason why a replica has failed to get new data.
@@ -56,8 +63,8 @@ pub(super) enum NotRefilled {
 }
 
 impl Replica {
-    /// Replaces the data by an image (a full copy) from `source`. The image must have reached at least `lowest`.
-    /// Returns the index of the last command in the image.
+    /// Replaces the data by a full copy from `source`, and returns the index of the last command in the copy. The copy
+    /// must belong to the same Raft group as `lowest`, and must include the commands up to `lowest.index`.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         lock(&self.notes).begin_replacement();
         self.check_types_of(source).await?;
@@ -146,8 +153,9 @@ impl Replica {
         }
     }
 
-    /// Requests an image from `source`, and asks whether the source's data is itself a copy. Without that information,
-    /// a copy of a copy would count as an independent vote when the replicas are compared.
+    /// Requests a copy of the data of `source`, and asks whether `source` has itself copied that data from another
+    /// node. Without that information, a copy of a copy would count as an independent vote when the replicas are
+    /// compared.
     async fn request_with_origin(
         &self,
         source: NodeId,
@@ -242,8 +250,10 @@ impl Replica {
         Ok(())
     }
 
-    /// Creates a channel that buffers `pieces` chunks of an image. A simulation runs each blocking task to completion
-    /// without interleaving, so in a simulation the channel must hold a whole image.
+    /// Creates a channel that buffers `pieces` chunks of a transfer.
+    ///
+    /// In a simulation, the channel is large enough for the whole transfer. A simulation runs each blocking task to
+    /// completion, so the two ends of the channel cannot run at the same time.
     fn pipe(&self, pieces: usize) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
         mpsc::channel(if self.is_simulated() { 1 << 20 } else { pieces })
     }
@@ -272,8 +282,8 @@ impl Read for WithinReserve<'_> {
         if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES {
             return Ok(read);
         }
-        // A state in memory writes its image only at the end, so it still needs space for all bytes read so far. A
-        // state on disk has already written those bytes.
+        // A state in memory writes the received data to disk only at the end of the transfer, so it still needs disk
+        // space for all bytes read so far. A state on disk has already written those bytes.
         let unwritten = if self.replica.opener.is_in_memory() {
             self.bytes
         } else {

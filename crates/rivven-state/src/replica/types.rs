@@ -1,5 +1,4 @@
-//! File that records the shapes (structural descriptions) of the types with which a replica's data was written. All
-//! functions block.
+//! File that describes the structure of the types with which a replica's data was written. All functions block.
 
 use std::path::Path;
 
@@ -15,8 +14,8 @@ const FILE: &str = "types";
 /// Maximum size of the file in bytes.
 const MAX_BYTES: u64 = 256 << 10;
 
-/// Detects a type that has changed without a new version. Compares the program's types, `own`, with the types recorded
-/// for the state `id` in `dir`, and returns the name of a changed type.
+/// Detects a type that has changed although the program's version has not. Compares the program's types, `own`, with
+/// the types that the file in `dir` records for the state `id`. Returns the name of a changed type.
 ///
 /// Returns `None` if the file is damaged or missing. Release 0.1.3 did not write the file.
 pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str> {

@@ -20,7 +20,8 @@ pub(super) enum Verdict {
     Agreed,
     /// The listed nodes form a majority, and their data differs from the data of this replica.
     Outvoted(Vec<NodeId>),
-    /// The data of the listed nodes differs from the data of this replica, and no version of the data has a majority.
+    /// The data of the listed nodes differs from the data of this replica, and no majority of the replicas agrees on
+    /// the same data.
     Disputed(Vec<NodeId>),
     /// The listed nodes have the same data as this replica, but have returned different answers to commands.
     OtherAnswers(Vec<NodeId>),
@@ -28,11 +29,12 @@ pub(super) enum Verdict {
 
 /// Hashes of the replicas that have answered in one comparison.
 ///
-/// A *witness* is an independent vote: a replica that has computed its data itself. A replica that was copied from
-/// another has every fault of its source. The copy and its source therefore count as one witness, until a comparison
-/// confirms the copy.
+/// A *witness* is a replica that has computed its data itself, and so casts an independent vote. A replica that has
+/// copied its data has every fault of its source. The copy and its source therefore count as one witness, until a
+/// comparison confirms the copy.
 ///
-/// To outvote a replica, the witnesses must make up a majority of the voters. A single witness is never enough.
+/// A replica is outvoted only if the witnesses that agree on other data make up a majority of the voters. A single
+/// witness is never enough.
 pub(super) struct Poll {
     pub(super) me: NodeId,
     /// Hashes by node, including this node.
@@ -40,7 +42,8 @@ pub(super) struct Poll {
     pub(super) voters: BTreeSet<NodeId>,
     /// Members of the cluster. Any member may hold data of the state, even while it is outside the state's Raft group.
     pub(super) members: BTreeSet<NodeId>,
-    /// For each replica that is a copy and that no comparison has confirmed yet, the node from which it was copied.
+    /// Maps each replica that has copied its data to the node that it copied from. A replica is left out once a
+    /// comparison has confirmed its copy.
     pub(super) sources: BTreeMap<NodeId, NodeId>,
 }
 
@@ -64,12 +67,14 @@ impl Poll {
     /// Chooses the nodes whose data this replica must copy before a new version comes into use. Returns `None` if this
     /// replica keeps its data.
     ///
-    /// Each node has converted its data at a different command, so all results may differ and still be equally valid.
-    /// Nodes with equal data form a *side*. All replicas copy the side with the most voters. In a tie, the side with
-    /// the lowest node id wins.
+    /// Each node converts its data to the new version at a different point in the log. The results may therefore
+    /// differ, and are all equally valid.
+    ///
+    /// Nodes with equal data form a *side*. All replicas copy the data of the side with the most voters. In a tie, the
+    /// side that contains the lowest node id wins.
     ///
     /// Copying only makes the chosen side larger. Later comparisons therefore choose the same side, unless a fault
-    /// intervenes.
+    /// occurs in between.
     pub(super) fn side_to_copy(&self) -> Option<Vec<NodeId>> {
         let rank = |side: &Vec<NodeId>| {
             let voters = side.iter().filter(|node| self.voters.contains(node)).count();
@@ -79,11 +84,13 @@ impl Poll {
         chosen.filter(|side| !side.contains(&self.me))
     }
 
-    /// Whether this comparison confirms a replica that was copied from another, so that it counts as an independent
-    /// vote from now on.
+    /// Whether this comparison confirms the data that this replica has copied from another replica. A confirmed copy
+    /// counts as an independent vote from then on.
     ///
-    /// The copy is confirmed if an independent replica has the same hash. It is also confirmed if all members have the
-    /// same hash, because no different data is then left that the copy could outvote.
+    /// The copy is confirmed in either of two cases:
+    ///
+    /// - A replica that does not share the copy's source has the same hash. The source itself does not count.
+    /// - All members have the same hash. The copy's vote can then do no harm, because no replica has different data.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
         let has_other_witness = side
@@ -129,11 +136,11 @@ impl Poll {
     }
 }
 
-/// Whether the replica that sent `report` takes part in the comparisons of a replica with this `version` and
-/// `generation`.
+/// Whether the hash of the replica that sent `report` may be compared with the local hash. `version` and `generation`
+/// are those of the local replica.
 ///
-/// `is_alignment` marks a comparison during an upgrade, which chooses the data that all replicas copy. A replica that
-/// has already begun to copy still takes part in it, so that slower replicas make the same choice.
+/// `is_alignment` is set during an upgrade, when the comparison chooses the data that all replicas copy. A replica that
+/// is already copying then still counts, so that slower replicas see the same hashes and make the same choice.
 pub(super) fn is_comparable(report: &Report, version: u32, generation: u64, is_alignment: bool) -> bool {
     let takes_part = report.index.is_some() || (is_alignment && !report.is_stopped);
     (report.version, report.generation) == (version, generation) && takes_part

@@ -52,8 +52,8 @@ struct Used {
 ///
 /// A key is never evicted early, because its command could then be applied twice. New keys are refused instead.
 ///
-/// A caller is refused once it holds as many keys as the table has free slots. So one caller can fill at most half of
-/// the table, and a second caller half of the rest.
+/// A caller's new keys are refused once the caller holds as many keys as the table has free slots. One caller can
+/// therefore fill at most half of the table. A second caller can fill at most half of the remaining slots.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "VecDeque<Used>", into = "VecDeque<Used>")]
 pub(super) struct Keys {

@@ -5,11 +5,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// Facts about a command that are equal on all replicas. See [`State::apply_with`](crate::State::apply_with).
+/// Index, time and caller of a command. They are the same on all replicas. See
+/// [`State::apply_with`](crate::State::apply_with).
 ///
-/// If the program that accepted a command did not set [`USES_CONTEXT`](crate::State::USES_CONTEXT), the command has no
-/// caller. Its time is that of the previous command, or the year 1970 if no earlier command had a time. This affects
-/// only commands of earlier versions, and only until the upgrade is complete.
+/// During an upgrade, a command may have been accepted by an earlier version of your program that did not set
+/// [`USES_CONTEXT`](crate::State::USES_CONTEXT). Such a command has no caller, and takes the time of the previous
+/// command. If no earlier command had a time, the time is the start of 1970. No such commands arrive once the upgrade
+/// is complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub(crate) index: u64,
@@ -43,8 +45,10 @@ impl Context {
     }
 
     /// Index of the command, as in its [`Receipt`](crate::Receipt). The index rises with each command, so you can use
-    /// it as an id or a fencing token. Only a [migration](crate::State::migrations) may share its index with the next
-    /// command.
+    /// it as an id or a fencing token.
+    ///
+    /// There is one exception: a [migration](crate::State::migrations) may have the same index as the command that
+    /// follows it.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.index

@@ -33,7 +33,8 @@ pub(super) enum Event {
     LoseDisk(NodeId),
     /// The node is lagging, and receives a Raft snapshot instead of the log entries.
     Snapshot(NodeId),
-    /// This node is copying data from another node, and asks that source where the data came from. The call times out.
+    /// A call of the given node times out. The node is about to copy data, and the call asks the source where that data
+    /// came from.
     LoseOrigin(NodeId),
     /// The process syncs its data and exits. The node restarts with the new program.
     Deploy(NodeId),
@@ -45,7 +46,8 @@ pub(super) enum Event {
 }
 
 impl World {
-    /// Returns `None` if `event` cannot happen now. `is_at_rest` tells whether no node has a step to take.
+    /// Returns the model state after `event`, or `None` if the event cannot happen now. `is_at_rest` is `true` if no
+    /// node has a step to take.
     pub(super) fn after(&self, product: &Product, event: Event, is_at_rest: bool) -> Option<Self> {
         let is_possible = match event {
             Event::Propose(_) | Event::ProposeNew | Event::Repeat | Event::Compare | Event::Deploy(_) => true,

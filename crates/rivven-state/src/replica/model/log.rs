@@ -16,7 +16,7 @@ use crate::{
     wire::Batch,
 };
 
-/// Generation of the only group.
+/// Generation number of the state's Raft group. It never changes, because the model has only one group.
 pub(super) const GENERATION: u64 = 1;
 
 /// Entry of the log.
@@ -79,7 +79,8 @@ impl Log {
         self.entries.iter().rfind(is_batch).copied()
     }
 
-    /// History that a replica must have at `index`. It is computed independently of the production code.
+    /// Returns the commands and migrations that a replica must have applied when it reaches `index`. The result is
+    /// computed independently of the production code.
     pub(super) fn expected(&self, index: u64) -> History {
         // Command and version at each index. An entry that starts a new version takes an index, but has no command.
         let mut places = Vec::new();
@@ -149,7 +150,8 @@ pub(super) struct Queues {
 }
 
 impl Queues {
-    /// Next task of a replica that has applied the index `applied`, and whose node is at `position` in `entries`.
+    /// Returns the next task of a replica. `applied` is the last index that the replica has applied. `position` is the
+    /// position of its node in the log `entries`.
     pub(super) fn poll(&self, entries: &[Logged], position: Position, applied: u64) -> Polled {
         let question = Question {
             applied,

@@ -45,7 +45,7 @@ impl Need {
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct ChosenSource {
     pub(super) source: NodeId,
-    /// Origin of the source's data, as the source reported it before sending the data.
+    /// Where the data of the source node came from. The source reported this before it sent the data.
     pub(super) origin: Option<DataOrigin>,
 }
 

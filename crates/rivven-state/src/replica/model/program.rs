@@ -55,7 +55,8 @@ impl Programs {
     }
 }
 
-/// Commands and migrations that were applied to the data of a replica. Each field packs a list of up to eight bytes.
+/// Commands and migrations that were applied to the data of a replica. Each field is a list of up to eight one-byte
+/// values, packed into a `u64`.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 pub(super) struct History {
     pub(super) commands: u64,

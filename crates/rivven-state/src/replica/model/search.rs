@@ -54,8 +54,8 @@ impl Action {
 
 /// Action together with the state that it leads to.
 ///
-/// The state is computed in advance, because only trying a step shows whether the step is possible. [`Event::Rest`]
-/// needs to know that no step is possible.
+/// The state is computed in advance, because only trying a step shows whether the step is possible. The search needs
+/// that knowledge for [`Event::Rest`], which may happen only when no step is possible.
 #[derive(Clone, PartialEq)]
 struct Transition {
     action: Action,
@@ -195,7 +195,7 @@ pub(super) fn search(script: &[Event], rules: &[Rule], planted: &'static str) ->
         started.elapsed()
     );
     let mut discoveries = checker.discoveries();
-    // The checker has replayed its traces on this thread, which has set `PLANTED` here. Reset it.
+    // Reset the thread-local `PLANTED`. The checker has set it while it replayed its traces on this thread.
     PLANTED.set("");
     if let Some(path) = discoveries.remove(SAFE) {
         let rule = path.last_state().broken[0];

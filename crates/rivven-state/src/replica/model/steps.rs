@@ -30,7 +30,8 @@ pub(super) enum NodeStep {
     Start,
     /// The replica takes the next task from its queue: it applies a command, hashes its data, or notices a gap.
     Follow,
-    /// The replica chooses this node as the source of a copy, and asks the node where its data came from.
+    /// The replica chooses the given node as the source from which to copy data, and asks that source where its data
+    /// came from.
     Ask(NodeId),
     /// The replica installs a copy of its source's data, or abandons that source.
     Receive,
@@ -101,7 +102,8 @@ impl World {
             NodeStep::Judge => self.judge(id),
         }
         if self.node(id).is_applying() {
-            // An idle replica has polled its queue, and the poll has removed the applied items from the queue.
+            // If the replica is now idle, keep the position from after the poll. A real replica would have polled its
+            // queue too, which removes the applied items from the queue.
             let polled = self.poll(product, id);
             if matches!(polled.task, Task::Wait) {
                 self.node_mut(id).position = polled.position;
@@ -193,7 +195,8 @@ impl World {
         }
     }
 
-    /// Models `Replica::send`, and the rest of `Replica::receive` and `Applier::refill`.
+    /// Models `Replica::send`. Also models the parts of `Replica::receive` and `Applier::refill` that follow the
+    /// request for the data.
     fn receive(&mut self, product: &Product, id: NodeId) -> Option<()> {
         let node = self.node(id);
         let Activity::Refilling { need, request } = node.activity.clone() else {
@@ -219,8 +222,8 @@ impl World {
             index: data.index,
             is_converted: source.version < node.version,
         };
-        // `has_sent_image` matters only if the source is itself an unconfirmed copy. Leaving it unset for other sources
-        // keeps the number of model states small.
+        // Set `has_sent_image` only if the source has itself copied its data, and that copy is not confirmed yet. The
+        // flag has no effect for other sources, and leaving it unset keeps the number of model states small.
         let source = self.node_mut(request.source);
         if let Some(comparison) = &mut source.comparison {
             comparison.has_sent_image = source.origin.copied_from.is_some();
@@ -247,7 +250,7 @@ impl World {
         }
     }
 
-    /// Models one round of `leading::run`. The step is committed at once.
+    /// Models one round of `leading::run`. In the model, the change that the leader proposes is committed at once.
     fn lead(&mut self, product: &Product, id: NodeId) -> Option<()> {
         match self.plan(product, id).next()? {
             members::Step::Edit(MemberEdit::Add(node, ..) | MemberEdit::Demote(node)) => {

@@ -22,11 +22,13 @@ pub(super) enum Rule {
     KnownVersion,
     /// When the new version comes into use, all replicas hold the same converted data.
     AlignedAtUpgrade,
-    /// A replica whose data no fault has changed is never outvoted. The model corrupts at most one replica, so a
-    /// violation means that a copy of the corrupt replica was counted as a second vote.
+    /// A replica with correct data is never outvoted. The model corrupts at most one replica. If this rule is broken, a
+    /// copy of the corrupt replica must therefore have counted as a second vote.
     SoundDataStays,
-    /// After the final comparison, all replicas have equal data. They may differ only if a replica is an unconfirmed
-    /// copy of another and the disagreement is reported.
+    /// After the final comparison, all replicas have equal data.
+    ///
+    /// The exception is a replica whose data is still recorded as a copy of another replica, and so has no vote of its
+    /// own. While such a replica exists, the data may differ, provided that the disagreement is reported.
     DriftIsRepaired,
 }
 
@@ -52,7 +54,7 @@ pub(super) enum Stage {
     Ended,
 }
 
-/// Objects of the production code that all states of a search share.
+/// Instances of production types. All model states of one search share these instances.
 pub(super) struct Product {
     pub(super) programs: Programs,
     pub(super) queues: Queues,
@@ -106,8 +108,7 @@ impl World {
         }
     }
 
-    /// Checks [`Rule::DriftIsRepaired`]. Called after the final comparison, and the repairs that it started, have
-    /// ended.
+    /// Checks [`Rule::DriftIsRepaired`]. Called once the final comparison and all resulting repairs have ended.
     pub(super) fn end(&mut self, is_disputed: bool) {
         let are_equal = self.nodes.iter().all(|node| node.data == self.nodes[0].data);
         let has_copy = self.nodes.iter().any(|node| node.origin.copied_from.is_some());
