@@ -100,6 +100,8 @@ struct Member {
     /// Whether the last question has failed because the member has another founding, or gives way to one.
     is_foreign: bool,
     asked: Asked,
+    /// Whether the latest question to the member needed a new connection.
+    was_dialled: bool,
     relay_asked: Asked,
     /// Start of the first question since its last answer.
     silent_since: Option<Instant>,
@@ -184,14 +186,22 @@ impl Routes {
             }
             (Some(_), Due::AskOthers { pause }) => pause,
         };
-        // In a crowd, a slow handshake means a busy node. A second one would add to the cause.
-        let is_dialled =
-            |(node, member): (&NodeId, &Member)| member.asked == Asked::InFlight && !is_connected(*node);
+        // In a crowd, a slow handshake or a slow first answer means a busy node. Dialling another would add to the load.
+        let is_dialled = |(node, member): (&NodeId, &Member)| {
+            member.asked == Asked::InFlight && (member.was_dialled || !is_connected(*node))
+        };
         let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
             true => Dial::Nothing,
             false => self.dial_backoff.take(self.queue, now),
         };
         let mut questions = self.ask_members(now, pause, dial, is_connected);
+        for question in &questions {
+            if let Question::Leader(node) = question
+                && let Some(member) = self.members.get_mut(node)
+            {
+                member.was_dialled = !is_connected(*node);
+            }
+        }
         if let (Some(search), None, Dial::Seeds | Dial::All) = (self.search, self.route, dial) {
             questions.extend(
                 self.seeds
@@ -209,6 +219,11 @@ impl Routes {
     /// Time by which the handshakes of the other clients may delay a new connection.
     pub(super) fn handshake_delay(&self) -> Duration {
         handshake_delay(self.queue)
+    }
+
+    /// Time by which the other clients may delay the answer to a question on an open connection.
+    pub(super) fn answer_delay(&self) -> Duration {
+        4 * self.queue.min(MAX_AWAITED_QUEUE)
     }
 
     /// Time after which a request that has just been sent is late.
@@ -261,6 +276,7 @@ impl Routes {
     pub(super) fn ask(&mut self, node: NodeId, now: Instant, pause: Duration) -> Option<Question> {
         let member = self.members.get_mut(&node)?;
         member.asked.begin(now, pause).then(|| {
+            member.was_dialled = false;
             member.silent_since.get_or_insert(now);
             Question::Leader(node)
         })

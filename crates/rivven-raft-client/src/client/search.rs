@@ -384,17 +384,18 @@ impl Search {
     async fn ask_leader(&self, node: NodeId) {
         let asked = Instant::now();
         let was_connected = self.transport.status(node) == PeerStatus::Up;
-        let until = asked + ASK_TIMEOUT + self.routes.borrow().handshake_delay();
+        let connect_until = asked + ASK_TIMEOUT + self.routes.borrow().handshake_delay();
         let answer = loop {
-            let deadline = match was_connected {
-                true => until,
-                false => until.min(Instant::now() + ASK_TIMEOUT),
+            let is_connected = self.transport.status(node) == PeerStatus::Up;
+            let delay = match is_connected {
+                true => self.routes.borrow().answer_delay(),
+                false => Duration::ZERO,
             };
-            let ctx = CallCtx::until(deadline);
+            let ctx = CallCtx::timeout(ASK_TIMEOUT + delay);
             let answer = self.transport.call::<Members>(node, &(), ctx).await;
             // The handshake may wait behind those of other clients. A node that is down gets no further time.
-            let is_late = answer.is_err() && (deadline..until).contains(&Instant::now());
-            if !is_late || self.transport.status(node) == PeerStatus::Down {
+            let is_late = answer.is_err() && (ctx.deadline..connect_until).contains(&Instant::now());
+            if is_connected || !is_late || self.transport.status(node) == PeerStatus::Down {
                 break answer;
             }
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Question, Routes, dial_backoff::Dial, question::Asked};
+use super::{Member, Question, Routes, dial_backoff::Dial, question::Asked};
 
 /// Maximum number of members that a client asks in one round which node is the leader. If these members have already
 /// named a leader, the client asks that node too, and it does not count towards the limit.
@@ -26,17 +26,20 @@ impl Routes {
         let silence_timeout = self.silence_timeout();
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
+        let is_suspect =
+            |member: &Member| member.failure().is_some() || member.is_silent(now, silence_timeout);
         let mut order: Vec<_> = self.members.iter().filter(|(node, _)| is_other(node)).collect();
-        // If the last leader had many clients, each client starts its search at a random member. This spreads the
-        // clients' handshakes over the members. Some clients also happen to reach the new leader at the first try.
-        if !self.queue.is_zero() {
-            let first = self.lot.checked_rem(order.len() as u64).unwrap_or(0);
-            order.rotate_left(usize::try_from(first).unwrap_or(0));
-        }
         // Ask failed and silent members last. Within that group, begin with the member that was asked longest ago.
-        order.sort_by_key(|(_, member)| {
-            (member.failure().is_some() || member.is_silent(now, silence_timeout)).then_some(member.asked)
-        });
+        order.sort_by_key(|(_, member)| is_suspect(member).then_some(member.asked));
+        // If the last leader had many clients, each client starts its search at a random healthy member. This spreads
+        // the clients' handshakes over the members. Some clients also happen to reach the new leader at the first try.
+        let healthy = order.partition_point(|(_, member)| !is_suspect(member));
+        if !self.queue.is_zero()
+            && let Some(first) = self.lot.checked_rem(healthy as u64)
+        {
+            let first = usize::try_from(first).unwrap_or(0);
+            order.split_at_mut(healthy).0.rotate_left(first);
+        }
         let chosen = order.into_iter().take(ASKED_PER_ROUND);
         let chosen: Vec<_> = chosen.map(|(node, member)| (*node, member.named())).collect();
         let mut may_ask = |routes: &Self, node| {

@@ -211,11 +211,18 @@ fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_lea
 
 #[test]
 fn a_client_of_a_crowd_makes_one_handshake_at_a_time() {
-    let mut routes = Routes::new(&[addr(9)], 7);
-    let now = Instant::now();
-    routes.answered(1, names(Some(1), 3), ms(0), now);
-    routes.expect_queue(ms(500));
-    routes.failed(1, "killed".into());
-    let asked = (0..20).flat_map(|step| routes.questions(now + ms(250) * step, &|_| false));
-    assert_eq!(Vec::from_iter(asked), [Question::Leader(2)]);
+    // Clients begin with different members.
+    for (lot, member) in [(6, 2), (7, 3)] {
+        let mut routes = Routes::new(&[addr(9)], lot);
+        let now = Instant::now();
+        routes.answered(1, names(Some(1), 3), ms(0), now);
+        routes.expect_queue(ms(500));
+        routes.failed(1, "killed".into());
+        let asked = (0..20).flat_map(|step| routes.questions(now + ms(250) * step, &|_| false));
+        assert_eq!(Vec::from_iter(asked), [Question::Leader(member)]);
+        // The handshake has completed, and the answer of the busy member may name the leader.
+        let is_connected = |node| node == member;
+        let asked = (20..40).flat_map(|step| routes.questions(now + ms(250) * step, &is_connected));
+        assert_eq!(Vec::from_iter(asked), []);
+    }
 }
