@@ -2,7 +2,7 @@
 
 use std::{fmt, io, path::Path, process::ExitCode};
 
-use rivven_cluster::{ClientError as ConnectError, ConfigError, advice::Action};
+use rivven_cluster::{Carrier, ClientError as ConnectError, ConfigError, advice::Action};
 use rivven_transport::identity::{IdentityError, clock_says};
 
 use crate::client::ClientError;
@@ -212,14 +212,17 @@ impl From<ConnectError> for Failure {
         } else {
             FailureKind::Runtime
         };
-        let tunnel = match error {
-            ConnectError::Connect(_) if error.code() == "no-node-answered" => {
-                ". A TCP tunnel or load balancer needs --carrier tcp"
-            }
-            _ => "",
-        };
-        Self::new(kind, error.code(), format!("{error}{tunnel}"))
+        Self::new(kind, error.code(), error)
     }
+}
+
+/// Failure of a command that could not connect over `carrier`.
+pub(crate) fn not_connected(error: ConnectError, carrier: Carrier) -> Failure {
+    if carrier == Carrier::Quic && error.code() == "no-node-answered" {
+        let message = format!("{error}. A TCP tunnel or load balancer needs --carrier tcp");
+        return Failure::runtime(error.code(), message);
+    }
+    unusable_certificate(error)
 }
 
 impl From<io::Error> for Failure {

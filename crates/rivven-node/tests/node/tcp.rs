@@ -53,6 +53,16 @@ async fn keys_records_and_groups_work_with_their_permissions_while_a_node_is_kil
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_command_over_quic_is_advised_to_use_tcp() {
+    let mut shell = Shell::start_prepared(prepare(1)).await;
+    shell.0.node_mut(1).unwrap().kill().unwrap();
+    let get = || shell.client("app", "kv get greeting --timeout 1s", b"");
+    let advises_tcp = |mut command| fails(&mut command, 1, "no-node-answered").contains("--carrier tcp");
+    assert!(advises_tcp(get()));
+    assert!(!advises_tcp(over_tcp(get())));
+}
+
 /// Reaches the limit "of these, over TCP".
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]

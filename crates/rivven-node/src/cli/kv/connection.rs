@@ -7,7 +7,7 @@ use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raf
 
 use crate::cli::{
     args::{LOCAL_ADMIN, duration, server::ServerArgs},
-    failure::{Failure, unusable_certificate},
+    failure::{Failure, not_connected},
     run::dev,
     typed::trimmed,
 };
@@ -117,7 +117,9 @@ pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure>
         Failure::usage("no-certificate", message)
     })?;
     config.connect_timeout = connection.timeout;
-    Client::connect(config).await.map_err(unusable_certificate)
+    let carrier = config.carrier;
+    let connected = Client::connect(config).await;
+    connected.map_err(|error| not_connected(error, carrier))
 }
 
 fn timeout(text: &str) -> Result<Duration, String> {

@@ -16,7 +16,7 @@ const PAGE_KEYS: usize = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// Beginning of the keys. Default: all, apart from the cluster's own below rivven/.
+    /// Prefix of the keys to export. Default: all keys, except the cluster's own keys below rivven/.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
     #[command(flatten)]

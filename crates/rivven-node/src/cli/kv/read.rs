@@ -113,9 +113,12 @@ pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failu
             }
             Ok(KvUpdate::Changes { events }) => events.iter().for_each(|event| out.line(changed(event))),
             Ok(_) => {}
-            Err(error @ KvWatchError::Lost { .. }) => {
+            Err(KvWatchError::Lost { cause, .. }) => {
                 // A lost standard error does not end the watch.
-                let _ = writeln!(std::io::stderr(), "{error}; retrying");
+                let _ = writeln!(
+                    std::io::stderr(),
+                    "the watch receives no changes: {cause}; retrying"
+                );
             }
             Err(error) => return Err(Failure::runtime(error.code(), &error)),
         }
