@@ -23,10 +23,11 @@ pub struct Message {
     pub record: Record,
 }
 
-/// Member of a group that returns the records of its partitions, each partition in offset order.
+/// Member of a consumer group. It returns the records of its partitions, each partition in offset order.
 ///
-/// A record counts as processed once [`Self::next`], [`Self::commit`] or [`Self::close`] is called again. Dropping the
-/// consumer commits nothing more, so the next owner repeats the records since the last commit.
+/// A returned record counts as processed at the next call of [`Self::next`], [`Self::commit`] or [`Self::close`].
+/// Dropping the consumer commits nothing more, so the next owner of its partitions
+/// repeats the records since the last commit.
 ///
 /// A program that buffers records, or works on several at a time, needs a [`BatchConsumer`].
 #[derive(Debug)]

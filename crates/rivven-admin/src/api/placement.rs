@@ -82,7 +82,7 @@ macro_rules! plan_body {
             pub partitions: u64,
             /// Number of replicas that are copied.
             pub replica_moves: u64,
-            /// Minimum number of replica copies that any plan needs to reach the same distribution.
+            /// Fewest replicas that any plan must copy to spread the replicas as this plan does.
             pub lower_bound: u64,
             /// Number of planned copies (`replica_moves`) divided by the minimum number (`lower_bound`).
             pub ratio: f64,

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::mutex::lock;
 
-/// Allowed burst. A client's calls are not delayed until the client is more than this time ahead of its allowed rate.
+/// Size of a burst. After a pause, a client may make at once as many calls as its rate allows in this time.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Upper limit of the time for which a client's earlier calls can delay its next call.
