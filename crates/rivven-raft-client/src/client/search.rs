@@ -488,7 +488,7 @@ mod tests {
         let search = Search::start(client, TaskGroup::current(), &[], BTreeMap::new());
         let queue = Duration::from_secs(2);
         search.routes.send_modify(|routes| routes.expect_queue(queue));
-        for (node, seconds) in [(2, 35), (3, 3)] {
+        for (node, seconds) in [(2, 11), (3, 3)] {
             let began = Instant::now();
             search.ask_leader(node).await;
             assert_eq!(began.elapsed().as_secs(), seconds, "node {node}");

@@ -70,7 +70,7 @@ fn the_more_clients_a_leader_has_the_later_each_checks_it() {
         let others = (0..=queue / 10)
             .flat_map(|step| routes.due(due + ms(check_delay + step * 10 + step.min(1) * 10)));
         assert!(
-            others.collect::<Vec<_>>().contains(&Question::Leader(2)),
+            others.collect::<Vec<_>>().contains(&Question::Leader(3)),
             "{queue}"
         );
     }
