@@ -2,7 +2,6 @@
 
 pub use crate::{
     call::{
-        deadline::after,
         failures,
         limits::{CallLimits, Waiting},
     },
@@ -18,7 +17,7 @@ pub use crate::{
     },
     mutex::lock,
     network::{TransportParts, tls::AcceptTls},
-    router::{Dispatch, FIRST_FREE_ID, Handling, NOT_ALLOWED},
+    router::{Dispatch, NOT_ALLOWED},
     stream::{
         frame::Frame,
         pipe::{Broken, FrameReader, FrameWriter, transfer_pipe},
@@ -28,5 +27,4 @@ pub use crate::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
         ticks::Ticks,
     },
-    udp::connect_std_udp,
 };

@@ -43,8 +43,8 @@ const LOG_TARGET: &str = "rivven_transport::router";
 /// Rejection code: the role in the caller's certificate does not allow the method.
 pub const NOT_ALLOWED: &str = "role-not-allowed";
 
-/// Lowest id that no method of this project has. Handlers below it never compute for long, and never block.
-pub const FIRST_FREE_ID: u16 = 0x0800;
+/// Lowest id that no method of this project has.
+const FIRST_FREE_ID: u16 = 0x0800;
 
 type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
 
@@ -299,6 +299,9 @@ pub trait Dispatch {
     /// Metrics of the calls that are served.
     fn metrics(&self) -> &CallMetrics;
 
+    /// Whether the handler of method `id` may compute for long. The handlers of this project never do, and never block.
+    fn may_compute(&self, id: u16) -> bool;
+
     /// Whether any registered method accepts callers with an expired certificate.
     fn answers_expired(&self) -> bool;
 
@@ -348,6 +351,10 @@ pub trait Dispatch {
 impl Dispatch for Router {
     fn metrics(&self) -> &CallMetrics {
         &self.served
+    }
+
+    fn may_compute(&self, id: u16) -> bool {
+        id >= FIRST_FREE_ID
     }
 
     fn answers_expired(&self) -> bool {

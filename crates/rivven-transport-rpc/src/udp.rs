@@ -67,16 +67,6 @@ pub async fn connect_udp(remote: SocketAddr) -> io::Result<tokio::net::UdpSocket
 /// # Panics
 /// Outside a tokio runtime with I/O.
 pub async fn connect_udp_from(local: SocketAddr, remote: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
-    let socket = connect_std_udp(local, remote)?;
-    socket.set_nonblocking(true)?;
-    tokio::net::UdpSocket::from_std(socket)
-}
-
-/// Like [`connect_udp_from`], without a runtime.
-///
-/// # Errors
-/// Operating system error, for instance that there is no route.
-pub fn connect_std_udp(local: SocketAddr, remote: SocketAddr) -> io::Result<UdpSocket> {
     let mut from = plain_addr(local);
     match (from, remote) {
         (SocketAddr::V6(_), SocketAddr::V4(_)) => from.set_ip(Ipv4Addr::UNSPECIFIED.into()),
@@ -84,8 +74,8 @@ pub fn connect_std_udp(local: SocketAddr, remote: SocketAddr) -> io::Result<UdpS
         (SocketAddr::V4(_), SocketAddr::V4(_)) | (SocketAddr::V6(_), SocketAddr::V6(_)) => {}
     }
     from.set_port(0);
-    let socket = UdpSocket::bind(from)?;
-    socket.connect(remote)?;
+    let socket = tokio::net::UdpSocket::bind(from).await?;
+    socket.connect(remote).await?;
     Ok(socket)
 }
 

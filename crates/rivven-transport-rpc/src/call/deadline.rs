@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// Deadline `duration` from now, capped at `FAR`.
-pub fn after(duration: Duration) -> Instant {
+pub(crate) fn after(duration: Duration) -> Instant {
     later(Instant::now(), duration)
 }
 

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use rivven_crypto::{EntropyError, SigningKey, boundaries_on_lines, sha256};
 use rivven_transport_pki::internal::{TokenContent as _, UNAVAILABLE, make as make_request, sections};
-use rivven_transport_rpc::{Method, MethodSpec, Rejection, internal::after};
+use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
 use rivven_types::PeerAddr;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
@@ -102,7 +102,7 @@ impl JoinError {
 /// # Errors
 /// [`JoinError`].
 pub async fn join(token: &JoinToken, dir: &Path, timeout: Duration) -> Result<(), JoinError> {
-    let deadline = after(timeout);
+    let deadline = CallCtx::timeout(timeout).deadline;
     let lookups = Lookups::default();
     let key = Directory(dir).key()?;
     let asked = JoinRequest {

@@ -18,10 +18,10 @@ const ETHERNET_MTU: u32 = 1_500;
 /// Bytes of the headers of IPv6 and UDP.
 const HEADERS: u32 = 48;
 
-/// Returns the largest UDP payload to probe for on the route from `local` to `remote`. Returns `None` unless the route
+/// Returns the largest UDP payload to probe for on the route to `remote`. Returns `None` unless the route
 /// allows jumbo frames.
-pub(super) fn largest_packet(local: SocketAddr, remote: SocketAddr) -> Option<u16> {
-    packet_within(route_mtu(local, remote)?)
+pub(super) fn largest_packet(remote: SocketAddr) -> Option<u16> {
+    packet_within(route_mtu(remote)?)
 }
 
 fn packet_within(mtu: u32) -> Option<u16> {
@@ -29,22 +29,26 @@ fn packet_within(mtu: u32) -> Option<u16> {
     Some(u16::try_from(payload).unwrap_or(u16::MAX).min(MAX_PACKET))
 }
 
-/// Asks the operating system for the MTU of the route from `local` to `remote`. Sends no packet.
+/// Asks the operating system for the MTU of the route to `remote`. Sends no packet.
 #[cfg(target_os = "linux")]
-fn route_mtu(local: SocketAddr, remote: SocketAddr) -> Option<u32> {
-    use rivven_transport_rpc::{internal::connect_std_udp, plain_addr};
+fn route_mtu(remote: SocketAddr) -> Option<u32> {
+    use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
+
     use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 
-    let remote = plain_addr(remote);
-    let socket = connect_std_udp(local, remote).ok()?;
+    let remote = rivven_transport_rpc::plain_addr(remote);
+    let connect_from = |local: SocketAddr| {
+        let socket = UdpSocket::bind(local).ok()?;
+        socket.connect(remote).ok().map(|()| socket)
+    };
     match remote {
-        SocketAddr::V4(_) => ip_mtu(&socket).ok(),
-        SocketAddr::V6(_) => ipv6_mtu(&socket).ok(),
+        SocketAddr::V4(_) => ip_mtu(connect_from((Ipv4Addr::UNSPECIFIED, 0).into())?).ok(),
+        SocketAddr::V6(_) => ipv6_mtu(connect_from((Ipv6Addr::UNSPECIFIED, 0).into())?).ok(),
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-const fn route_mtu(_local: SocketAddr, _remote: SocketAddr) -> Option<u32> {
+const fn route_mtu(_remote: SocketAddr) -> Option<u32> {
     None
 }
 

@@ -10,15 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{
-    FutureExt as _,
-    future::{BoxFuture, Either},
-};
+use futures_util::{FutureExt as _, future::BoxFuture};
 use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{Dispatch as _, FIRST_FREE_ID, Handling, NOT_ALLOWED, failures, max_frame, refused},
+    internal::{Dispatch as _, NOT_ALLOWED, failures, max_frame, refused},
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -70,7 +67,7 @@ struct Call {
 
 type Answer = Result<Bytes, Rejection>;
 
-type Handler = Either<Handling, BoxFuture<'static, Answer>>;
+type Handler = BoxFuture<'static, Answer>;
 
 /// Reason why a stream is served no further, other than the end of its connection.
 enum Broken {
@@ -287,11 +284,11 @@ impl ServedStream {
         };
         let handling = self.shared.router.begin(caller, head.method, body);
         let mut handler = match &self.principal {
-            Some(principal) => Either::Right(Arc::clone(principal).scope(handling).boxed()),
-            None => Either::Left(handling),
+            Some(principal) => Arc::clone(principal).scope(handling).boxed(),
+            None => handling.boxed(),
         };
-        if head.method >= FIRST_FREE_ID {
-            handler = Either::Right(on_own_task(handler, self.tasks.clone()).boxed());
+        if self.shared.router.may_compute(head.method) {
+            handler = on_own_task(handler, self.tasks.clone()).boxed();
         }
         if let Some(ended) = calls.handlers.start(head.call, deadline, handler, call) {
             calls.queue(frame_of(ended));

@@ -145,7 +145,7 @@ impl Shared {
             *lock(&self.begun) += 1;
         }
         let queue = *lock(&self.last_queue);
-        let largest_packet = self.is_member().then(|| largest_packet(self.local_addr, remote));
+        let largest_packet = self.is_member().then(|| largest_packet(remote));
         let config = match largest_packet.flatten() {
             Some(bytes) => jumbo_client(&self.client, bytes),
             None if queue.is_zero() => self.client.clone(),

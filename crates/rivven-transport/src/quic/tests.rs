@@ -108,7 +108,8 @@ async fn path_to(to: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
         let mut onward = BTreeMap::new();
         while let Ok((len, from)) = socket.recv_from(&mut packet).await {
             let onward = onward.entry(from).or_insert_with(|| {
-                let onward = rivven_transport_rpc::internal::connect_std_udp(addr, to).unwrap();
+                let onward = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+                onward.connect(to).unwrap();
                 onward.set_nonblocking(true).unwrap();
                 let onward = Arc::new(tokio::net::UdpSocket::from_std(onward).unwrap());
                 let back = pass_back(Arc::clone(&onward), Arc::clone(&socket), from);
