@@ -12,7 +12,7 @@ pub struct ConsumerOptions {
     /// Where to start in a partition for which the group has no offset. Default: [`StartAt::Earliest`]. A partition
     /// that was created after the group began is always read from its beginning.
     pub start: StartAt,
-    /// What to do if the log no longer contains the offset to read. Default: [`OutOfRange::Fail`].
+    /// Policy for the case that the log no longer contains the offset to read. Default: [`OutOfRange::Fail`].
     pub out_of_range: OutOfRange,
     /// Interval of the commits, which bounds the work that is repeated after a crash. Default: 1 s; at least 10 ms.
     pub commit_interval: Duration,
@@ -80,7 +80,7 @@ impl StartAt {
     }
 }
 
-/// What a consumer does if records were deleted before it read them, or if the log was truncated before its position.
+/// Policy of a consumer whose unread records were deleted, or whose log was truncated before its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OutOfRange {

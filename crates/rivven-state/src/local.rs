@@ -51,7 +51,7 @@ pub(crate) enum LeaderCheck {
     Skip,
 }
 
-/// What a replica is currently doing.
+/// Current activity of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The replica loads its data.

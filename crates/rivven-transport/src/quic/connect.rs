@@ -40,7 +40,7 @@ pub(super) type Tried = Mutex<Vec<SocketAddr>>;
 #[derive(Clone, Copy)]
 pub(super) struct Probes<'a> {
     interval: Duration,
-    /// Learns of their answer.
+    /// Route that is told when the peer answers a probe.
     route: &'a Route,
 }
 

@@ -57,7 +57,7 @@ struct Begun {
     call: Call,
 }
 
-/// What a call holds until its handler has ended.
+/// Header and permits of a call, which are kept until its handler has ended.
 struct Call {
     head: Head,
     permit: ServedPermit,
