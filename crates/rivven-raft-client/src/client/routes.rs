@@ -43,6 +43,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longest queue by which a client delays its check of the leader. Clients rarely all call at once.
 const MAX_AWAITED_QUEUE: Duration = Duration::from_secs(2);
 
+/// [`Routes::sole_dial_time`] for the smallest crowd.
+const MIN_SOLE_DIAL_TIME: Duration = Duration::from_secs(3);
+
 /// Pause after a follower has failed to reach the leader.
 const RELAY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -187,8 +190,11 @@ impl Routes {
             (Some(_), Due::AskOthers { pause }) => pause,
         };
         // In a crowd, a slow handshake or a slow first answer means a busy node. Dialling another would add to the load.
-        let is_dialled = |(node, member): (&NodeId, &Member)| {
-            member.asked == Asked::InFlight && (member.was_dialled || !is_connected(*node))
+        let sole_dial_time = self.sole_dial_time();
+        let is_dialled = |(node, member): (&NodeId, &Member)| match member.asked {
+            Asked::InFlight(_) if is_connected(*node) => member.was_dialled,
+            Asked::InFlight(since) => now < since + sole_dial_time,
+            Asked::Never | Asked::Ended(_) => false,
         };
         let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
             true => Dial::Nothing,
@@ -399,7 +405,7 @@ impl Routes {
         // The state of a member without a leader may be very old, so every other node gets its time first.
         let is_awaited = |member: &Member| {
             member.standing == Standing::Unknown
-                && member.asked == Asked::InFlight
+                && member.asked.is_in_flight()
                 && !member.is_silent(now, silence_timeout)
         };
         let takes_any =
@@ -457,6 +463,14 @@ impl Routes {
     /// Time that the leader gets for an answer, beyond that of its recent answers. It gets two before others are asked.
     fn slack(&self) -> Duration {
         2 * self.round_trip() + self.queue.min(MAX_AWAITED_QUEUE) / 2
+    }
+
+    /// Time for which a client in a crowd dials no other member, while its handshake with one member is unfinished.
+    ///
+    /// Over TCP, a suspended member looks like a busy one, because its host still accepts connections. After this time
+    /// the client therefore dials a further member. The first handshake keeps its place in the member's queue.
+    fn sole_dial_time(&self) -> Duration {
+        MIN_SOLE_DIAL_TIME + 4 * self.queue
     }
 
     fn silence_timeout(&self) -> Duration {

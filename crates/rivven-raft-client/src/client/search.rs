@@ -315,10 +315,12 @@ impl Search {
         }
     }
 
+    /// Checks a relay that is in use, and refreshes the list of members.
     async fn keep_current(self: Arc<Self>) {
         let mut refreshed = Instant::now();
         loop {
             sleep(RELAY_INTERVAL).await;
+            // This also records the leader's queue time. An idle client must know it before it loses the connection.
             self.send(Routes::review_relay);
             if refreshed.elapsed() >= REFRESH_INTERVAL {
                 refreshed = Instant::now();
@@ -463,7 +465,7 @@ fn cause_at(node: NodeId, error: &CallError) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, Router};
+    use rivven_transport_rpc::{FaultLayer, LocalIdentity, MemoryNetwork, Router};
     use rivven_types::{BootEpoch, ClusterId, InstanceId};
 
     use super::*;
@@ -485,10 +487,14 @@ mod tests {
         let [client, _busy, _dead] = [1, 2, 3].map(join);
         network.partition(&[1], &[3]);
         sleep(Duration::from_secs(10)).await;
+        // Node 4 is neither connected nor known to be down, as if its handshake waited in a queue.
+        let faults = FaultLayer::seeded(1);
+        faults.cut(1, 4);
+        let client = faults.wrap(client);
         let search = Search::start(client, TaskGroup::current(), &[], BTreeMap::new());
         let queue = Duration::from_secs(2);
         search.routes.send_modify(|routes| routes.expect_queue(queue));
-        for (node, seconds) in [(2, 11), (3, 3)] {
+        for (node, seconds) in [(2, 11), (3, 3), (4, 36)] {
             let began = Instant::now();
             search.ask_leader(node).await;
             assert_eq!(began.elapsed().as_secs(), seconds, "node {node}");

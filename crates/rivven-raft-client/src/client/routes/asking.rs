@@ -5,7 +5,7 @@ use std::time::Duration;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Member, Question, Routes, dial_backoff::Dial, question::Asked};
+use super::{Member, Question, Routes, dial_backoff::Dial};
 
 /// Maximum number of members that a client asks in one round which node is the leader. If these members have already
 /// named a leader, the client asks that node too, and it does not count towards the limit.
@@ -46,7 +46,7 @@ impl Routes {
             let is_idle = routes
                 .members
                 .get(&node)
-                .is_some_and(|member| member.asked != Asked::InFlight);
+                .is_some_and(|member| !member.asked.is_in_flight());
             is_idle && (is_connected(node) || dial.take_member())
         };
         let mut questions = Vec::new();

@@ -28,7 +28,7 @@ impl Routes {
             follows: member.named() == Some(leader),
             asked: match member.asked {
                 Asked::Ended(at) => Some(at),
-                Asked::Never | Asked::InFlight => None,
+                Asked::Never | Asked::InFlight(_) => None,
             },
         })
     }

@@ -27,19 +27,24 @@ pub(super) enum Asked {
     #[default]
     Never,
     Ended(Instant),
-    InFlight,
+    /// In flight since then.
+    InFlight(Instant),
 }
 
 impl Asked {
+    pub(super) const fn is_in_flight(self) -> bool {
+        matches!(self, Self::InFlight(_))
+    }
+
     /// Begins the question, unless it is in flight or has ended less than `pause` ago.
     pub(super) fn begin(&mut self, now: Instant, pause: Duration) -> bool {
         let is_due = match *self {
             Self::Never => true,
             Self::Ended(at) => now >= at + pause,
-            Self::InFlight => false,
+            Self::InFlight(_) => false,
         };
         if is_due {
-            *self = Self::InFlight;
+            *self = Self::InFlight(now);
         }
         is_due
     }

@@ -226,3 +226,20 @@ fn a_client_of_a_crowd_makes_one_handshake_at_a_time() {
         assert_eq!(Vec::from_iter(asked), []);
     }
 }
+
+#[test]
+fn a_client_of_a_crowd_turns_from_a_member_that_never_finishes_its_handshake() {
+    for lot in 0..20 {
+        let mut routes = Routes::new(&[], lot);
+        let now = Instant::now();
+        routes.answered(1, names(Some(1), 3), ms(0), now);
+        routes.expect_queue(ms(2_000));
+        routes.failed(1, "killed".into());
+        let mut seconds = (0..60).filter(|second| {
+            let asked = routes.questions(now + ms(1_000) * *second, &|_| false);
+            asked.contains(&Question::Leader(2)) || asked.contains(&Question::Leader(3))
+        });
+        let first = seconds.next().unwrap();
+        assert_eq!(seconds.next(), Some(first + 11), "lot {lot}");
+    }
+}
