@@ -36,6 +36,7 @@ mod control;
 mod control_message;
 mod crowd;
 mod dial;
+mod dial_limit;
 mod discover;
 mod driver;
 mod explain;

@@ -16,6 +16,7 @@ use super::{
     config::bound_bulk,
     connect::{Tried, reach_peer, returns},
     control::control_outbound,
+    dial_limit::DialPermit,
     explain::explain,
     hello::Purpose,
     hello_exchange::{Dialled, greet_until},
@@ -90,9 +91,16 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
                 continue;
             }
         }
+        let permit = DialPermit::acquire(&shared, route).await;
+        // The calls may have ended during the wait for the permit.
+        if permit.has_waited() && !route.needs_connection(&watch.current()) {
+            route.note(Link::Idle);
+            continue;
+        }
         route.begin_attempt(last_error.take());
         // Boxed, so that a connection does not keep the memory of its handshake.
-        match Box::pin(connect(&shared, &peer, purpose, (failures, &tried))).await {
+        let dial = Box::pin(connect(&shared, &peer, purpose, (failures, &tried)));
+        match permit.run(dial).await {
             Ok(()) => connected = Some(Instant::now()),
             Err(error) => {
                 debug!(peer = peer.node, ?purpose, ?error, failures, "no connection");

@@ -49,6 +49,25 @@ async fn each_client_of_a_crowd_needs_one_handshake() {
 }
 
 #[tokio::test]
+async fn the_clients_of_one_process_dial_in_turn_and_a_silent_node_does_not_stop_them() {
+    use crate::quic::dial_limit::{MAX_DIALS, MAX_HOLD};
+
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let many = identity_of(&authority(), &client("many"));
+    let start = |_| client_of_a_crowd(&many, silent.local_addr().unwrap());
+    let clients: Vec<_> = (0..=2 * MAX_DIALS).map(start).collect();
+    let began = Instant::now();
+    let calls = join_all(clients.iter().map(|(client, _)| echo(client, 1, ctx(60_000))));
+    let have_all_begun = || clients.iter().all(|(_, shared)| *lock(&shared.begun) > 0);
+    tokio::select! {
+        biased;
+        answers = calls => panic!("no node runs: {answers:?}"),
+        () = until("all handshakes", have_all_begun) => {}
+    }
+    assert!(began.elapsed() >= 2 * MAX_HOLD);
+}
+
+#[tokio::test]
 async fn a_client_connects_while_silent_strangers_hold_all_permits() {
     let ca = authority();
     let one = Node::start(identity(&ca, 1));
