@@ -13,7 +13,7 @@ const VERSIONS: [&str; 2] = ["1.29.0", "1.37.0"];
 /// Manifests with the objects of Kubernetes itself.
 const MANIFEST: &str = "docs/kubernetes/rivven.yaml";
 
-/// Checks the manifests. `cargo xtask cluster-test pods` runs them.
+/// Checks the manifests. `cargo xtask kubernetes` runs them.
 pub(crate) fn main(root: &Path, args: Args) -> Result<()> {
     let Some(validator) = Package::install(root, VALIDATOR, args)? else {
         return Ok(());
@@ -31,4 +31,88 @@ pub(crate) fn main(root: &Path, args: Args) -> Result<()> {
         println!("{MANIFEST} is valid for Kubernetes {version}");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::ClusterConfig;
+    use rivven_types::ClusterId;
+    use serde_json::Value;
+
+    use super::*;
+
+    /// Field of a pod that contains its zone.
+    const ZONE_FIELD: &str = "metadata.labels['topology.kubernetes.io/zone']";
+
+    fn read(file: &str) -> Vec<Value> {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/kubernetes");
+        let text = std::fs::read_to_string(folder.join(file)).unwrap();
+        serde_saphyr::from_multiple(&text).unwrap()
+    }
+
+    /// The only object of this kind in the files that `kustomization.yaml` names.
+    fn object(kind: &str) -> Value {
+        let kustomization = read("kustomization.yaml").remove(0);
+        let files = kustomization["resources"].as_array().unwrap();
+        let objects = files.iter().flat_map(|file| read(file.as_str().unwrap()));
+        let mut found: Vec<Value> = objects.filter(|object| object["kind"] == kind).collect();
+        assert_eq!(found.len(), 1, "objects of the kind {kind}");
+        found.remove(0)
+    }
+
+    /// Text of the configuration file of all pods.
+    fn configuration() -> String {
+        let map = object("ConfigMap");
+        assert_eq!(map["data"].as_object().unwrap().len(), 1);
+        map["data"]["rivven.yaml"].as_str().unwrap().to_owned()
+    }
+
+    /// Environment variables of a pod in `zone`.
+    fn environment(zone: &str) -> Vec<(String, String)> {
+        let set = object("StatefulSet");
+        let container = &set["spec"]["template"]["spec"]["containers"][0];
+        let mut environment = Vec::new();
+        for variable in container["env"].as_array().unwrap() {
+            let name = variable["name"].as_str().unwrap();
+            let is_zone = variable["valueFrom"]["fieldRef"]["fieldPath"] == ZONE_FIELD;
+            let value = if is_zone {
+                zone
+            } else {
+                variable["value"].as_str().unwrap()
+            };
+            environment.push((name.to_owned(), value.to_owned()));
+        }
+        environment
+    }
+
+    #[test]
+    fn the_embedded_configuration_is_valid_for_every_pod() {
+        for zone in ["", "eu-a"] {
+            let mut config = ClusterConfig::from_yaml_str(&configuration(), "rivven.yaml").unwrap();
+            config.apply_env(environment(zone)).unwrap();
+            // The machine of this test is no pod.
+            config.set("cluster.node_id", "3", "--node-id").unwrap();
+            config.validate().unwrap();
+            assert_eq!(
+                config.effective().zone.as_deref(),
+                (!zone.is_empty()).then_some(zone)
+            );
+        }
+    }
+
+    #[test]
+    fn the_first_pods_found_the_cluster() {
+        let founders = object("StatefulSet")["spec"]["replicas"].as_u64().unwrap();
+        assert!(configuration().contains(&format!("founders: {founders} ")));
+    }
+
+    #[test]
+    fn the_authority_of_cert_manager_names_a_cluster() {
+        let authority = object("Certificate");
+        let uri = authority["spec"]["uris"][0].as_str().unwrap();
+        let id = uri
+            .strip_prefix("rivven://")
+            .and_then(|rest| rest.strip_suffix("/ca"));
+        id.unwrap().parse::<ClusterId>().unwrap();
+    }
 }

@@ -110,8 +110,8 @@ background kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --bind
 background kubelet --config kubelet.yaml --kubeconfig "$KUBECONFIG" --root-dir "$PWD/kubelet" --node-ip 10.0.0.1
 background coredns -conf Corefile
 
-# Disks for the volume claims of the pods.
-for number in $(seq 20); do
+# Disks for the volume claims of the pods. Each serves only one claim.
+for number in $(seq 30); do
     mkdir -p "disks/$number/lost+found"
     cat <<EOF
 ---

@@ -28,14 +28,6 @@ const ELSEWHERE: [&str; 2] = ["docker build", "kubectl apply -k"];
 const READY: &str = "
 timeout 90 sh -c 'until [ -s logs/disks ] && kubectl get serviceaccount/default; do sleep 0.2; done'
 kubectl wait --for=condition=Ready node/machine";
-/// Functions of the scripts. The machine resolves names as a pod does.
-const PRELUDE: &str = r#"
-kv() { rivven-node kv "$@" --server rivven:9093 --tls-dir client; }
-healthy() {
-    kubectl rollout status statefulset/rivven --timeout 90s
-    timeout 60 sh -c 'until kubectl exec rivven-0 -- rivven-node status; do sleep 0.2; done'
-    [ "$(kv get place)" = kept ]
-}"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -51,10 +43,6 @@ healthy
 [ "$(others)" != "$before" ]"#;
 /// Recovers the last pod, and starts the others with their old volumes. They serve nobody until those are deleted.
 const OLD_MAJORITY: &str = r#"
-stop() {
-    kubectl scale statefulset rivven --replicas 0
-    kubectl wait --for=delete pods -l app.kubernetes.io/name=rivven --timeout 90s
-}
 stop
 kubectl patch statefulset rivven --patch-file docs/kubernetes/idle.yaml
 kubectl scale statefulset rivven --replicas 3
@@ -72,6 +60,31 @@ kubectl delete pvc data-rivven-0 data-rivven-1 --wait=false
 kubectl delete pod rivven-0 rivven-1
 healthy
 [ "$(kv get side)" = recovered ]"#;
+/// Replaces the volume of a founder. Waits for the new pod itself, because the status of the StatefulSet may lag.
+const LOSE_VOLUME: &str = "
+kubectl delete pvc data-rivven-1 --wait=false
+kubectl delete pod rivven-1
+retry kubectl get pod rivven-1
+kubectl wait --for=condition=Ready pod/rivven-1 --timeout 60s
+write_with 5 replaced";
+/// Reads each key of `write_with` from each pod.
+const READ_ALL: &str = r#"
+for pod in rivven-0 rivven-1 rivven-2 rivven-3 rivven-4; do
+    choose "$pod"
+    for key in founded grown shrunk grown-again restarted replaced; do
+        value=$(api "kv/$key?consistency=linearizable") || true
+        echo "$pod: $key is $value"
+        [ "$value" = kept ]
+    done
+done"#;
+/// Stops all pods. Every pod since `cert_manager.sh` must have run without a restart, and ended with status 0 within
+/// its grace period: 2 by scaling down, 5 by the rollout, 1 with its volume, and 5 here.
+const STOP_ALL: &str = r#"
+stop
+all_recorded() { [ "$(wc -l <logs/exits)" -ge 13 ]; }
+retry all_recorded
+cat logs/exits
+[ "$(grep --count --invert-match 'restarts 0, exit status 0$' logs/exits)" = 0 ]"#;
 /// Steps after the start of the machine.
 const STEPS: &[Step] = &[
     Page("install", &[]),
@@ -104,18 +117,37 @@ const STEPS: &[Step] = &[
     Script("five pods are healthy", "healthy"),
     Inline("kubectl delete pvc data-rivven-2 --wait=false`, `kubectl delete pod rivven-2"),
     Script("the volume is replaced", "healthy"),
+    // The next cluster has zones, and lacks the ConfigMap `rivven-founded`. Its empty pods must join nevertheless.
+    Script(
+        "delete the cluster",
+        "kubectl delete statefulset,pvc,configmap,secret --all --cascade=foreground",
+    ),
+    Script("install as with cert-manager", include_str!("cert_manager.sh")),
+    Script("three pods found a cluster", "write_with 3 founded"),
+    Inline("kubectl scale statefulset rivven --replicas 5"),
+    Script("two pods join", "write_with 5 grown"),
     Inline("kubectl scale statefulset rivven --replicas 3"),
     Script(
         "the last pods stop",
-        "kubectl wait --for=delete pod/rivven-3 pod/rivven-4 --timeout 60s",
+        "kubectl wait --for=delete pod/rivven-3 pod/rivven-4 --timeout 60s; write_with 3 shrunk",
     ),
+    Inline("kubectl scale statefulset rivven --replicas 5"),
+    Script("the last pods return", "write_with 5 grown-again"),
+    Inline("kubectl rollout restart statefulset rivven"),
+    Script(
+        "five pods restart",
+        "kubectl rollout status statefulset/rivven --timeout 150s; write_with 5 restarted",
+    ),
+    Script("a founder loses its volume", LOSE_VOLUME),
+    Script("every pod has every key", READ_ALL),
+    Script("every pod has ended cleanly", STOP_ALL),
 ];
 /// State of the cluster, for failure reports.
 const REPORT: &str = "
 kubectl get events
 kubectl get pods --output wide
 kubectl logs --prefix --selector app.kubernetes.io/name=rivven
-tail -n 5 logs/*";
+tail -n 15 logs/*";
 
 /// Settings of the test.
 #[derive(Clone, Debug, clap::Args)]
@@ -129,7 +161,17 @@ pub(crate) struct Args {
     binary: Option<PathBuf>,
 }
 
-/// Runs the test. It needs root, micromamba and apt-get.
+impl Args {
+    /// Settings of a test of `binary` that is never skipped.
+    pub(crate) const fn required(binary: PathBuf) -> Self {
+        Self {
+            require: true,
+            binary: Some(binary),
+        }
+    }
+}
+
+/// Runs the test. It needs root, curl, micromamba and apt-get.
 pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     let tools = match timed("tools", || tools::install(root)) {
         Ok(tools) => tools,
@@ -162,7 +204,7 @@ fn run(machine: &Machine, root: &Path, program: &Path) -> Result<()> {
     let page = fs::read_to_string(root.join(PAGE))?;
     let runs_here = |block: &&str| !ELSEWHERE.iter().any(|command| block.contains(command));
     let blocks = steps::blocks(&page, "text").filter(runs_here);
-    steps::run(machine, (&page, blocks), PRELUDE, STEPS)
+    steps::run(machine, (&page, blocks), include_str!("prelude.sh"), STEPS)
 }
 
 /// Name of this machine's architecture in container images.

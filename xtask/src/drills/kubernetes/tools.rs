@@ -7,10 +7,11 @@ use anyhow::Result;
 use crate::program::{self, packages};
 
 /// Packages from conda-forge. They depend on the kubelet, runc and the network plugins.
-const PACKAGES: [&str; 6] = [
+const PACKAGES: [&str; 7] = [
     "buildah",
     "coredns",
     "etcd",
+    "jq",
     "kubernetes-client=1.34",
     "kubernetes-server=1.34",
     "netavark",
