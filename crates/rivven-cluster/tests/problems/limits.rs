@@ -6,9 +6,10 @@ mod quotas;
 
 use std::{fmt::Display, time::Duration};
 
+use cluster_rig::Rig;
 use rivven_cluster::{ProblemKind, WriteError};
 
-use crate::lab::Lab;
+use crate::operator::Operator as _;
 
 const PAGE: &str = include_str!("../../../../docs/operating/limits.md");
 
@@ -55,9 +56,9 @@ impl Limit {
 }
 
 /// Waits until the health of the cluster has a finding of `kind` with the use of a limit, such as "128 members".
-async fn shows(lab: &Lab, kind: ProblemKind, used: usize, name: &str) {
+async fn shows(rig: &Rig, kind: ProblemKind, used: usize, name: &str) {
     let text = format!("the cluster has {used} {name},");
-    lab.until(1, |health| {
+    rig.until(1, |health| {
         let mut findings = health.findings.iter();
         findings.any(|found| found.kind() == Some(kind) && found.message.contains(&text))
     })

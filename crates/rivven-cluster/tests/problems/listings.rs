@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rivven_cluster::{Consistency, KeyRange};
 
-use crate::lab::Lab;
+use crate::operator::healthy_cluster;
 
 #[tokio::test(start_paused = true)]
 async fn pages_outlast_the_history_until_their_reader_leaves() {
-    let lab = Lab::cluster(1).await;
-    let kv = lab.node(1).kv();
+    let rig = healthy_cluster(1).await;
+    let kv = rig.node(1).kv();
     let range = KeyRange::key("k");
     let revision = kv.put("k", "first").await.unwrap();
     let page = || kv.range(&range, Some(revision), 1, Consistency::Linearizable);

@@ -12,12 +12,12 @@
 mod disk;
 mod drains;
 mod founding;
-mod lab;
 mod limits;
 mod listings;
 mod members;
 mod memory;
 mod network;
+mod operator;
 mod partitions;
 mod settings;
 mod timeouts;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_rig::{Machine, Rig};
 use rivven_cluster::{Found, MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
 use tokio::time::sleep;
 
-use crate::lab::{Disk, Lab, mentions};
+use crate::operator::{Operator as _, healthy_cluster, mentions};
 
 methods! {
     /// Request to join, with the answer of a leader that refuses it.
@@ -13,40 +14,40 @@ methods! {
 }
 
 /// Problems that `node` reports in its own status.
-fn own_problems(lab: &Lab, node: u64) -> Vec<ProblemKind> {
-    let problems = lab.node(node).status().problems;
+fn own_problems(rig: &Rig, node: u64) -> Vec<ProblemKind> {
+    let problems = rig.node(node).status().problems;
     problems.iter().map(|problem| problem.kind().unwrap()).collect()
 }
 
 /// Provokes and resolves `instance-differs`, `instance-fenced`.
 #[tokio::test(start_paused = true)]
 async fn a_lost_disk_and_its_return_are_not_blamed_on_another_process() {
-    let mut lab = Lab::cluster(3).await;
-    let old = lab.swap_disk(3, Disk::empty()).await;
+    let mut rig = healthy_cluster(3).await;
+    let old = rig.restart_on(Machine::new(3)).await;
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(own_problems(&lab, 3), [ProblemKind::InstanceDiffers]);
+    assert_eq!(own_problems(&rig, 3), [ProblemKind::InstanceDiffers]);
     for asked in [1, 3] {
-        let found = lab.finds(asked, ProblemKind::InstanceDiffers).await;
+        let found = rig.finds(asked, ProblemKind::InstanceDiffers).await;
         assert_eq!(found.command, "rivven-node member replace 3");
     }
-    lab.change_members(MemberChange::Replace { node: 3 }).await;
-    lab.healthy().await;
+    rig.change_members(MemberChange::Replace { node: 3 }).await;
+    rig.healthy().await;
 
-    let new = lab.swap_disk(3, old).await;
+    let new = rig.restart_on(old).await;
     sleep(Duration::from_secs(15)).await;
-    assert_eq!(own_problems(&lab, 3), [ProblemKind::InstanceFenced]);
+    assert_eq!(own_problems(&rig, 3), [ProblemKind::InstanceFenced]);
     for asked in [1, 3] {
-        assert_eq!(lab.finds(asked, ProblemKind::InstanceFenced).await.nodes, [3]);
+        assert_eq!(rig.finds(asked, ProblemKind::InstanceFenced).await.nodes, [3]);
     }
-    lab.swap_disk(3, new).await;
-    lab.healthy().await;
+    rig.restart_on(new).await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `superseded`.
 #[tokio::test(start_paused = true)]
 async fn an_old_copy_of_a_data_directory_is_named() {
-    let mut lab = Lab::cluster(3).await;
-    let dir = lab.disks[&3].data_dir();
+    let mut rig = healthy_cluster(3).await;
+    let dir = rig.data_dir(3);
     let copy = || {
         let paths = disk::names(&dir).unwrap().into_iter().map(|name| dir.join(name));
         let identity = paths.filter(|path| path.file_stem().is_some_and(|stem| stem == "identity"));
@@ -55,78 +56,78 @@ async fn an_old_copy_of_a_data_directory_is_named() {
             .collect::<Vec<_>>()
     };
     let old = copy();
-    lab.restart(3).await;
-    lab.restart(3).await;
-    lab.healthy().await;
+    rig.restart(3).await;
+    rig.restart(3).await;
+    rig.healthy().await;
     for (files, is_old) in [(old, true), (copy(), false)] {
-        lab.kill(3).await;
+        rig.kill(3).await;
         for (bytes, path) in files {
             disk::replace(&path, &bytes, 0o600).unwrap();
         }
-        lab.start(3).await;
+        rig.boot(3).await;
         if is_old {
-            lab.finds(1, ProblemKind::Superseded).await;
+            rig.finds(1, ProblemKind::Superseded).await;
         }
     }
-    lab.healthy().await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `member-removed`.
 #[tokio::test(start_paused = true)]
 async fn a_removed_node_is_told_how_to_return() {
-    let mut lab = Lab::cluster(4).await;
-    lab.change_members(MemberChange::Remove { node: 4 }).await;
-    let found = lab.finds(4, ProblemKind::MemberRemoved).await;
+    let mut rig = healthy_cluster(4).await;
+    rig.change_members(MemberChange::Remove { node: 4 }).await;
+    let found = rig.finds(4, ProblemKind::MemberRemoved).await;
     assert_eq!(found.command, "rivven-node member add 4");
-    lab.change_members(MemberChange::Add { node: 4, role: None })
+    rig.change_members(MemberChange::Add { node: 4, role: None })
         .await;
-    lab.swap_disk(4, Disk::empty()).await;
-    lab.healthy().await;
+    rig.restart_on(Machine::new(4)).await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `member-stopping`.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stops_is_not_counted() {
-    let mut lab = Lab::cluster(3).await;
+    let mut rig = healthy_cluster(3).await;
     let (_, health) = tokio::join!(
-        lab.node(3).shutdown(),
-        lab.until(1, |health| mentions(health, ProblemKind::MemberStopping))
+        rig.node(3).shutdown(),
+        rig.until(1, |health| mentions(health, ProblemKind::MemberStopping))
     );
     assert_eq!(health.tolerance.failures, Some(0));
-    lab.restart(3).await;
-    lab.healthy().await;
+    rig.restart(3).await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `too-many-members`.
 #[tokio::test(start_paused = true)]
 async fn a_full_cluster_admits_a_node_after_another_was_removed() {
-    let mut lab = Lab::cluster(1).await;
-    lab.config(1).founding.found = Found::Never;
-    lab.restart(1).await;
-    lab.healthy().await;
+    let mut rig = healthy_cluster(1).await;
+    rig.config_mut(1).founding.found = Found::Never;
+    rig.restart(1).await;
+    rig.healthy().await;
     for node in 3..130 {
-        lab.change_members(MemberChange::Add { node, role: None }).await;
+        rig.change_members(MemberChange::Add { node, role: None }).await;
     }
-    lab.start(2).await;
-    lab.until(2, |health| mentions(health, ProblemKind::TooManyMembers))
+    rig.boot(2).await;
+    rig.until(2, |health| mentions(health, ProblemKind::TooManyMembers))
         .await;
-    lab.change_members(MemberChange::Remove { node: 3 }).await;
-    lab.node(2).wait_ready(Duration::from_secs(90)).await.unwrap();
-    lab.finds(2, ProblemKind::LimitNearlyReached).await;
+    rig.change_members(MemberChange::Remove { node: 3 }).await;
+    rig.node(2).wait_ready(Duration::from_secs(90)).await.unwrap();
+    rig.finds(2, ProblemKind::LimitNearlyReached).await;
 }
 
 /// Provokes and resolves `not-let-in`.
 #[tokio::test(start_paused = true)]
 async fn a_refusal_of_a_later_release_is_shown() {
-    let mut lab = Lab::cluster(1).await;
+    let mut rig = healthy_cluster(1).await;
     let refusal = || MemberRefusal::Refused(Refusal::new("closed", "the cluster is closed; restart node 1"));
-    lab.node(1)
+    rig.node(1)
         .router()
         .register::<Refuse, _, _>(move |_, ()| async move { Ok((3, refusal())) });
-    lab.start(2).await;
-    let found = lab.finds(2, ProblemKind::NotLetIn).await;
+    rig.boot(2).await;
+    let found = rig.finds(2, ProblemKind::NotLetIn).await;
     assert!(found.message.contains("restart node 1"), "{found:?}");
-    lab.config(1).founding.found = Found::Never;
-    lab.restart(1).await;
-    lab.healthy().await;
+    rig.config_mut(1).founding.found = Found::Never;
+    rig.restart(1).await;
+    rig.healthy().await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_rig::{Rig, link};
 use futures_util::future::join_all;
 use rivven_cluster::{
     HealthState, NodeId, ProblemKind,
@@ -12,7 +13,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::lab::{Lab, NAMED_WITHIN, link, mentions};
+use crate::operator::{NAMED_WITHIN, Operator as _, healthy_cluster, mentions};
 
 methods! {
     FetchKeys = 0x0301, "gossip.keys.fetch", Control, 0 => 0, () => ();
@@ -22,36 +23,36 @@ methods! {
 /// Provokes and resolves `member-unreachable`, `election`, `no-quorum`, `partitions-under-replicated`.
 #[tokio::test(start_paused = true)]
 async fn dead_nodes_are_one_finding() {
-    let mut lab = Lab::cluster(3).await;
-    lab.topic(3, 1).await;
-    lab.kill(1).await;
-    lab.until(2, |health| mentions(health, ProblemKind::Election))
+    let mut rig = healthy_cluster(3).await;
+    rig.topic(3, 1).await;
+    rig.kill(1).await;
+    rig.until(2, |health| mentions(health, ProblemKind::Election))
         .await;
-    lab.until(2, |health| {
+    rig.until(2, |health| {
         mentions(health, ProblemKind::PartitionsUnderReplicated)
     })
     .await;
-    assert_eq!(lab.finds(2, ProblemKind::MemberUnreachable).await.nodes, [1]);
-    lab.kill(3).await;
-    assert_eq!(lab.finds(2, ProblemKind::NoQuorum).await.nodes, [1, 3]);
-    lab.start(1).await;
-    lab.start(3).await;
-    lab.healthy().await;
+    assert_eq!(rig.finds(2, ProblemKind::MemberUnreachable).await.nodes, [1]);
+    rig.kill(3).await;
+    assert_eq!(rig.finds(2, ProblemKind::NoQuorum).await.nodes, [1, 3]);
+    rig.boot(1).await;
+    rig.boot(3).await;
+    rig.healthy().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_node_names_every_cut_link() {
     // Node 4 is a learner.
-    let mut lab = Lab::cluster(3).await;
-    lab.start(4).await;
-    lab.healthy().await;
-    lab.topic(3, 1).await;
+    let mut rig = healthy_cluster(3).await;
+    rig.boot(4).await;
+    rig.healthy().await;
+    rig.topic(3, 1).await;
     for (from, to) in [(2, 3), (1, 2), (3, 1), (4, 2)] {
-        lab.node(1).transfer_leader(1).await.unwrap();
-        lab.network.cut(from, to);
+        rig.node(1).transfer_leader(1).await.unwrap();
+        rig.network().cut(from, to);
         sleep(NAMED_WITHIN).await;
         let began = Instant::now();
-        for health in join_all((1..=4).map(|asked| lab.node(asked).health())).await {
+        for health in join_all((1..=4).map(|asked| rig.node(asked).health())).await {
             let [found] = &health.findings[..] else {
                 panic!("{from} to {to}: {health:#?}");
             };
@@ -68,23 +69,23 @@ async fn every_node_names_every_cut_link() {
             );
         }
         assert!(began.elapsed() < Duration::from_secs(1));
-        lab.network.heal();
-        lab.healthy().await;
+        rig.network().heal();
+        rig.healthy().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_and_lossy_links_raise_no_alarm() {
-    let lab = Lab::cluster(3).await;
-    lab.topic(3, 2).await;
+    let rig = healthy_cluster(3).await;
+    rig.topic(3, 2).await;
     // Not both at once: this network loses whole calls, and on a slow link a follower then misses its quorum.
     for (delay_ms, loss) in [(1, 0.05), (75, 0.0)] {
-        lab.network.default_link(LinkProfile {
+        rig.network().default_link(LinkProfile {
             loss,
             ..link(delay_ms)
         });
         for round in 0..30 {
-            let node = lab.node(round % 3 + 1);
+            let node = rig.node(round % 3 + 1);
             // Unlike QUIC, the simulated network repeats no lost append, so a follower would really stall.
             if loss == 0.0 {
                 node.kv().put("k", "v").await.unwrap();
@@ -104,38 +105,38 @@ async fn slow_and_lossy_links_raise_no_alarm() {
 /// Provokes and resolves `link-too-slow`.
 #[tokio::test(start_paused = true)]
 async fn round_trips_beyond_the_election_timeout_are_one_finding() {
-    let mut lab = Lab::cluster(3).await;
-    lab.network.default_link(link(225));
+    let mut rig = healthy_cluster(3).await;
+    rig.network().default_link(link(225));
     sleep(NAMED_WITHIN).await;
-    assert!(mentions(&lab.node(2).health().await, ProblemKind::LinkTooSlow));
-    let found = lab.finds(2, ProblemKind::LinkTooSlow).await;
+    assert!(mentions(&rig.node(2).health().await, ProblemKind::LinkTooSlow));
+    let found = rig.finds(2, ProblemKind::LinkTooSlow).await;
     assert_eq!(
         (found.state, found.nodes),
         (HealthState::Unhealthy, vec![1, 2, 3])
     );
     for node in 1..=3 {
-        lab.config(node).profile = rivven_cluster::Profile::Wan;
-        lab.restart(node).await;
+        rig.config_mut(node).profile = rivven_cluster::Profile::Wan;
+        rig.restart(node).await;
     }
-    lab.healthy().await;
-    lab.node(2).kv().put("k", "v").await.unwrap();
+    rig.healthy().await;
+    rig.node(2).kv().put("k", "v").await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_behind_a_slow_link_gives_way_and_counts_for_no_failure() {
     for delay_ms in [160, 400] {
-        let lab = Lab::cluster(3).await;
+        let rig = healthy_cluster(3).await;
         for other in [2, 3] {
-            lab.network.link(1, other, link(delay_ms));
-            lab.network.link(other, 1, link(delay_ms));
+            rig.network().link(1, other, link(delay_ms));
+            rig.network().link(other, 1, link(delay_ms));
         }
         sleep(NAMED_WITHIN).await;
-        let health = lab.node(2).health().await;
+        let health = rig.node(2).health().await;
         assert!(mentions(&health, ProblemKind::LinkTooSlow), "{}", health.summary);
         assert_eq!(health.tolerance.failures, Some(0), "{}", health.summary);
         sleep(NAMED_WITHIN).await;
         let began = Instant::now();
-        lab.node(2).kv().put("k", "v").await.unwrap();
+        rig.node(2).kv().put("k", "v").await.unwrap();
         assert!(
             began.elapsed() < Duration::from_millis(50),
             "{delay_ms} ms: {:?}",
@@ -146,76 +147,76 @@ async fn a_leader_behind_a_slow_link_gives_way_and_counts_for_no_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn the_highest_priority_leads_only_while_its_link_is_fast_enough() {
-    let mut lab = Lab::new(3);
-    lab.config(1).raft.priority = 200;
+    let mut rig = Rig::simulated(3);
+    rig.config_mut(1).raft.priority = 200;
     for node in 1..=3 {
-        lab.config(node).raft.priority_hold_ms = Some(1_000);
-        lab.start(node).await;
+        rig.config_mut(node).raft.priority_hold_ms = Some(1_000);
+        rig.boot(node).await;
     }
     let set_links = |delay_ms| {
         for other in [2, 3] {
-            lab.network.link(1, other, link(delay_ms));
-            lab.network.link(other, 1, link(delay_ms));
+            rig.network().link(1, other, link(delay_ms));
+            rig.network().link(other, 1, link(delay_ms));
         }
     };
-    lab.until(2, |health| health.leader == Some(1)).await;
+    rig.until(2, |health| health.leader == Some(1)).await;
     set_links(160);
     sleep(NAMED_WITHIN * 3).await;
-    let term = lab.node(2).status().term;
+    let term = rig.node(2).status().term;
     sleep(Duration::from_secs(20)).await;
-    assert_eq!(lab.node(2).status().term, term);
-    assert_ne!(lab.node(2).status().controller, Some(1));
+    assert_eq!(rig.node(2).status().term, term);
+    assert_ne!(rig.node(2).status().controller, Some(1));
     set_links(1);
-    lab.until(2, |health| health.leader == Some(1)).await;
+    rig.until(2, |health| health.leader == Some(1)).await;
 }
 
 /// Provokes and resolves `gossip-blocked`.
 #[tokio::test(start_paused = true)]
 async fn gossip_that_is_blocked_later_is_named() {
-    let lab = Lab::cluster(3).await;
-    lab.network.block_datagrams(3);
+    let rig = healthy_cluster(3).await;
+    rig.network().block_datagrams(3);
     sleep(NAMED_WITHIN).await;
-    let health = lab.node(1).health().await;
+    let health = rig.node(1).health().await;
     assert!(
         mentions(&health, ProblemKind::GossipBlocked),
         "{}",
         health.summary
     );
-    assert_eq!(lab.finds(2, ProblemKind::GossipBlocked).await.nodes, [3]);
-    let checks = lab.node(1).doctor().await.checks;
+    assert_eq!(rig.finds(2, ProblemKind::GossipBlocked).await.nodes, [3]);
+    let checks = rig.node(1).doctor().await.checks;
     let gossip = checks.iter().find(|check| check.code == "gossip");
     assert!(gossip.is_some_and(|check| check.nodes == [3]), "{checks:#?}");
-    lab.network.heal();
-    lab.healthy().await;
+    rig.network().heal();
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `gossip-keys-unacknowledged`.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_takes_no_gossip_keys_is_named() {
-    let mut lab = Lab::cluster(3).await;
-    lab.node(3).router().unregister::<OfferKeys>();
+    let mut rig = healthy_cluster(3).await;
+    rig.node(3).router().unregister::<OfferKeys>();
     for node in [1, 2] {
-        lab.node(node).router().unregister::<FetchKeys>();
+        rig.node(node).router().unregister::<FetchKeys>();
     }
-    lab.node(1).rotate_gossip_keys().await.unwrap();
-    lab.finds(2, ProblemKind::GossipKeysUnacknowledged).await;
-    lab.restart(3).await;
-    lab.healthy().await;
+    rig.node(1).rotate_gossip_keys().await.unwrap();
+    rig.finds(2, ProblemKind::GossipKeysUnacknowledged).await;
+    rig.restart(3).await;
+    rig.healthy().await;
 }
 
 /// Each call is two frames here, and three packets over QUIC.
 #[tokio::test(start_paused = true)]
 async fn an_idle_learner_adds_few_calls() {
-    async fn frames_per_second(lab: &Lab) -> u64 {
-        let before = lab.network.stats().sent;
+    async fn frames_per_second(rig: &Rig) -> u64 {
+        let before = rig.network().stats().sent;
         sleep(Duration::from_secs(10)).await;
-        (lab.network.stats().sent - before) / 10
+        (rig.network().stats().sent - before) / 10
     }
-    let mut lab = Lab::cluster(3).await;
-    let voters = frames_per_second(&lab).await;
-    lab.start(4).await;
-    lab.healthy().await;
-    let learner = frames_per_second(&lab).await - voters;
+    let mut rig = healthy_cluster(3).await;
+    let voters = frames_per_second(&rig).await;
+    rig.boot(4).await;
+    rig.healthy().await;
+    let learner = frames_per_second(&rig).await - voters;
     assert!(
         voters < 88 && learner < 44,
         "{voters} frames a second of three voters, {learner} of a learner"
@@ -231,12 +232,12 @@ async fn idle_nodes_wake_up_rarely_and_so_do_those_without_a_leader() {
         sleep(Duration::from_secs(10)).await;
         (sleeps() - before) / 10
     }
-    let mut lab = Lab::cluster(3).await;
-    lab.start(4).await;
-    lab.healthy().await;
+    let mut rig = healthy_cluster(3).await;
+    rig.boot(4).await;
+    rig.healthy().await;
     let idle = wake_ups_per_second().await;
     for voter in 1..=3 {
-        lab.kill(voter).await;
+        rig.kill(voter).await;
     }
     let alone = wake_ups_per_second().await;
     assert!(
@@ -247,9 +248,9 @@ async fn idle_nodes_wake_up_rarely_and_so_do_those_without_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn kept_leases_share_their_messages_and_outlive_the_leader() {
-    let mut lab = Lab::cluster(3).await;
-    lab.node(1).transfer_leader(1).await.unwrap();
-    let kv = lab.node(2).kv();
+    let mut rig = healthy_cluster(3).await;
+    rig.node(1).transfer_leader(1).await.unwrap();
+    let kv = rig.node(2).kv();
     let mut leases = Vec::new();
     for _ in 0..100 {
         leases.push(kv.grant_lease(Duration::from_secs(6)).await.unwrap());
@@ -264,12 +265,12 @@ async fn kept_leases_share_their_messages_and_outlive_the_leader() {
     let kept = futures_util::future::select_all((0..).zip(leases).map(keep));
     let faults = async {
         sleep(Duration::from_secs(4)).await;
-        let before = lab.network.stats().sent;
+        let before = rig.network().stats().sent;
         sleep(Duration::from_secs(10)).await;
-        let frames = (lab.network.stats().sent - before) / 10;
+        let frames = (rig.network().stats().sent - before) / 10;
         // Written one by one, 50 renewals a second would take more than 300 frames.
         assert!(frames < 200, "{frames} frames a second");
-        lab.kill(1).await;
+        rig.kill(1).await;
         sleep(Duration::from_secs(12)).await;
     };
     tokio::select! {
@@ -280,11 +281,11 @@ async fn kept_leases_share_their_messages_and_outlive_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_thin_link_is_named_although_its_queue_looks_like_a_distance() {
-    let lab = Lab::cluster(3).await;
+    let rig = healthy_cluster(3).await;
     sleep(Duration::from_secs(2)).await;
     let bandwidth = Some(100_000);
     for follower in [2, 3] {
-        lab.network.link(
+        rig.network().link(
             follower,
             1,
             LinkProfile {
@@ -293,13 +294,13 @@ async fn a_thin_link_is_named_although_its_queue_looks_like_a_distance() {
             },
         );
     }
-    let kv = lab.node(2).kv();
+    let kv = rig.node(2).kv();
     let writer = async |at: u64| {
         sleep(Duration::from_millis(at * 50)).await;
         // The change of leader interrupts some.
         let _ = kv.put("k", vec![b'v'; 4_000]).await;
     };
-    let named = lab.until(2, |health| {
+    let named = rig.until(2, |health| {
         mentions(health, ProblemKind::BandwidthLow) && health.leader != Some(1)
     });
     let (_, health) = tokio::join!(join_all((0..160).map(writer)), named);

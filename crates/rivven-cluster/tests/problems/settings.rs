@@ -2,13 +2,14 @@
 
 use std::{fs, process::Command, time::Duration};
 
+use cluster_rig::Rig;
 use rivven_cluster::{
     HealthState, ProblemKind, identity,
     transport::{Caller, methods},
 };
 use tokio::time::sleep;
 
-use crate::lab::{Lab, NAMED_WITHIN};
+use crate::operator::{NAMED_WITHIN, Operator as _, healthy_cluster};
 
 methods! {
     Clock = 0x0206, "cluster.clock", Control, 16 => 16, () => u64;
@@ -19,28 +20,28 @@ methods! {
 /// Provokes and resolves `ring-differs`.
 #[tokio::test(start_paused = true)]
 async fn the_node_with_another_ring_is_named() {
-    let mut lab = Lab::cluster(3).await;
-    lab.config(3).partitioning.virtual_nodes += 1;
-    lab.restart(3).await;
-    assert_eq!(lab.finds(1, ProblemKind::RingDiffers).await.nodes, [3]);
-    lab.config(3).partitioning.virtual_nodes -= 1;
-    lab.restart(3).await;
-    lab.healthy().await;
+    let mut rig = healthy_cluster(3).await;
+    rig.config_mut(3).partitioning.virtual_nodes += 1;
+    rig.restart(3).await;
+    assert_eq!(rig.finds(1, ProblemKind::RingDiffers).await.nodes, [3]);
+    rig.config_mut(3).partitioning.virtual_nodes -= 1;
+    rig.restart(3).await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `clock-off`.
 #[tokio::test(start_paused = true)]
 async fn the_node_with_another_time_is_named() {
-    let lab = Lab::cluster(3).await;
+    let rig = healthy_cluster(3).await;
     // All simulated nodes have one clock, so the others tell node 3 another time.
     let set_behind = async |behind_ms: u64| {
-        let now_ms = lab.node(1).health().await.at_s * 1_000;
+        let now_ms = rig.node(1).health().await.at_s * 1_000;
         let began = tokio::time::Instant::now();
         let answer = move |caller: Caller| async move {
             let now_ms = now_ms + began.elapsed().as_secs() * 1_000;
             Ok(now_ms + if caller.peer.node == 3 { behind_ms } else { 0 })
         };
-        for node in [1, 2].map(|node| lab.node(node)) {
+        for node in [1, 2].map(|node| rig.node(node)) {
             node.router()
                 .register::<Clock, _, _>(move |caller, ()| answer(caller));
             node.router()
@@ -48,23 +49,23 @@ async fn the_node_with_another_time_is_named() {
         }
     };
     set_behind(3_600_000).await;
-    assert_eq!(lab.finds(1, ProblemKind::ClockOff).await.nodes, [3]);
+    assert_eq!(rig.finds(1, ProblemKind::ClockOff).await.nodes, [3]);
     set_behind(0).await;
-    lab.healthy().await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `issuer-key-untrusted`.
 #[tokio::test(start_paused = true)]
 async fn the_command_for_a_foreign_issuer_key_resolves_it() {
-    let mut lab = Lab::new(1);
-    let [certs, other, key] = ["certs", "other", "the key"].map(|name| lab.dir.path().join(name));
+    let mut rig = Rig::simulated(1);
+    let [certs, other, key] = ["certs", "other", "the key"].map(|name| rig.path().join(name));
     fs::copy(certs.join("ca.key"), &key).unwrap();
-    lab.config(1).tls.issuer.ca_key = Some(key.clone());
-    lab.start(1).await;
-    lab.healthy().await;
+    rig.config_mut(1).tls.issuer.ca_key = Some(key.clone());
+    rig.boot(1).await;
+    rig.healthy().await;
     identity::write_cluster(&other, &[1]).unwrap();
     fs::copy(other.join("ca.key"), &key).unwrap();
-    let found = lab.finds(1, ProblemKind::IssuerKeyUntrusted).await;
+    let found = rig.finds(1, ProblemKind::IssuerKeyUntrusted).await;
     let command = found.command.replace("DIR", certs.to_str().unwrap());
     assert!(
         Command::new("sh")
@@ -73,58 +74,58 @@ async fn the_command_for_a_foreign_issuer_key_resolves_it() {
             .unwrap()
             .success()
     );
-    lab.healthy().await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `state-nearly-full`.
 #[tokio::test(start_paused = true)]
 async fn a_nearly_full_state_is_named_until_keys_are_deleted() {
-    let lab = Lab::cluster(3).await;
+    let rig = healthy_cluster(3).await;
     let settings = [("total-keys".to_owned(), Some("10".to_owned()))].into();
-    lab.node(1).partitions().configure(settings).await.unwrap();
+    rig.node(1).partitions().configure(settings).await.unwrap();
     for key in 0..8 {
-        lab.node(1).kv().put(format!("k{key}"), "v").await.unwrap();
+        rig.node(1).kv().put(format!("k{key}"), "v").await.unwrap();
     }
-    lab.finds(2, ProblemKind::StateNearlyFull).await;
-    lab.node(1).kv().delete("k0").await.unwrap();
-    lab.healthy().await;
+    rig.finds(2, ProblemKind::StateNearlyFull).await;
+    rig.node(1).kv().delete("k0").await.unwrap();
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `mixed-releases`.
 #[tokio::test(start_paused = true)]
 async fn a_leader_of_a_release_without_reports_is_no_fault() {
-    let mut lab = Lab::cluster(3).await;
-    lab.node(1).router().unregister::<AskReport>();
-    lab.finds(2, ProblemKind::MixedReleases).await;
-    let health = lab.node(2).health().await;
+    let mut rig = healthy_cluster(3).await;
+    rig.node(1).router().unregister::<AskReport>();
+    rig.finds(2, ProblemKind::MixedReleases).await;
+    let health = rig.node(2).health().await;
     assert_eq!((health.state, health.leader), (HealthState::Healthy, Some(1)));
-    lab.restart(1).await;
-    lab.healthy().await;
+    rig.restart(1).await;
+    rig.healthy().await;
 }
 
 /// Provokes and resolves `feature-level-available`.
 #[tokio::test(start_paused = true)]
 async fn a_level_that_was_never_finalised_is_offered() {
-    let mut lab = Lab::new(3);
+    let mut rig = Rig::simulated(3);
     for node in 1..=3 {
-        lab.start(node).await;
+        rig.boot(node).await;
     }
     // The first founder finalises the level once all answer, unless it is restarted before.
-    while lab.node(1).status().voters.is_empty() {
+    while rig.node(1).status().voters.is_empty() {
         sleep(Duration::from_millis(1)).await;
     }
-    lab.kill(3).await;
+    rig.kill(3).await;
     sleep(NAMED_WITHIN).await;
-    lab.restart(1).await;
-    lab.start(3).await;
-    let found = lab.finds(2, ProblemKind::FeatureLevelAvailable).await;
+    rig.restart(1).await;
+    rig.boot(3).await;
+    let found = rig.finds(2, ProblemKind::FeatureLevelAvailable).await;
     let level = found
         .command
         .strip_prefix("rivven-node feature finalize rivven ")
         .unwrap();
-    lab.node(1)
+    rig.node(1)
         .finalize_feature("rivven", level.parse().unwrap())
         .await
         .unwrap();
-    lab.healthy().await;
+    rig.healthy().await;
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster_rig::Rig;
 use rivven_cluster::{
     HealthState, MemberChange, MemberOptions, NodeId, ProblemKind, TopicSpec,
     identity::Access,
@@ -9,7 +10,7 @@ use rivven_cluster::{
 };
 
 use super::{HOUR, Limit, shows};
-use crate::lab::Lab;
+use crate::operator::{Operator as _, healthy_cluster};
 
 const NEAR: ProblemKind = ProblemKind::LimitNearlyReached;
 
@@ -17,28 +18,28 @@ const NEAR: ProblemKind = ProblemKind::LimitNearlyReached;
 /// Provokes and resolves `limit-nearly-reached`.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_at_its_limit_of_members_says_so_and_is_healthy() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let limit = Limit::of("members");
     let add = |node| MemberChange::Add { node, role: None };
     let last = limit.value as NodeId;
     for node in 2..=last {
-        lab.change_members(add(node)).await;
+        rig.change_members(add(node)).await;
     }
-    let refused = lab
+    let refused = rig
         .node(1)
         .change_membership(add(last + 1), MemberOptions::default());
     let error = refused.await.unwrap_err();
     limit.is_named(error.code(), &error);
-    shows(&lab, NEAR, limit.value, "members").await;
-    assert_eq!(lab.node(1).health().await.state, HealthState::Healthy);
+    shows(&rig, NEAR, limit.value, "members").await;
+    assert_eq!(rig.node(1).health().await.state, HealthState::Healthy);
     for node in last * 8 / 10 + 1..=last {
         assert!(
-            !lab.node(1).status().problems.is_empty(),
+            !rig.node(1).status().problems.is_empty(),
             "before removing {node}"
         );
-        lab.change_members(MemberChange::Remove { node }).await;
+        rig.change_members(MemberChange::Remove { node }).await;
     }
-    lab.healthy().await;
+    rig.healthy().await;
 }
 
 /// Reaches the limit "partitions of one topic".
@@ -46,12 +47,12 @@ async fn a_cluster_at_its_limit_of_members_says_so_and_is_healthy() {
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_partitions_are_created() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let of_topic = Limit::of("partitions of one topic");
     let all = Limit::of("partitions");
     let create = async |name: &str, partitions: usize| {
         let spec = TopicSpec::new(partitions.try_into().unwrap()).replication_factor(1);
-        lab.node(1).partitions().create_topic(name, spec).await
+        rig.node(1).partitions().create_topic(name, spec).await
     };
     of_topic.refuses(create("wide", of_topic.value + 1).await);
     for used in (0..all.value).step_by(of_topic.value) {
@@ -59,16 +60,16 @@ async fn all_partitions_are_created() {
         create(&used.to_string(), partitions).await.unwrap();
     }
     all.refuses(create("more", 1).await);
-    shows(&lab, NEAR, all.value, "partitions").await;
+    shows(&rig, NEAR, all.value, "partitions").await;
 }
 
 /// Reaches the limit "topics".
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_topics_are_created() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let limit = Limit::of("topics");
-    let registration = lab
+    let registration = rig
         .node(1)
         .partitions()
         .assignments()
@@ -102,11 +103,11 @@ async fn all_topics_are_created() {
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_tokens_are_created_and_count_until_they_expire() {
-    let mut lab = Lab::new(1);
-    lab.config(1).tls.issuer.ca_key = Some(lab.dir.path().join("certs/ca.key"));
-    lab.start(1).await;
-    lab.healthy().await;
-    let node = lab.node(1);
+    let mut rig = Rig::simulated(1);
+    rig.config_mut(1).tls.issuer.ca_key = Some(rig.path().join("certs/ca.key"));
+    rig.boot(1).await;
+    rig.healthy().await;
+    let node = rig.node(1);
     let api = Limit::of("API tokens");
     let join = Limit::of("join tokens");
     for number in 0..api.value {
@@ -124,8 +125,8 @@ async fn all_tokens_are_created_and_count_until_they_expire() {
     }
     let error = node.join_token(2, HOUR).await.unwrap_err();
     join.is_named(error.code(), &error);
-    shows(&lab, NEAR, api.value, "API tokens").await;
-    shows(&lab, NEAR, join.value, "join tokens").await;
+    shows(&rig, NEAR, api.value, "API tokens").await;
+    shows(&rig, NEAR, join.value, "join tokens").await;
     tokio::time::advance(HOUR).await;
-    lab.healthy().await;
+    rig.healthy().await;
 }

@@ -3,7 +3,7 @@
 use rivven_cluster::{KvOp, KvTxn, Lifetime, WriteError};
 
 use super::{HOUR, Limit};
-use crate::lab::Lab;
+use crate::operator::healthy_cluster;
 
 /// Transaction that puts these keys with empty values.
 pub(super) fn puts(keys: impl Iterator<Item = usize>, lifetime: Lifetime) -> KvTxn {
@@ -26,8 +26,8 @@ pub(super) fn all_puts(count: usize, lifetime: Lifetime) -> impl Iterator<Item =
 /// Reaches the limit "operations of a transaction".
 #[tokio::test(start_paused = true)]
 async fn the_largest_key_value_and_transaction_are_written() {
-    let lab = Lab::cluster(1).await;
-    let kv = lab.node(1).kv();
+    let rig = healthy_cluster(1).await;
+    let kv = rig.node(1).kv();
     let limit = Limit::of("key");
     kv.put("k".repeat(limit.value), "v").await.unwrap();
     limit.refuses(kv.put("k".repeat(limit.value + 1), "v").await);
@@ -44,12 +44,12 @@ async fn the_largest_key_value_and_transaction_are_written() {
 /// Reaches the limit "encoded command".
 #[tokio::test(start_paused = true)]
 async fn the_largest_command_is_written() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let limit = Limit::of("encoded command");
     let write = async |bytes: usize| {
         let values = (0..5).map(|key| KvOp::put(key.to_string(), vec![7; (bytes + key) / 5]));
         let txn = values.fold(KvTxn::new(), KvTxn::then);
-        lab.node(1).kv().txn(txn).await
+        rig.node(1).kv().txn(txn).await
     };
     // The error tells how much the encoding adds.
     let error: WriteError = write(limit.value).await.unwrap_err();
@@ -65,9 +65,9 @@ async fn the_largest_command_is_written() {
 /// Reaches the limit "keys of one lease".
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_filled_with_keys() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let limit = Limit::of("keys of one lease");
-    let kv = lab.node(1).kv();
+    let kv = rig.node(1).kv();
     let lease = Lifetime::Lease(kv.grant_lease(HOUR).await.unwrap());
     for txn in all_puts(limit.value, lease) {
         kv.txn(txn).await.unwrap();

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use cluster_rig::Rig;
 use futures_util::future::try_join_all;
 use rivven_cluster::{
     Consistency, KvCommand, KvResponse, KvStore, Lifetime, ProblemKind, ReadError, WriteError,
@@ -15,7 +16,7 @@ use super::{
     keys::{all_puts, puts},
     shows,
 };
-use crate::lab::Lab;
+use crate::operator::healthy_cluster;
 
 /// Makes `request` one of the client with this number.
 fn of_client<F: Future>(number: usize, request: F) -> impl Future<Output = F::Output> {
@@ -29,7 +30,7 @@ fn of_client<F: Future>(number: usize, request: F) -> impl Future<Output = F::Ou
 
 /// Fills the quota of one client, then the share of all clients, then the rest as a member. `add` adds up to 100 of
 /// the `things`.
-async fn fill(lab: &Lab, things: &str, add: impl AsyncFn(usize, usize) -> Result<(), WriteError>) {
+async fn fill(rig: &Rig, things: &str, add: impl AsyncFn(usize, usize) -> Result<(), WriteError>) {
     let [one, clients, all] =
         [" of one client", " of all clients", ""].map(|of| Limit::of(&format!("{things}{of}")));
     for used in (0..all.value).step_by(100) {
@@ -46,7 +47,7 @@ async fn fill(lab: &Lab, things: &str, add: impl AsyncFn(usize, usize) -> Result
         }
     }
     all.refuses(add(all.value, 1).await);
-    shows(lab, ProblemKind::StateNearlyFull, all.value, things).await;
+    shows(rig, ProblemKind::StateNearlyFull, all.value, things).await;
 }
 
 /// Reaches the limit "sessions of one client".
@@ -55,14 +56,14 @@ async fn fill(lab: &Lab, things: &str, add: impl AsyncFn(usize, usize) -> Result
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_sessions_are_opened() {
-    let lab = Lab::cluster(1).await;
-    let kv = lab.node(1).kv();
+    let rig = healthy_cluster(1).await;
+    let kv = rig.node(1).kv();
     let open = async |_, count| {
         try_join_all((0..count).map(|_| kv.open_session(HOUR)))
             .await
             .map(drop)
     };
-    fill(&lab, "sessions", open).await;
+    fill(&rig, "sessions", open).await;
 }
 
 /// Reaches the limit "leases of one client".
@@ -71,24 +72,24 @@ async fn all_sessions_are_opened() {
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn all_leases_are_granted() {
-    let lab = Lab::cluster(1).await;
-    let kv = lab.node(1).kv();
+    let rig = healthy_cluster(1).await;
+    let kv = rig.node(1).kv();
     // A key with a time to live has a lease of its own.
     let grant = async |used, count| {
         kv.txn(puts(used..used + count, Lifetime::Ttl(3_600_000)))
             .await
             .map(drop)
     };
-    fill(&lab, "leases", grant).await;
+    fill(&rig, "leases", grant).await;
 }
 
 /// Reaches the limit "requests per second of one client to one node".
 #[tokio::test(start_paused = true)]
 #[ignore = "`cargo xtask ci --long` runs it"]
 async fn a_request_beyond_the_rate_fails_if_it_cannot_wait() {
-    let lab = Lab::cluster(1).await;
+    let rig = healthy_cluster(1).await;
     let limit = Limit::of("requests per second of one client to one node");
-    let kv = lab.node(1).kv().with_timeout(Duration::ZERO);
+    let kv = rig.node(1).kv().with_timeout(Duration::ZERO);
     // The simulated clock stands still meanwhile.
     for _ in 0..limit.value {
         of_client(0, kv.get("k", Consistency::Stale)).await.unwrap();
