@@ -5,11 +5,10 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Nodes, TIMEOUT, eventually};
+use crate::common::{TIMEOUT, eventually, new_rig};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, KeyRange, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec, WatchFrom,
-    identity::{Label, SanTemplate, Subject, issue_to},
+    Client, Cluster, KeyRange, Lapsed, LeaderWatch, NodeId, Outcome, TopicSpec, WatchFrom,
     transport::{CallCtx, Rejection, identity::Roles, methods},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -55,11 +54,11 @@ fn serve(node: &Cluster, done: &Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     let done = Arc::default();
     nodes.iter().for_each(|node| serve(node, &done));
-    let client = hosts.client(1).await;
+    let client = hosts.client_of(&[1]).await;
     let topics = nodes[0].partitions();
     let call = async |partition, what: &str| {
         let what = what.to_owned();
@@ -126,13 +125,9 @@ async fn a_call_finds_the_leader_of_a_partition_and_is_executed_at_most_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_follows_the_leaders_of_a_topic() {
-    let hosts = Nodes::new(3);
-    let app = Subject::Client(Label::new("app").unwrap());
-    issue_to(&hosts.path().join("certs"), &app, &SanTemplate::default()).unwrap();
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
-    let seeds = [hosts.quic(1).into(), hosts.quic(2).into()];
-    let client = Client::connect(ClientConfig::new(hosts.path().join("certs/client-app"), seeds));
-    let client = client.await.unwrap();
+    let client = hosts.client_of(&[1, 2]).await;
     let unknown = client.leader_of("orders", 0).await.unwrap_err();
     assert_eq!(unknown.code(), "unknown-topic");
 
@@ -176,7 +171,7 @@ async fn a_client_follows_the_leaders_of_a_topic() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_waits_for_open_calls_and_not_for_watches() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let nodes = hosts.start_all().await;
     let done = Arc::default();
     serve(&nodes[0], &done);
@@ -185,7 +180,7 @@ async fn a_shutdown_waits_for_open_calls_and_not_for_watches() {
     for watches_keys in [false, true] {
         let mut shortest = Duration::MAX;
         for _ in 0..3 {
-            let client = hosts.client(1).await;
+            let client = hosts.client_of(&[1]).await;
             let what = "take a while".to_owned();
             let mut keys = client
                 .kv()
@@ -237,9 +232,9 @@ async fn check_free_calls(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_watches_a_thousand_topics_writes_and_follows_a_fail_over() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
-    let client = hosts.client(1).await;
+    let client = hosts.client_of(&[1]).await;
     let watches = watch_many(&nodes, &client, 1_000).await;
     check_free_calls(&client).await;
 
@@ -264,10 +259,10 @@ async fn a_client_that_watches_a_thousand_topics_writes_and_follows_a_fail_over(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_take_turns_at_a_node_of_the_previous_release() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let nodes = hosts.start_all().await;
     nodes[0].router().unregister::<FollowLeaders>();
-    let client = hosts.client(1).await;
+    let client = hosts.client_of(&[1]).await;
     let watches = watch_many(&nodes, &client, 300).await;
     check_free_calls(&client).await;
 

@@ -10,7 +10,7 @@ use rivven_cluster::{
     transport::{CallCtx, identity::Roles, methods},
 };
 
-use crate::common::{Nodes, TIMEOUT, eventually, problem, ready};
+use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, rig_with_newcomers};
 
 methods! {
     /// Returns the id of the node.
@@ -20,7 +20,7 @@ methods! {
 }
 
 /// Client that may use the keys below `own/`, and makes no connection to `leader`.
-async fn client_without(hosts: &Nodes, leader: u64) -> Client {
+async fn client_without(hosts: &Rig, leader: u64) -> Client {
     let certs = hosts.path().join("certs");
     let grant = KeyGrant {
         prefix: "own/".into(),
@@ -40,7 +40,7 @@ async fn client_without(hosts: &Nodes, leader: u64) -> Client {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = Vec::new();
     for node in 1..=3 {
         let mut config = hosts.config(node);
@@ -113,10 +113,10 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
-    let hosts = Nodes::with_newcomers(1, 2);
+    let hosts = rig_with_newcomers(1, 2);
     let first = hosts.start_all().await.remove(0);
-    let caller = hosts.client(1).await;
-    let idle = hosts.client(1).await;
+    let caller = hosts.client_of(&[1]).await;
+    let idle = hosts.client_of(&[1]).await;
     let second = hosts.start(2).await;
     second.router().serve(Who, &(), |(), ()| async { Ok(2) });
     second.router().serve(Twin, &(), |(), ()| async { Ok(99) });
@@ -156,7 +156,7 @@ async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
 /// Reaches the limit "connections of clients to one node".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_beyond_the_limit_is_told_the_setting_and_status_shows_it() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let certs = hosts.path().join("certs");
     let subject = Subject::Client(Label::new("many").unwrap());
     issue_with_access(&certs, &subject, &SanTemplate::default(), AccessChange::default()).unwrap();

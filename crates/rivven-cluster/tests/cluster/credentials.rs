@@ -8,7 +8,7 @@ use rivven_cluster::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Nodes, TIMEOUT, ready};
+use crate::common::{TIMEOUT, new_rig, ready};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -34,7 +34,7 @@ async fn diagnosed(node: &Cluster) -> String {
 /// Provokes and resolves `authorities-differ`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_trusts_another_authority_is_named_until_its_file_is_replaced() {
-    let nodes = Nodes::new(2);
+    let nodes = new_rig(2);
     let ca = nodes.tls_dir(2).join("ca.pem");
     let usual = fs::read_to_string(&ca).unwrap();
     let other =
@@ -57,7 +57,7 @@ async fn a_node_that_trusts_another_authority_is_named_until_its_file_is_replace
 /// Provokes and resolves `authority-expiring`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_authority_that_ends_is_named_until_it_is_renewed() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     for (days, codes) in [("3", &["authority-expiring"][..]), ("900", &[])] {
         let mut renew = Command::new("openssl");
         renew.args("x509 -in ca.pem -signkey ca.key -out node-1/ca.pem -days".split(' '));
@@ -82,7 +82,7 @@ async fn an_authority_that_ends_is_named_until_it_is_renewed() {
 /// Provokes and resolves `authority-may-not-sign`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_intermediate_authority_that_may_not_sign_is_named_until_it_may() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let shell = |script: &str| {
         let mut shell = Command::new("sh");
         let done = shell
@@ -115,7 +115,7 @@ async fn an_intermediate_authority_that_may_not_sign_is_named_until_it_may() {
 /// Provokes and resolves `client-certificate-expiring`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_certificate_that_ends_is_named_until_it_is_renewed_or_revoked() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let node = nodes.start_all().await.remove(0);
     let certs = nodes.path().join("certs");
     let app = Subject::Client(Label::new("app").unwrap());
@@ -133,7 +133,7 @@ async fn a_client_certificate_that_ends_is_named_until_it_is_renewed_or_revoked(
         };
         let issued = authority.sign_request(&client.request().unwrap(), client.name().clone(), validity);
         fs::write(dir.join("node.pem"), issued.unwrap()).unwrap();
-        nodes.client(1).await.shutdown().await;
+        nodes.client_of(&[1]).await.shutdown().await;
     };
     let code = &["client-certificate-expiring"];
     connect_with(3).await;

@@ -8,7 +8,7 @@ use rivven_cluster::Consistency;
 /// Provokes and resolves `log-refilling`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_damaged_log_says_so_until_the_other_voters_have_refilled_it() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let all = nodes.start_all().await;
     all[0].kv().put("a", "1").await.unwrap();
     for node in all {
@@ -51,7 +51,7 @@ async fn a_node_with_a_damaged_log_says_so_until_the_other_voters_have_refilled_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_restores_its_small_files() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let mut all = nodes.start_all().await;
     all[0].rotate_gossip_keys().await.unwrap();
     let files = [

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Nodes, eventually, ready};
+use crate::common::{Rig, eventually, new_rig, ready};
 use rivven_cluster::{
     Cluster, DataPlane, Fence, Follow, Lead, LeaderEpoch, NodeId, Release, Replica, ReportError, Start,
     TopicSpec,
@@ -140,7 +140,7 @@ impl DataPlane for Plane {
     }
 }
 
-async fn start(hosts: &Nodes, disks: &Arc<Disks>, node: NodeId) -> Cluster {
+async fn start(hosts: &Rig, disks: &Arc<Disks>, node: NodeId) -> Cluster {
     let mut config = hosts.config(node);
     let endpoint = format!("127.0.0.1:{}", 7_000 + node).parse().unwrap();
     config.endpoints = [("replication".to_owned(), endpoint)].into();
@@ -183,7 +183,7 @@ fn in_sync(node: &Cluster, partition: u32) -> Vec<NodeId> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partition_has_one_leader_at_a_time_and_loses_nothing() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let disks = Arc::new(Disks::default());
     let mut nodes = Vec::new();
     for node in 1..=3 {
@@ -292,7 +292,7 @@ async fn a_leader_that_leaves_lets_go_first(nodes: &mut Vec<Cluster>, disks: &Di
 }
 
 async fn it_is_in_sync_once_its_leaders_say_so(
-    hosts: &Nodes,
+    hosts: &Rig,
     nodes: &mut Vec<Cluster>,
     disks: &Arc<Disks>,
     node: NodeId,

@@ -2,7 +2,7 @@
 
 use std::{future::pending, process::Command};
 
-use crate::common::{Nodes, TIMEOUT};
+use crate::common::{TIMEOUT, new_rig};
 use rivven_raft::{RaftConfig, RaftNode};
 use tokio::runtime::Runtime;
 
@@ -30,7 +30,7 @@ fn a_program_that_ends_while_something_holds_its_node_ends_quietly() {
 }
 
 fn program() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let alone = |node| {
         let mut config = hosts.config(node);
         config.raft.peers.clear();

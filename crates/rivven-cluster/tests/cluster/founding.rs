@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, eventually, problem, ready};
+use crate::common::{eventually, new_rig, problem, ready, rig_with_newcomers};
 use rivven_cluster::{Cluster, Found, Phase};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_absent_or_unresolvable_founder_is_waited_for() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let one = hosts.start(1).await;
     let mut config = hosts.config(2);
     config.raft.peers[2] = "no-such-host.invalid:9093".parse().unwrap();
@@ -32,7 +32,7 @@ async fn an_absent_or_unresolvable_founder_is_waited_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_told_of_different_sets_name_both() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut config = hosts.config(2);
     config.raft.peers.remove(2);
     let nodes = [
@@ -55,7 +55,7 @@ async fn founders_told_of_different_sets_name_both() {
 /// Addresses are only contacts: node 1 has none, and the other lists are incomplete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_by_count_find_each_other_through_any_node_and_others_join() {
-    let hosts = Nodes::new(4);
+    let hosts = new_rig(4);
     let start = async |node: u64, peers: &[u64]| {
         let mut config = hosts.config(node);
         config.raft.peers = peers.iter().map(|peer| hosts.quic(*peer).into()).collect();
@@ -83,7 +83,7 @@ async fn founders_by_count_find_each_other_through_any_node_and_others_join() {
 /// Provokes and resolves `founders-unset`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let mut config = hosts.config(1);
     let name = format!("localhost:{}", hosts.quic(1).port());
     config.raft.peers = vec![name.parse().unwrap()];
@@ -102,7 +102,7 @@ async fn a_name_that_leads_only_home_founds_nothing_until_the_node_is_counted() 
 /// Provokes and resolves `founding-off`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_found_nothing_join_what_there_is() {
-    let hosts = Nodes::with_newcomers(1, 1);
+    let hosts = rig_with_newcomers(1, 1);
     let start = async |node: u64, found: Found| {
         let mut config = hosts.config(node);
         config.founding.found = found;

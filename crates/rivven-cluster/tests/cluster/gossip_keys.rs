@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use crate::common::{Nodes, all_alive, eventually};
+use crate::common::{all_alive, eventually, new_rig};
 use rivven_cluster::{Cluster, MemberEvent, MemberEvents};
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ async fn no_member_died(events: &mut MemberEvents) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_change_under_live_gossip_without_a_suspicion_and_survive_restarts() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     eventually(&nodes, "members meet", || all_alive(&nodes)).await;
     assert_eq!(epochs(&nodes), [Some(0); 3], "gossip.key is the first");
@@ -84,7 +84,7 @@ async fn keys_change_under_live_gossip_without_a_suspicion_and_survive_restarts(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_without_gossip_key_files_makes_its_keys_over_quic() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     for node in 1..=3 {
         fs::remove_file(hosts.tls_dir(node).join("gossip.key")).unwrap();
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, eventually, leaders, ready};
+use crate::common::{eventually, leaders, new_rig, ready};
 use rivven_cluster::{Cluster, Phase, TopicSpec};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ fn codes(node: &Cluster) -> Vec<&'static str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_are_ready_exactly_while_a_quorum_lives() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     let spec = TopicSpec::new(12).replication_factor(3);
     nodes[0].partitions().create_topic("orders", spec).await.unwrap();

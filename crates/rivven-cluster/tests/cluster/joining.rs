@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use crate::common::{Nodes, TIMEOUT, eventually, problem, ready, refused};
+use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, refused, rig_with_newcomers};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, NodeId, Renewal,
     identity::{
@@ -14,13 +14,13 @@ use rivven_cluster::{
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-fn authority(nodes: &Nodes) -> CertificateAuthority {
+fn authority(nodes: &Rig) -> CertificateAuthority {
     let read = |file: &str| fs::read_to_string(nodes.path().join("certs").join(file)).unwrap();
     CertificateAuthority::from_pem(&read("ca.pem"), &read("ca.key")).unwrap()
 }
 
 /// Replaces the certificate of `node` by one with the given `validity`.
-fn certify(nodes: &Nodes, node: NodeId, validity: Validity) {
+fn certify(nodes: &Rig, node: NodeId, validity: Validity) {
     let ca = authority(nodes);
     let cluster = ca.cluster();
     let issued = ca.issue_as(NodeName { cluster, node }, validity).unwrap();
@@ -38,14 +38,14 @@ fn ended(days: u32) -> Validity {
     }
 }
 
-fn issuing(nodes: &Nodes, node: NodeId) -> ClusterConfig {
+fn issuing(nodes: &Rig, node: NodeId) -> ClusterConfig {
     let mut config = nodes.config(node);
     config.tls.issuer.ca_key = Some(nodes.path().join("certs/ca.key"));
     config
 }
 
 /// Starts all nodes; node 1 is an issuer.
-async fn start_all(nodes: &Nodes) -> Vec<Cluster> {
+async fn start_all(nodes: &Rig) -> Vec<Cluster> {
     let mut started = vec![Cluster::start(issuing(nodes, 1)).await.unwrap()];
     for node in 2..=3 {
         started.push(nodes.start(node).await);
@@ -63,7 +63,7 @@ fn left(dir: &Path) -> Duration {
 /// Founds a cluster whose certificates have all expired, and restarts it after they have expired again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_expired_cold_start() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     for round in 0..2_u8 {
         for node in 1..=3 {
             certify(&nodes, node, ended(60));
@@ -87,7 +87,7 @@ async fn all_expired_cold_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_that_has_used_up_two_thirds_of_its_life_is_renewed() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let now = Validity::from_now(Duration::ZERO).not_after;
     let worn = Validity {
         not_before: now - HOUR * 9,
@@ -103,7 +103,7 @@ async fn a_certificate_that_has_used_up_two_thirds_of_its_life_is_renewed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_an_issuer_an_expired_node_waits_and_says_what_for() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     certify(&nodes, 1, ended(60));
     let mut config = nodes.config(1);
     config.tls.renewal = Renewal::Manual;
@@ -122,8 +122,8 @@ async fn without_an_issuer_an_expired_node_waits_and_says_what_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_that_is_not_the_authoritys_issues_nothing() {
-    let nodes = Nodes::new(1);
-    let other = Nodes::new(1);
+    let nodes = new_rig(1);
+    let other = new_rig(1);
     let mut config = issuing(&other, 1);
     config.tls.issuer.ca_key = Some(nodes.path().join("certs/ca.key"));
     let (code, text) = refused(config.clone()).await;
@@ -139,7 +139,7 @@ async fn a_key_that_is_not_the_authoritys_issues_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_tokens_require_an_issuer_and_a_valid_lifetime() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let node = nodes.start_all().await.remove(0);
     let code = async |node_id, life| {
         node.join_token(node_id, life)
@@ -165,7 +165,7 @@ async fn joined(token: &JoinToken, dir: &Path) -> Result<(), JoinError> {
 /// One node gets its certificate by hand, the others by token; one token outlives the process that created it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_join_by_token_and_of_two_at_once_one_does() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     for node in 2..=3 {
         fs::remove_dir_all(nodes.tls_dir(node)).unwrap();
     }
@@ -214,7 +214,7 @@ async fn founders_join_by_token_and_of_two_at_once_one_does() {
 /// Provokes and resolves `certificate-expired`, `certificate-expiring`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_that_ends_is_named_until_a_new_one_is_issued() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let end = Validity::from_now(DAY * 3).not_after;
     let ending = Validity {
         not_before: end - DAY * 30,
@@ -243,7 +243,7 @@ async fn a_certificate_that_ends_is_named_until_a_new_one_is_issued() {
 /// Provokes and resolves `duplicate-node-id`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_with_the_id_of_a_member_joins_with_its_own() {
-    let nodes = Nodes::with_newcomers(1, 1);
+    let nodes = rig_with_newcomers(1, 1);
     let _first = nodes.start_all().await;
     let mut config = nodes.config(2);
     (config.node_id, config.tls_dir) = (1, Some(nodes.tls_dir(1)));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, eventually};
+use crate::common::{eventually, new_rig};
 use rivven_cluster::{Cluster, PlanOptions, TopicSpec, transport::TaskGroup};
 use tokio::{
     runtime::Builder,
@@ -45,7 +45,7 @@ async fn create_partitions(node: &Cluster, topics: u32) {
 
 #[tokio::test]
 async fn scans_of_all_partitions_do_not_stall_the_runtime() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let node = hosts.start_all().await.remove(0);
     create_partitions(&node, 20).await;
     expect_no_stall("a health check", node.health()).await;
@@ -61,7 +61,7 @@ async fn scans_of_all_partitions_do_not_stall_the_runtime() {
 
 #[tokio::test]
 async fn metrics_count_the_partitions_once_per_change() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let node = hosts.start_all().await.remove(0);
     create_partitions(&node, 5).await;
     let measure = |partitions| {
@@ -86,7 +86,7 @@ fn a_node_whose_scan_is_slow_still_answers_a_health_check() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let hosts = Nodes::new(2);
+        let hosts = new_rig(2);
         let nodes = hosts.start_all().await;
         create_partitions(&nodes[0], 1).await;
         let has_topic = |node: &Cluster| node.partitions().assignments().partition_count() > 0;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Nodes, TIMEOUT, eventually, ready};
+use crate::common::{TIMEOUT, eventually, new_rig, ready};
 use rivven_cluster::{Cluster, ClusterConfig, DataPlane, Follow, Lead, Release, Replica, Start, TopicSpec};
 
 /// Data plane that keeps every leadership that it receives.
@@ -58,7 +58,7 @@ async fn start(config: &ClusterConfig, keeps: &Keeps) -> Cluster {
 
 #[tokio::test]
 async fn a_leadership_ends_with_its_node_also_where_the_process_starts_it_again() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let config = hosts.config(1);
     let keeps = Keeps::default();
     let mut node = start(&config, &keeps).await;
@@ -86,7 +86,7 @@ async fn a_leadership_ends_with_its_node_also_where_the_process_starts_it_again(
 
 #[tokio::test]
 async fn a_write_is_acknowledged_once_enough_replicas_have_it() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let keeps = Keeps::default();
     let node = start(&hosts.config(1), &keeps).await;
     node.wait_ready(TIMEOUT).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_write_is_acknowledged_once_enough_replicas_have_it() {
 /// The last in-sync replica is lost. Another one that has everything leads, without an unclean election.
 #[tokio::test]
 async fn an_eligible_replica_replaces_the_last_one_in_sync() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let planes = [(); 3].map(|()| Keeps::default());
     let configs = [1, 2, 3].map(|node| hosts.config(node));
     let (one, two, three) = tokio::join!(

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::common::{Nodes, TIMEOUT};
+use crate::common::{TIMEOUT, new_rig};
 
 /// Shortest time to live, for locks that are lost.
 const SHORT: Duration = Duration::from_secs(1);
@@ -29,9 +29,9 @@ async fn acquire(lock: &Lock) -> LockGuard {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_has_one_holder_at_a_time_among_nodes_and_clients() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
-    let client = hosts.client(2).await;
+    let client = hosts.client_of(&[2]).await;
     contenders_take_turns(&nodes, &client).await;
     a_waiter_that_leaves_blocks_nobody(&nodes, &client).await;
     a_free_lock_is_acquired_without_waiting(&nodes, &client).await;
@@ -273,9 +273,9 @@ async fn a_holder_whose_node_dies_loses_the_lock(nodes: &mut Vec<Cluster>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shutdown_releases_dropped_guards_and_no_others() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let nodes = hosts.start_all().await;
-    let client = hosts.client(1).await;
+    let client = hosts.client_of(&[1]).await;
     let lock = |kv: Kv, name: &str| kv.lock(name).with_ttl(LONG);
     let _held = acquire(&lock(nodes[2].kv(), "held")).await;
     drop(acquire(&lock(client.kv(), "of-client")).await);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, TIMEOUT, eventually, problem, ready};
+use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, ready, rig_with_newcomers};
 use rivven_cluster::{
     Cluster, Consistency, MemberChange, MemberOptions, MemberRole, MemberStanding, MembershipEventKind,
     MembershipView, NodeId, NodeStatus, Phase, Replace, StepBlocker, TopicSpec,
@@ -33,7 +33,7 @@ fn settled(view: &MembershipView) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_join_vote_by_the_target_and_leave_for_good() {
-    let hosts = Nodes::with_newcomers(3, 3);
+    let hosts = rig_with_newcomers(3, 3);
     let mut nodes = hosts.start_all().await;
     nodes[0].kv().put("k", "v").await.unwrap();
     let founded = until(&nodes[1], "three founders", |view| voters(view) == [1, 2, 3]).await;
@@ -72,7 +72,7 @@ async fn nodes_join_vote_by_the_target_and_leave_for_good() {
 }
 
 /// Removes node 6, the last one in `nodes`.
-async fn leave_for_good(hosts: &Nodes, mut nodes: Vec<Cluster>) {
+async fn leave_for_good(hosts: &Rig, mut nodes: Vec<Cluster>) {
     let spec = TopicSpec::new(6).replication_factor(3);
     nodes[0].partitions().create_topic("orders", spec).await.unwrap();
     let change = MemberChange::Remove { node: 6 };
@@ -126,7 +126,7 @@ async fn leave_for_good(hosts: &Nodes, mut nodes: Vec<Cluster>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_disk_is_refused_until_it_is_replaced_and_then_votes_again() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     nodes[0].kv().put("k", "v").await.unwrap();
     // A restart first, so that the new disk has a lower boot epoch than the old one.
@@ -179,7 +179,7 @@ async fn a_lost_disk_is_refused_until_it_is_replaced_and_then_votes_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_disk_is_replaced_without_an_operator_where_the_configuration_allows_it() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let config = |node| {
         let mut config = hosts.config(node);
         config.raft.replace = Replace::Auto;
@@ -218,7 +218,7 @@ async fn a_lost_disk_is_replaced_without_an_operator_where_the_configuration_all
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_beyond_the_voter_target_stand_by_and_take_the_place_of_the_dead() {
-    let hosts = Nodes::new(4);
+    let hosts = new_rig(4);
     let mut nodes = Vec::new();
     for node in 1..=4 {
         let mut config = hosts.config(node);

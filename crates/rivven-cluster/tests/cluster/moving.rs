@@ -2,11 +2,11 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use crate::common::{Nodes, eventually, free_addrs, ready};
+use crate::common::{Rig, eventually, new_rig, ready};
 use rivven_cluster::{Client, Cluster, Consistency, NodeId};
 
 /// Starts `node` at other ports, with its original list of peers.
-async fn start_at(nodes: &Nodes, node: NodeId, (quic, gossip): (SocketAddr, SocketAddr)) -> Cluster {
+async fn start_at(nodes: &Rig, node: NodeId, (quic, gossip): (SocketAddr, SocketAddr)) -> Cluster {
     let mut config = nodes.config(node);
     config.bind_address = quic;
     config.gossip.bind_port = gossip.port();
@@ -63,21 +63,22 @@ async fn lead(by: &Cluster, to: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_moved_is_found_by_members_and_by_clients_that_knew_its_former_address() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let mut started = nodes.start_all().await;
-    let client = nodes.client(1).await;
+    let client = nodes.client_of(&[1]).await;
     lead(&started[0], 3).await;
     write(&client, "before").await;
 
-    let moved = free_addrs(2);
-    let moved = (moved[0], moved[1]);
+    // Only the free ports of this rig are used.
+    let spare = Rig::new(1);
+    let moved = (spare.quic(1), spare.gossip(1));
     started.pop().unwrap().shutdown().await;
     started.push(start_at(&nodes, 3, moved).await);
     ready(&started).await;
     is_known(&started, &[(3, moved)]).await;
     lead(&started[0], 3).await;
     write(&client, "moved").await;
-    let fresh = nodes.client(1).await;
+    let fresh = nodes.client_of(&[1]).await;
     let found = fresh.kv().get("k", Consistency::Linearizable).await.unwrap();
     assert_eq!(found.unwrap().value, "moved");
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::UdpSocket, path::PathBuf, time::Duration};
 
-use crate::common::{Nodes, TIMEOUT, eventually, problem, refused};
+use crate::common::{Rig, TIMEOUT, eventually, new_rig, problem, refused};
 use rivven_cluster::{
     Cluster, ClusterConfig, Consistency, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, KvUpdate, Lifetime,
     Phase, PlanOptions, SavedBackup, Swap, TopicChange, TopicSpec, WatchFrom, offline,
@@ -10,7 +10,7 @@ use rivven_cluster::{
 
 #[tokio::test]
 async fn a_cluster_of_one_works_and_keeps_its_data() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let mut config = ClusterConfig::dev(hosts.path().join("dev"));
     config.tls_dir = Some(hosts.tls_dir(1));
     let backups = shared_directory(&hosts);
@@ -86,7 +86,7 @@ async fn a_cluster_of_one_works_and_keeps_its_data() {
 }
 
 /// Directory for backups, with one of another program.
-fn shared_directory(hosts: &Nodes) -> PathBuf {
+fn shared_directory(hosts: &Rig) -> PathBuf {
     let backups = hosts.path().join("backups");
     std::fs::create_dir(&backups).unwrap();
     std::fs::write(backups.join("of-others.backup"), "theirs").unwrap();
@@ -111,7 +111,7 @@ async fn a_backup_is_made_at_once(node: &Cluster) -> SavedBackup {
 
 #[tokio::test]
 async fn a_backup_without_its_disk_is_reported() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let mut config = ClusterConfig::dev(hosts.path().join("dev"));
     config.tls_dir = Some(hosts.tls_dir(1));
     config.backup.dir = Some(hosts.path().join("not-mounted"));
@@ -216,7 +216,7 @@ async fn topics_come_and_go(node: &Cluster) {
 
 #[tokio::test]
 async fn dropping_the_last_handle_ends_the_node() {
-    let hosts = Nodes::new(1);
+    let hosts = new_rig(1);
     let config = hosts.config(1);
     let node = Cluster::start(config.clone()).await.unwrap();
     node.wait_ready(TIMEOUT).await.unwrap();
@@ -239,7 +239,7 @@ async fn dropping_the_last_handle_ends_the_node() {
 /// `rivven-node` tests the other errors of a start.
 #[tokio::test]
 async fn a_failed_start_releases_its_ports_and_its_directory() {
-    let hosts = Nodes::new(2);
+    let hosts = new_rig(2);
     let with = |change: &dyn Fn(&mut ClusterConfig)| {
         let mut config = hosts.config(1);
         config.raft.peers.clear();

@@ -28,7 +28,7 @@ async fn stop(nodes: Vec<Cluster>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next_start() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let all = nodes.start_all().await;
     all[0].kv().put("a", "1").await.unwrap();
     stop(all).await;
@@ -87,7 +87,7 @@ async fn a_recovery_that_was_interrupted_was_never_begun_or_is_ended_by_the_next
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_elects_nobody_however_often_it_starts() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let data = nodes.path().join("data-3");
     let old = nodes.path().join("old");
     stop(nodes.start_all().await).await;
@@ -137,7 +137,7 @@ fn is_abandoned(node: &Cluster) -> bool {
 }
 
 /// Client that makes no connection to node 1.
-async fn client_of_old_nodes(nodes: &Nodes) -> Client {
+async fn client_of_old_nodes(nodes: &Rig) -> Client {
     let config = ClientConfig::new(nodes.path().join("certs/client-app"), [nodes.quic(2).into()]);
     let transport = config.open_transport().unwrap();
     transport.deny(1);
@@ -146,11 +146,11 @@ async fn client_of_old_nodes(nodes: &Nodes) -> Client {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_majority_serves_no_programs_while_the_recovered_node_runs() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let mut old = nodes.start_all().await;
     old[0].kv().put("side", "both").await.unwrap();
     old.remove(0).shutdown().await;
-    let client = nodes.client(2).await;
+    let client = nodes.client_of(&[2]).await;
     let stuck = client_of_old_nodes(&nodes).await;
     client.kv().put("side", "old").await.unwrap();
     let lock = |kv: rivven_cluster::Kv, name| kv.lock(name).with_ttl(Duration::from_secs(5));

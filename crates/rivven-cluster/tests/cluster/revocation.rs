@@ -8,13 +8,13 @@ use rivven_cluster::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Nodes, TIMEOUT};
+use crate::common::{Rig, TIMEOUT, new_rig};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_client_is_disconnected_within_a_second_and_needs_a_new_key() {
-    let nodes = Nodes::new(3);
+    let nodes = new_rig(3);
     let clusters = nodes.start_all().await;
-    let client = nodes.client(1).await;
+    let client = nodes.client_of(&[1]).await;
     client.kv().put("a", "1").await.unwrap();
     let holder: Holder = "client/app".parse().unwrap();
 
@@ -80,7 +80,7 @@ async fn a_revoked_client_is_disconnected_within_a_second_and_needs_a_new_key() 
     }
 }
 
-fn config(nodes: &Nodes, name: &str) -> ClientConfig {
+fn config(nodes: &Rig, name: &str) -> ClientConfig {
     let dir = nodes.path().join(format!("certs/client-{name}"));
     let mut config = ClientConfig::new(dir, [nodes.quic(1).into()]);
     config.connect_timeout = Duration::from_secs(1);
@@ -88,7 +88,7 @@ fn config(nodes: &Nodes, name: &str) -> ClientConfig {
 }
 
 /// Issues a certificate to the client `name` whose date is so much in the future.
-fn dated(nodes: &Nodes, name: &str, ahead: Duration) -> Holder {
+fn dated(nodes: &Rig, name: &str, ahead: Duration) -> Holder {
     let certs = nodes.path().join("certs");
     let client = Subject::Client(Label::new(name).unwrap());
     identity::issue_to(&certs, &client, &SanTemplate::default()).unwrap();
@@ -104,7 +104,7 @@ fn dated(nodes: &Nodes, name: &str, ahead: Duration) -> Holder {
 }
 
 /// A renewed certificate of a revoked client is refused. One with a new key works at once.
-async fn only_a_new_key_is_accepted(nodes: &Nodes, name: &str) {
+async fn only_a_new_key_is_accepted(nodes: &Rig, name: &str) {
     let certs = nodes.path().join("certs");
     let client = Subject::Client(Label::new(name).unwrap());
     identity::issue_to(&certs, &client, &SanTemplate::default()).unwrap();
@@ -120,7 +120,7 @@ async fn only_a_new_key_is_accepted(nodes: &Nodes, name: &str) {
 }
 
 /// Connects a client that may read keys with the prefix `a`, and change those below `own/`.
-async fn restricted_client(nodes: &Nodes) -> Client {
+async fn restricted_client(nodes: &Rig) -> Client {
     let grant = |prefix: &str, may_write| KeyGrant {
         prefix: prefix.into(),
         may_write,
@@ -137,7 +137,7 @@ async fn restricted_client(nodes: &Nodes) -> Client {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restricted_client_uses_its_keys_only() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let node = nodes.start_all().await.remove(0);
     node.kv().put("a", "2").await.unwrap();
     let client = restricted_client(&nodes).await;
@@ -154,7 +154,7 @@ async fn a_restricted_client_uses_its_keys_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_protected_however_the_serial_number_is_typed() {
-    let nodes = Nodes::new(1);
+    let nodes = new_rig(1);
     let node = nodes.start_all().await.remove(0);
     let began = Instant::now();
     while node.certificates().known.is_empty() {

@@ -16,7 +16,7 @@ use rivven_cluster::{
 };
 use rivven_transport::TaskGroup;
 
-use crate::common::{Nodes, eventually, ready};
+use crate::common::{Rig, eventually, new_rig, ready};
 
 type Key = (TopicId, u32);
 
@@ -137,14 +137,14 @@ impl DataPlane for Plane {
 
 /// Nodes with their planes, by index.
 struct Group {
-    hosts: Nodes,
+    hosts: Rig,
     nodes: Vec<Cluster>,
     planes: Vec<Plane>,
 }
 
 impl Group {
     async fn start(count: u64, prepare: impl Fn(&mut Disk)) -> Self {
-        let hosts = Nodes::new(count);
+        let hosts = new_rig(count);
         let mut nodes = Vec::new();
         let mut planes = Vec::new();
         for node in 1..=count {

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::common::{Nodes, TIMEOUT, ready};
+use crate::common::{TIMEOUT, new_rig, ready};
 
 /// Runs of one job on all nodes.
 struct Runs {
@@ -67,7 +67,7 @@ async fn next(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_runs_once_and_moves_when_its_node_drains_stops_or_dies() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     let (begun, mut runs) = mpsc::unbounded_channel();
     let highest = Arc::default();
@@ -101,7 +101,7 @@ async fn a_job_runs_once_and_moves_when_its_node_drains_stops_or_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_ends_is_started_again_and_one_that_ignores_its_end_is_dropped() {
-    let nodes = Nodes::new(1).start_all().await;
+    let nodes = new_rig(1).start_all().await;
     let (begun, mut runs) = mpsc::unbounded_channel();
     let count = Arc::new(AtomicU64::new(0));
     let job = move |run: SingletonRun| {

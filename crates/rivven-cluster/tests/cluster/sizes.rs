@@ -10,7 +10,7 @@ use rivven_cluster::{
 use rivven_transport::TaskGroup;
 use tokio::time::{sleep, timeout};
 
-use crate::common::{Nodes, TIMEOUT, all_alive, eventually, ready};
+use crate::common::{TIMEOUT, all_alive, eventually, new_rig, ready};
 
 /// Plane in which each replica of the first topic has 1 GiB. It panics when it is asked for any other.
 struct Plane {
@@ -47,7 +47,7 @@ impl DataPlane for Plane {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_node_is_named_gets_no_new_partitions_and_is_relieved() {
-    let files = Nodes::new(2);
+    let files = new_rig(2);
     let mut nodes = Vec::new();
     for (node, capacity_gib) in [(1, 5), (2, 100)] {
         nodes.push(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Nodes, TIMEOUT, eventually, leaders, ready};
+use crate::common::{Rig, TIMEOUT, eventually, leaders, new_rig, ready};
 use rivven_cluster::{
     Cluster, Consistency, DrainBlocker, HashRing, NodeId, NodeStatus, TopicSpec, WriteError,
 };
@@ -26,7 +26,7 @@ async fn get(node: &Cluster, key: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_form_survive_a_crash_and_keep_their_data() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     let cluster_id = nodes[0].status().cluster_id;
     every_node_writes_and_reads(&nodes).await;
@@ -205,7 +205,7 @@ async fn the_controller_crashes(nodes: &mut Vec<Cluster>) -> NodeId {
 }
 
 /// Restarts the node with its data; it catches up and is in sync everywhere.
-async fn it_comes_back(hosts: &Nodes, nodes: &mut Vec<Cluster>, node: NodeId) {
+async fn it_comes_back(hosts: &Rig, nodes: &mut Vec<Cluster>, node: NodeId) {
     let at = usize::try_from(node).unwrap() - 1;
     nodes.insert(at, hosts.start(node).await);
     ready(nodes).await;
@@ -226,7 +226,7 @@ async fn it_comes_back(hosts: &Nodes, nodes: &mut Vec<Cluster>, node: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_in_order_hands_over_first() {
-    let hosts = Nodes::new(3);
+    let hosts = new_rig(3);
     let mut nodes = hosts.start_all().await;
     let spec = TopicSpec::new(12).replication_factor(3);
     nodes[0].partitions().create_topic("orders", spec).await.unwrap();

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use rivven_cluster::transport::{Transfer, TransferCtx};
 
-use crate::common::Nodes;
+use crate::common::new_rig;
 
 /// Content whose header is the offset that the receiver already has; the receipt counts the bytes.
 struct Rest;
@@ -21,7 +21,7 @@ impl Transfer for Rest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_sends_megabytes_to_another_from_the_offset_that_it_asks_for() {
-    let nodes = Nodes::new(2).start_all().await;
+    let nodes = new_rig(2).start_all().await;
     let router = nodes[1].router();
     router.register_transfer::<Rest, _, _>(|_, offset, offered| async move {
         let mut incoming = offered.accept_from(offset).await;
