@@ -6,17 +6,17 @@ use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec, unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog, Sequence, SetAside};
 
-use crate::rig::{Rig, TIMEOUT, append, check, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, until};
 
 /// Whether the checkpoint of a replica names no producer. It has 20 bytes then, and over 30 with one.
-fn has_no_producer(rig: &Rig, node: NodeId, log: &PartitionLog) -> bool {
+fn has_no_producer(rig: &LogNodes, node: NodeId, log: &PartitionLog) -> bool {
     let name = format!("{}-{}/checkpoint", log.topic_id().0, log.partition());
     std::fs::read(rig.store_dir(node).join(name)).is_ok_and(|bytes| bytes.len() < 30)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_handles_go_on_after_they_were_forgotten_also_beside_new_ones_in_one_call() {
-    let rig = Rig::start_as(1, true, |options| {
+    let rig = LogNodes::start_as(1, true, |options| {
         options.producer_expiry = Duration::from_millis(300)
     })
     .await;
@@ -36,7 +36,7 @@ async fn idle_handles_go_on_after_they_were_forgotten_also_beside_new_ones_in_on
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored() {
-    let mut rig = Rig::start_with(3, |options| {
+    let mut rig = LogNodes::start_with(3, |options| {
         options.producer_expiry = Duration::from_millis(300);
         options.lag_limit = TIMEOUT;
         options.stall_limit = TIMEOUT;
@@ -45,7 +45,7 @@ async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored(
     let log = rig.create(&[]).await;
     let [leader, followers @ ..] = rig.whole(0).await;
     log.offsets().await.unwrap();
-    rig.nodes[&leader].disk.hangs.store(true, Ordering::SeqCst);
+    rig.stores[&leader].disk.hangs.store(true, Ordering::SeqCst);
     let receipt = log.submit("once").await.unwrap();
     let have_forgotten = || {
         followers
@@ -54,13 +54,13 @@ async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored(
             .then_some(())
     };
     until("the followers have forgotten the producer", have_forgotten).await;
-    let node = rig.nodes.remove(&leader).unwrap();
+    let node = rig.take(leader);
     let answer = async {
         let answer = receipt.await;
-        node.disk.hangs.store(false, Ordering::SeqCst);
+        rig.stores[&leader].disk.hangs.store(false, Ordering::SeqCst);
         answer
     };
-    let error = tokio::join!(node.cluster.kill(), answer).1.unwrap_err();
+    let error = tokio::join!(node.kill(), answer).1.unwrap_err();
     assert!(
         error.code() == "unknown-outcome" && error.to_string().contains("forgotten"),
         "{error}"
@@ -70,7 +70,7 @@ async fn a_repeat_at_a_new_leader_that_has_forgotten_its_producer_is_not_stored(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_first_batch_of_an_own_producer_is_never_stored_twice() {
-    let rig = Rig::plain(1).await;
+    let rig = LogNodes::plain(1).await;
     let log = rig.create(&[]).await;
     let first = |producer| Sequence { producer, number: 0 };
     let sent_ms = unix_ms();
@@ -89,7 +89,7 @@ async fn a_repeated_first_batch_of_an_own_producer_is_never_stored_twice() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_that_the_partition_has_forgotten_appends_only_what_is_missing() {
-    let rig = Rig::plain(1).await;
+    let rig = LogNodes::plain(1).await;
     let source = rig.create(&[]).await;
     let spec = TopicSpec::new(1).replication_factor(1);
     rig.any().partitions().create_topic("copy", spec).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_replay_that_the_partition_has_forgotten_appends_only_what_is_missing(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_replay_is_found_although_its_batches_are_dated_in_the_future() {
-    let rig = Rig::plain(1).await;
+    let rig = LogNodes::plain(1).await;
     let log = rig.create(&[]).await;
     log.append("once").await.unwrap();
     // The layouts of the batch and of the file are those of `docs/formats/log.md`.
@@ -156,8 +156,8 @@ fn any_file_has(path: &Path, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_deleted_record_leaves_the_files_of_every_node() {
-    let rig = Rig::plain(3).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::plain(3).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     log.append("CUSTOMER").await.unwrap();
     append(&log, 1..21).await;
@@ -174,7 +174,7 @@ async fn a_single_deleted_record_leaves_the_files_of_every_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
-    let mut rig = Rig::start_as(1, true, |_| {}).await;
+    let mut rig = LogNodes::start_as(1, true, |_| {}).await;
     append(&rig.create(&[]).await, 0..600).await;
     let checkpoint = rig.segments(1)[0].with_file_name("checkpoint");
     // The version, the start, and the end 600.
@@ -218,15 +218,15 @@ async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_topic_leaves_nothing_although_the_first_attempt_has_failed() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     rig.create(&[]).await.append("CUSTOMER").await.unwrap();
-    let node = &rig.nodes[&1];
-    node.disk.fails_next_deletion.store(true, Ordering::SeqCst);
+    let store = &rig.stores[&1];
+    store.disk.fails_next_deletion.store(true, Ordering::SeqCst);
     rig.any().partitions().delete_topic("log").await.unwrap();
     until("the files are gone", || {
         (!any_file_has(&rig.store_dir(1), "CUSTOMER")).then_some(())
     })
     .await;
-    assert!(!node.disk.fails_next_deletion.load(Ordering::SeqCst));
-    assert_eq!(node.observer.replicas(), []);
+    assert!(!store.disk.fails_next_deletion.load(Ordering::SeqCst));
+    assert_eq!(store.observer.replicas(), []);
 }

@@ -11,7 +11,7 @@ use rivven_cluster::{
 use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Reader, Sequence};
 use tokio::time::{sleep, timeout};
 
-use crate::rig::{Rig, TIMEOUT, append, check, record, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, record, until};
 
 fn code<T>(result: Result<T, LogError>) -> String {
     let error = result.err().unwrap();
@@ -21,7 +21,7 @@ fn code<T>(result: Result<T, LogError>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() {
-    let mut rig = Rig::start(3).await;
+    let mut rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
     let batch = (
         Sequence {
@@ -32,7 +32,7 @@ async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() 
     );
     assert_eq!(log.append_numbered(batch.0, batch.1.clone()).await.unwrap(), 0);
     let [leader, follower, _] = rig.whole(2).await;
-    let on_node = LogClient::from(&rig.nodes[&follower].cluster)
+    let on_node = LogClient::from(rig.node(follower))
         .partition("log", 0)
         .await
         .unwrap();
@@ -58,7 +58,7 @@ async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() 
 
     rig.boot(leader).await;
     rig.whole(400).await;
-    let copied = rig.nodes[&leader]
+    let copied = rig.stores[&leader]
         .disk
         .written
         .load(std::sync::atomic::Ordering::SeqCst);
@@ -72,7 +72,7 @@ async fn records_are_stored_once_and_in_order_through_the_death_of_the_leader() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room_for_them() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     let readers = join_all((0..400).map(|_| log.read(0, 0, TIMEOUT)));
     let writers = async {
@@ -95,7 +95,7 @@ async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room
             number.to_string()
         );
     }
-    let written = rig.nodes[&1]
+    let written = rig.stores[&1]
         .disk
         .written
         .load(std::sync::atomic::Ordering::SeqCst);
@@ -107,7 +107,7 @@ async fn concurrent_appends_share_batches_and_more_readers_than_calls_leave_room
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     let mut readers = Vec::new();
     for _ in 0..400 {
@@ -120,7 +120,7 @@ async fn idle_readers_with_a_handle_each_leave_slots_for_appends_and_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_readers_on_a_node_leave_slots_for_its_replication() {
-    let rig = Rig::start(2).await;
+    let rig = LogNodes::start(2).await;
     let node = rig.any();
     let partitions = rig.any().partitions();
     let spec = TopicSpec::new(2)
@@ -154,7 +154,7 @@ async fn idle_readers_of_an_earlier_release_leave_slots_too() {
         /// The read without a limit at the caller. Returns the start and the end.
         Read = 0x0501, "log.read", Client, 1 << 10 => 1 << 20, Request => Result<(u64, Option<u64>), ()>, Roles::ANY;
     }
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     assert_eq!(log.offsets().await.unwrap(), 0..0);
     let request = ("log".to_owned(), log.topic_id(), 0, Some(0), 0, 50_000);
@@ -169,7 +169,7 @@ async fn idle_readers_of_an_earlier_release_leave_slots_too() {
 }
 
 /// Writes a key and a record, in less time than an idle read waits at the leader.
-async fn write_beside_readers(rig: &Rig, log: &PartitionLog) {
+async fn write_beside_readers(rig: &LogNodes, log: &PartitionLog) {
     sleep(Duration::from_secs(1)).await;
     let writes = async {
         rig.client.kv().put("key", "value").await.unwrap();
@@ -180,7 +180,7 @@ async fn write_beside_readers(rig: &Rig, log: &PartitionLog) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_and_missing_permissions_get_clear_errors() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     let logs = LogClient::from(&rig.client);
     assert_eq!(
@@ -217,10 +217,10 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
         prefix: "rivven/topics/log/".into(),
         may_write: false,
     }]);
-    let certs = rig.dir.path().join("certs");
+    let certs = rig.path().join("certs");
     let guest = Label::new("guest").unwrap();
     identity::issue_client(&certs, guest, &SanTemplate::default(), grants.unwrap()).unwrap();
-    let mut config = ClientConfig::dev(rig.dir.path()).unwrap();
+    let mut config = ClientConfig::dev(rig.path()).unwrap();
     config.tls_dir = certs.join("client-guest");
     let guest = LogClient::from(&Client::connect(config).await.unwrap());
     let granted = guest.partition("log", 0).await.unwrap();
@@ -249,7 +249,7 @@ async fn bad_input_and_missing_permissions_get_clear_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn grants_hold_in_calls_for_many_partitions_and_for_deletions() {
-    let rig = Rig::plain(1).await;
+    let rig = LogNodes::plain(1).await;
     for topic in ["own", "other"] {
         let spec = TopicSpec::new(32).replication_factor(1);
         rig.any().partitions().create_topic(topic, spec).await.unwrap();
@@ -263,10 +263,10 @@ async fn grants_hold_in_calls_for_many_partitions_and_for_deletions() {
         prefix: "rivven/topics/own/".into(),
         may_write: true,
     }]);
-    let certs = rig.dir.path().join("certs");
+    let certs = rig.path().join("certs");
     let guest = Label::new("guest").unwrap();
     identity::issue_client(&certs, guest, &SanTemplate::default(), grants.unwrap()).unwrap();
-    let mut config = ClientConfig::dev(rig.dir.path()).unwrap();
+    let mut config = ClientConfig::dev(rig.path()).unwrap();
     config.tls_dir = certs.join("client-guest");
     let guest = LogClient::from(&Client::connect(config).await.unwrap()).with_timeout(TIMEOUT);
     let own = guest.partitions("own").await.unwrap();

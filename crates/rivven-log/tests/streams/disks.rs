@@ -4,24 +4,24 @@ use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
 use rivven_cluster::{HealthState, NodeId, Outcome};
 
-use crate::rig::{Rig, append, check, flip_a_bit, record, until};
+use crate::nodes::{LogNodes, append, check, flip_a_bit, record, until};
 
-async fn is_healthy(rig: &Rig, asked: NodeId) -> bool {
-    rig.nodes[&asked].cluster.health().await.state == HealthState::Healthy
+async fn is_healthy(rig: &LogNodes, asked: NodeId) -> bool {
+    rig.node(asked).health().await.state == HealthState::Healthy
 }
 
-fn fault(rig: &Rig) -> Option<String> {
+fn fault(rig: &LogNodes) -> Option<String> {
     rig.problem("plane-cannot-serve")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_continue_while_the_disk_of_a_follower_or_of_the_leader_hangs() {
-    let rig = Rig::start(3).await;
+    let rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     for (position, end) in [(1, 10), (0, 30)] {
         let nodes = rig.whole(end).await;
-        let disk = &rig.nodes[&nodes[position]].disk;
+        let disk = &rig.stores[&nodes[position]].disk;
         disk.hangs.store(true, SeqCst);
         append(&log, end..end + 20).await;
         let has_left = || (!rig.in_sync().contains(&nodes[position])).then_some(());
@@ -35,11 +35,11 @@ async fn appends_continue_while_the_disk_of_a_follower_or_of_the_leader_hangs() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_replicas_return_after_the_disks_of_both_followers_or_all_disks_have_hung() {
-    let rig = Rig::start(3).await;
+    let rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
     for (first, end) in [(0, 0), (1, 10)] {
         let nodes = rig.whole(end).await;
-        let disks = || nodes[first..].iter().map(|node| &rig.nodes[node].disk);
+        let disks = || nodes[first..].iter().map(|node| &rig.stores[node].disk);
         disks().for_each(|disk| disk.hangs.store(true, SeqCst));
         let heal = async {
             let failed = || {
@@ -58,9 +58,9 @@ async fn all_replicas_return_after_the_disks_of_both_followers_or_all_disks_have
 /// Provokes and resolves `plane-impaired`.
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disks_refuse_appends_and_lose_nothing() {
-    let rig = Rig::start(3).await;
+    let rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
-    let set_full = |node, is_full| rig.nodes[&node].disk.is_full.store(is_full, SeqCst);
+    let set_full = |node, is_full| rig.stores[&node].disk.is_full.store(is_full, SeqCst);
     append(&log, 0..10).await;
     let [leader, second, third] = rig.whole(10).await;
 
@@ -104,12 +104,12 @@ async fn full_disks_refuse_appends_and_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up() {
-    let mut rig = Rig::start(3).await;
-    rig.has_level_7().await;
+    let mut rig = LogNodes::start(3).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     let [first, leader, full] = rig.whole(10).await;
-    rig.nodes[&full].disk.is_full.store(true, SeqCst);
+    rig.stores[&full].disk.is_full.store(true, SeqCst);
     append(&log, 10..20).await;
     let knows_commit = || rig.replica(leader).filter(|replica| replica.watermark == 20);
     until("the next leader knows what is committed", knows_commit).await;
@@ -132,8 +132,8 @@ async fn a_new_leader_deletes_records_although_its_full_follower_cannot_catch_up
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
-    let rig = Rig::start_with(3, |options| options.max_bytes = Some(2_000_000)).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::start_with(3, |options| options.max_bytes = Some(2_000_000)).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..200).await;
     let error = log.append("refused").await.unwrap_err();
@@ -153,15 +153,15 @@ async fn a_store_at_its_limit_refuses_appends_and_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_counts_against_the_limit_while_it_waits_for_its_sync() {
-    let rig = Rig::start_with(3, |options| options.max_bytes = Some(200_000)).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::start_with(3, |options| options.max_bytes = Some(200_000)).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
     let set_hanging = |hangs| {
-        rig.nodes
+        rig.stores
             .values()
-            .for_each(|node| node.disk.hangs.store(hangs, SeqCst))
+            .for_each(|store| store.disk.hangs.store(hangs, SeqCst))
     };
     set_hanging(true);
     let measured = async {
@@ -178,9 +178,9 @@ async fn a_write_counts_against_the_limit_while_it_waits_for_its_sync() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
-    let rig = Rig::start(3).await;
+    let rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
-    let set_full = |node, is_full| rig.nodes[&node].disk.is_full.store(is_full, SeqCst);
+    let set_full = |node, is_full| rig.stores[&node].disk.is_full.store(is_full, SeqCst);
     append(&log, 0..10).await;
     let [leader, other, _] = rig.whole(10).await;
     set_full(leader, true);
@@ -205,29 +205,29 @@ async fn a_leader_with_a_full_disk_gives_way_but_not_for_ever() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_is_unhealthy_while_its_only_disk_refuses_appends() {
     const UPKEEP: Duration = Duration::from_millis(200);
-    let rig = Rig::start_with(1, |options| options.upkeep_interval = UPKEEP).await;
+    let rig = LogNodes::start_with(1, |options| options.upkeep_interval = UPKEEP).await;
     let log = rig.create(&[]).await;
-    rig.nodes[&1].disk.is_full.store(true, SeqCst);
+    rig.stores[&1].disk.is_full.store(true, SeqCst);
     log.append("refused").await.unwrap_err();
     // Longer than a refusal alone is reported.
     tokio::time::sleep(5 * UPKEEP).await;
     assert!(fault(&rig).unwrap().contains("is full"));
     assert_eq!(rig.any().health().await.state, HealthState::Unhealthy);
-    rig.nodes[&1].disk.is_full.store(false, SeqCst);
+    rig.stores[&1].disk.is_full.store(false, SeqCst);
     append(&log, 0..10).await;
     until("the problem is over", || fault(&rig).is_none().then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_that_nobody_reads_is_found_and_repaired_on_one_replica_after_the_other() {
-    let rig = Rig::start_with(3, |options| {
+    let rig = LogNodes::start_with(3, |options| {
         options.scrub_interval = Some(Duration::from_millis(300))
     })
     .await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     for (file, node) in rig.whole(100).await.into_iter().rev().enumerate() {
-        let written = || rig.nodes[&node].disk.written.load(SeqCst);
+        let written = || rig.stores[&node].disk.written.load(SeqCst);
         let before = written();
         flip_a_bit(&rig.segments(node)[file]);
         until("it is copied again", || {
@@ -241,11 +241,11 @@ async fn damage_that_nobody_reads_is_found_and_repaired_on_one_replica_after_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_replica_fails_and_is_filled_again() {
-    let mut rig = Rig::start(3).await;
+    let mut rig = LogNodes::start(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     let [leader, ..] = rig.whole(100).await;
-    let written = || rig.nodes[&leader].disk.written.load(SeqCst);
+    let written = || rig.stores[&leader].disk.written.load(SeqCst);
     let before = written();
     flip_a_bit(&rig.segments(leader)[1]);
     check(&log, 0..100).await;
@@ -260,7 +260,7 @@ async fn a_damaged_replica_fails_and_is_filled_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_copy_is_kept_and_serves_what_is_intact() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     let files = rig.segments(1);
@@ -285,12 +285,12 @@ async fn the_last_copy_is_kept_and_serves_what_is_intact() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_of_the_files_that_hangs_is_not_begun_again() {
     let round = Duration::from_millis(50);
-    let rig = Rig::start_with(1, |options| {
+    let rig = LogNodes::start_with(1, |options| {
         (options.upkeep_interval, options.stall_limit) = (round, round)
     })
     .await;
     append(&rig.create(&[]).await, 0..1).await;
-    let disk = &rig.nodes[&1].disk;
+    let disk = &rig.stores[&1].disk;
     disk.hangs.store(true, SeqCst);
     until("a check hangs", || (disk.checking.load(SeqCst) > 0).then_some(())).await;
     tokio::time::sleep(10 * round).await;

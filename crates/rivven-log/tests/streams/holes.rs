@@ -5,10 +5,10 @@ use std::{fs, path::Path, time::Duration};
 use rivven_cluster::{Cluster, HealthState, TopicChange};
 use rivven_log::SetAside;
 
-use crate::rig::{Rig, append, check, flip_a_bit, record, until};
+use crate::nodes::{LogNodes, append, check, flip_a_bit, record, until};
 
 /// Whether the segments of a node hold the record of `offset` intact.
-fn has(rig: &Rig, node: u64, offset: u64) -> bool {
+fn has(rig: &LogNodes, node: u64, offset: u64) -> bool {
     let record = String::from_utf8(record(offset).to_vec()).unwrap();
     let files = rig.segments(node).into_iter().flat_map(fs::read);
     files
@@ -17,7 +17,7 @@ fn has(rig: &Rig, node: u64, offset: u64) -> bool {
 }
 
 /// Changes the setting as the `message` about a hole says.
-async fn accept_loss(rig: &Rig, message: &str) {
+async fn accept_loss(rig: &LogNodes, message: &str) {
     let setting = message.rsplit_once("--set ").unwrap().1.trim_end_matches('`');
     let (key, value) = setting.split_once('=').unwrap();
     let settings = [(key.to_owned(), Some(value.to_owned()))].into();
@@ -31,7 +31,7 @@ async fn accept_loss(rig: &Rig, message: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_is_truncated_although_the_record_before_the_cut_is_damaged() {
     let truncate = async |is_lost: bool| {
-        let mut rig = Rig::start_as(3, true, |_| {}).await;
+        let mut rig = LogNodes::start_as(3, true, |_| {}).await;
         let (log, [behind, best]) = rig.create_on_two(0..10).await;
         rig.stop(behind).await;
         append(&log, 10..20).await;
@@ -58,17 +58,17 @@ async fn a_replica_is_truncated_although_the_record_before_the_cut_is_damaged() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     append(&rig.create(&[]).await, 0..100).await;
     let [leader, follower, starting] = rig.whole(100).await;
     rig.stop(starting).await;
-    let starting = Cluster::start(rig.config(starting).clone()).await.unwrap();
-    starting.wait_ready(crate::rig::TIMEOUT).await.unwrap();
+    let starting = Cluster::start(rig.config(starting)).await.unwrap();
+    starting.wait_ready(crate::nodes::TIMEOUT).await.unwrap();
     // Beside an earlier release, which cannot supply single batches, damage fails a replica.
     [leader, follower]
         .iter()
         .for_each(|node| flip_a_bit(&rig.segments(*node)[1]));
-    let problems = || rig.nodes[&follower].cluster.status().problems;
+    let problems = || rig.node(follower).status().problems;
     let is_reported = || {
         problems()
             .into_iter()
@@ -82,7 +82,7 @@ async fn a_node_that_serves_no_log_yet_is_not_taken_for_an_earlier_release() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_in_different_places_of_all_replicas_is_mended_in_place() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     rig.whole(100).await;
@@ -108,7 +108,7 @@ async fn damage_in_different_places_of_all_replicas_is_mended_in_place() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_hole_is_mended_although_no_replica_has_its_beginning() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     rig.whole(100).await;
@@ -133,7 +133,7 @@ async fn the_end_of_a_hole_is_mended_although_no_replica_has_its_beginning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn salvaged_replicas_get_their_damaged_records_from_each_other() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     let [leader, ..] = rig.whole(100).await;
@@ -151,13 +151,13 @@ async fn salvaged_replicas_get_their_damaged_records_from_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     let [_, follower, _] = rig.whole(100).await;
     rig.stop(follower).await;
     fs::remove_dir_all(rig.store_dir(follower)).unwrap();
-    rig.nodes
+    rig.nodes()
         .keys()
         .for_each(|node| flip_a_bit(&rig.segments(*node)[1]));
     rig.boot(follower).await;
@@ -189,7 +189,7 @@ async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted()
 
     // The new replica serves no records in place of the lost ones.
     let others: Vec<_> = rig
-        .nodes
+        .nodes()
         .keys()
         .copied()
         .filter(|node| *node != follower)
@@ -199,9 +199,8 @@ async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted()
         rig.boot(node).await;
         rig.whole(110).await;
     }
-    rig.nodes[&follower]
-        .cluster
-        .wait_ready(crate::rig::TIMEOUT)
+    rig.node(follower)
+        .wait_ready(crate::nodes::TIMEOUT)
         .await
         .unwrap();
     unreadable().await;
@@ -211,14 +210,14 @@ async fn records_that_no_replica_has_are_reported_until_their_loss_is_accepted()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_cannot_be_opened_is_kept_while_the_leader_has_a_hole() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     let [_, follower, _] = rig.whole(100).await;
     rig.stop(follower).await;
     fs::remove_file(rig.segments(follower)[0].with_file_name("state")).unwrap();
     let damaged: Vec<_> = rig
-        .nodes
+        .nodes()
         .keys()
         .map(|node| rig.segments(*node).remove(1))
         .collect();
@@ -235,11 +234,11 @@ async fn a_replica_that_cannot_be_opened_is_kept_while_the_leader_has_a_hole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_stops_at_a_hole_and_continues_with_another_copy() {
-    let rig = Rig::plain(3).await;
+    let rig = LogNodes::plain(3).await;
     append(&rig.create(&[]).await, 0..100).await;
     rig.whole(100).await;
     // The node would mend its own files.
-    let damaged = rig.dir.path().join("0-0");
+    let damaged = rig.path().join("0-0");
     let intact = rig.store_dir(2).join("0-0");
     let copy_with_damage_in = |segment: usize| {
         fs::create_dir_all(&damaged).unwrap();

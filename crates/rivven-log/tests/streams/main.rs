@@ -14,6 +14,6 @@ mod holes;
 mod metrics;
 mod mistakes;
 mod moves;
-mod rig;
+mod nodes;
 mod topics;
 mod truncations;

@@ -6,7 +6,7 @@ use rivven_admin::MetricsRecorder;
 use rivven_cluster::TopicSpec;
 use rivven_log::{LogClient, METRICS};
 
-use crate::rig::{Rig, append, until};
+use crate::nodes::{LogNodes, append, until};
 
 /// Other tests of this process add to the counters, but not to the gauges of this topic.
 #[tokio::test(flavor = "multi_thread")]
@@ -22,7 +22,7 @@ async fn sizes_and_lag_are_in_the_metrics() {
     };
     let stored = r#"rivven_stream_stored_bytes{topic="measured"}"#;
     let lag = r#"rivven_stream_lag_records{topic="measured"}"#;
-    let rig = Rig::start_with(2, |options| {
+    let rig = LogNodes::start_with(2, |options| {
         options.scrub_interval = Some(Duration::from_millis(200))
     })
     .await;
@@ -42,7 +42,7 @@ async fn sizes_and_lag_are_in_the_metrics() {
     reaches(stored, 100_000.0..110_000.0).await;
 
     let leader = rig.client.leader_of("measured", 0).await.unwrap().node;
-    let follower = &rig.nodes[&(3 - leader)];
+    let follower = &rig.stores[&(3 - leader)];
     until("both have all", || {
         rig.replica(3 - leader).filter(|of| of.offsets.end == 10)
     })
@@ -64,7 +64,7 @@ async fn sizes_and_lag_are_in_the_metrics() {
 }
 
 async fn mend_a_segment() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     append(&rig.create(&[]).await, 0..40).await;
     let [_, follower, _] = rig.whole(40).await;
     let is_saved = || rig.replica(follower).filter(|of| of.watermark == 40);

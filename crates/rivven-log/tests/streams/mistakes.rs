@@ -12,7 +12,7 @@ use rivven_cluster::{
 use rivven_log::{LogClient, PartitionLog, SetAside};
 use tokio::time::{Instant, sleep};
 
-use crate::rig::{Rig, TIMEOUT, append, check, record, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, record, until};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
@@ -39,16 +39,14 @@ fn mount(dir: &Path) {
 }
 
 /// Waits until the partition has no leader because of missing storage, and returns the message.
-async fn lack(rig: &Rig) -> String {
+async fn lack(rig: &LogNodes) -> String {
     let deadline = Instant::now() + TIMEOUT;
     let lacking = || {
         let map = rig.any().partitions().assignments();
         (map.partition("log", 0)?.lacking().count() > 0).then_some(())
     };
     until("a replica lacks data", lacking).await;
-    for node in rig.nodes.values() {
-        node.cluster.wait_ready(TIMEOUT).await.unwrap();
-    }
+    rig.wait_ready().await;
     loop {
         let health = rig.any().health().await;
         let is_it = |message: &String| message.contains("missing or older");
@@ -66,7 +64,7 @@ async fn lack(rig: &Rig) -> String {
     }
 }
 
-async fn open(rig: &Rig, timeout: Duration) -> PartitionLog {
+async fn open(rig: &LogNodes, timeout: Duration) -> PartitionLog {
     rig.any().wait_ready(TIMEOUT).await.unwrap();
     let client = LogClient::from(rig.any()).with_timeout(timeout);
     client.partition("log", 0).await.unwrap()
@@ -77,9 +75,9 @@ async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
     // A store without a directory is known by its positions alone, and after a crash only the label tells.
     for is_plain in [false, true] {
         let mut rig = if is_plain {
-            Rig::plain(3).await
+            LogNodes::plain(3).await
         } else {
-            Rig::start(3).await
+            LogNodes::start(3).await
         };
         let log = rig.create(&[]).await;
         append(&log, 0..20).await;
@@ -105,7 +103,7 @@ async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
             rig.stop(node).await;
             mount(&rig.store_dir(node));
             rig.boot(node).await;
-            rig.nodes[&node].cluster.wait_ready(TIMEOUT).await.unwrap();
+            rig.node(node).wait_ready(TIMEOUT).await.unwrap();
         }
         rig.whole(20).await;
         check(&log, 0..20).await;
@@ -114,7 +112,7 @@ async fn a_partition_whose_stores_are_all_missing_waits_until_one_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_store_that_is_left_fills_the_missing_ones_unaided() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..20).await;
     let [leader, second, _] = rig.whole(20).await;
@@ -130,7 +128,7 @@ async fn one_store_that_is_left_fills_the_missing_ones_unaided() {
 /// Provokes and resolves `data-set-aside`.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can_be_replayed() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..30).await;
     rig.whole(30).await;
@@ -173,7 +171,7 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
     assert!(log.follow(30).next().await.unwrap().value == record(29));
 
     // The first topic of another cluster has the same id.
-    let other = Rig::plain(1).await;
+    let other = LogNodes::plain(1).await;
     let theirs = other.create(&[]).await;
     let client = LogClient::from(other.any());
     let error = file.replay(&client).await.unwrap_err().to_string();
@@ -191,7 +189,7 @@ async fn records_that_return_after_their_loss_was_accepted_are_set_aside_and_can
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_leader() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let spec = TopicSpec::new(1).replication_factor(2);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     append(&open(&rig, TIMEOUT).await, 0..10).await;
@@ -199,9 +197,9 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
     let [emptied, replaced] = until("two replicas are in sync", both).await;
     rig.kill_all().await;
     unmount(&rig.store_dir(emptied));
-    unmount(rig.config(replaced).data_dir.as_ref().unwrap());
+    unmount(&rig.data_dir(replaced));
     rig.boot_all().await;
-    let member = &rig.nodes[&emptied].cluster;
+    let member = rig.node(emptied);
     let change = MemberChange::Replace { node: replaced };
     member.wait_ready(TIMEOUT).await.unwrap();
     let deadline = Instant::now() + TIMEOUT;
@@ -222,13 +220,13 @@ async fn a_replica_whose_data_directory_was_replaced_does_not_pass_for_the_next_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_unclean_election() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let (log, [best, behind]) = rig.create_on_two(0..10).await;
     rig.stop(behind).await;
     append(&log, 10..20).await;
     rig.stop(best).await;
     rig.boot(behind).await;
-    let cluster = rig.nodes[&behind].cluster.clone();
+    let cluster = rig.node(behind).clone();
     cluster.wait_ready(TIMEOUT).await.unwrap();
     cluster
         .partitions()
@@ -252,7 +250,7 @@ async fn the_best_copy_is_set_aside_if_its_replica_has_moved_away_after_an_uncle
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_opened() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let id = {
         let log = rig.create(&[]).await;
         append(&log, 0..10).await;
@@ -263,11 +261,10 @@ async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_o
     fs::remove_file(rig.segments(1)[0].with_file_name("state")).unwrap();
     (2..=3).for_each(|node| unmount(&rig.store_dir(node)));
     rig.boot_all().await;
-    rig.nodes[&2].cluster.wait_ready(TIMEOUT).await.unwrap();
+    rig.node(2).wait_ready(TIMEOUT).await.unwrap();
     until("the replica has failed", || rig.problem("replica-failed")).await;
     let is_recorded = || {
-        rig.nodes[&2]
-            .cluster
+        rig.node(2)
             .partitions()
             .assignments()
             .partition("log", 0)?
@@ -275,7 +272,7 @@ async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_o
             .next()
     };
     until("the failure is recorded", is_recorded).await;
-    rig.nodes[&3].cluster.wait_ready(TIMEOUT).await.unwrap();
+    rig.node(3).wait_ready(TIMEOUT).await.unwrap();
     rig.any()
         .partitions()
         .elect_unclean("log", 0, 2, "gone")
@@ -296,8 +293,8 @@ async fn the_only_copy_is_kept_after_an_unclean_election_although_it_cannot_be_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_is_newer_than_all_data_directories_is_refused() {
-    let mut rig = Rig::plain(1).await;
-    let data = rig.config(1).data_dir.clone().unwrap();
+    let mut rig = LogNodes::plain(1).await;
+    let data = rig.data_dir(1);
     rig.stop(1).await;
     copy(&data, &away(&data));
     rig.boot(1).await;
@@ -315,15 +312,15 @@ async fn a_store_that_is_newer_than_all_data_directories_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
-    let dirs = [rig.store_dir(3), rig.config(3).data_dir.clone().unwrap()];
+    let dirs = [rig.store_dir(3), rig.data_dir(3)];
     rig.stop(3).await;
     dirs.iter().for_each(|dir| copy(dir, &away(dir)));
     rig.boot(3).await;
-    rig.nodes[&3].cluster.wait_ready(TIMEOUT).await.unwrap();
+    rig.node(3).wait_ready(TIMEOUT).await.unwrap();
     append(&log, 10..20).await;
     rig.whole(20).await;
     rig.kill_all().await;
@@ -336,7 +333,7 @@ async fn a_machine_that_was_reset_does_not_outrank_the_crashed_ones() {
 /// Provokes and resolves `foreign-store`.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
-    let (mut ours, mut theirs) = tokio::join!(Rig::plain(1), Rig::plain(2));
+    let (mut ours, mut theirs) = tokio::join!(LogNodes::plain(1), LogNodes::plain(2));
     append(&ours.create(&[("x-retention-bytes", "1")]).await, 0..1).await;
     let spec = TopicSpec::new(1).replication_factor(2);
     theirs.any().partitions().create_topic("log", spec).await.unwrap();
@@ -367,7 +364,7 @@ async fn the_store_of_another_node_or_cluster_is_refused_and_left_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_the_others() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.whole(10).await;
@@ -377,7 +374,7 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         bytes.extend(chunk);
     }
     drop(backup);
-    let file = rig.dir.path().join("backup");
+    let file = rig.path().join("backup");
     fs::write(&file, bytes).unwrap();
     rig.stop(1).await;
     // More than one call carries.
@@ -385,8 +382,10 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
     rig.stop_all().await;
 
     let stores: Vec<_> = (1..=3).map(|node| rig.store_dir(node)).collect();
-    let configs = ClusterConfig::dev_cluster(rig.dir.path().join("restored"), 3).unwrap();
-    for ((config, mut new), (node, store)) in rig.configs.iter_mut().zip(configs).zip((1..).zip(&stores)) {
+    let configs = ClusterConfig::dev_cluster(rig.path().join("restored"), 3).unwrap();
+    for (mut new, store) in configs.into_iter().zip(&stores) {
+        let node = new.node_id;
+        let config = rig.config_mut(node);
         new.raft.election_timeout_min_ms = config.raft.election_timeout_min_ms;
         new.founding.found = if node == 1 {
             new.founding.found
@@ -396,11 +395,11 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
         *config = new;
         fs::rename(store, config.data_dir.as_ref().unwrap().with_extension("log")).unwrap();
     }
-    offline::restore(rig.config(1).clone(), &file).await.unwrap();
+    offline::restore(rig.config(1), &file).await.unwrap();
     rig.boot_all().await;
     let is_active = |node: NodeId| {
         let map = rig.any().partitions().assignments();
-        let me = rig.nodes[&node].cluster.me();
+        let me = rig.node(node).me();
         map.node(node)
             .is_some_and(|of| of.registration.start() == me && of.status.as_str() == "active")
     };
@@ -425,14 +424,14 @@ async fn stores_follow_a_restore_and_a_short_leader_takes_over_the_records_of_th
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_open_files() {
-    let mut rig = Rig::start_as(3, true, |options| {
+    let mut rig = LogNodes::start_as(3, true, |options| {
         options.upkeep_interval = Duration::from_secs(1)
     })
     .await;
     let log = rig.create(&[]).await;
     append(&log, 0..20).await;
     rig.whole(20).await;
-    let has_file = |rig: &Rig, node, name| rig.store_dir(node).join("0-0").join(name).exists();
+    let has_file = |rig: &LogNodes, node, name| rig.store_dir(node).join("0-0").join(name).exists();
     (1..=3).for_each(|node| unmount(&rig.store_dir(node)));
     let are_back = || (1..=3).all(|node| has_file(&rig, node, "state")).then_some(());
     until("all stores are written again", are_back).await;
@@ -444,11 +443,11 @@ async fn stores_that_are_deleted_under_all_running_nodes_are_filled_from_the_ope
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     let dir = rig.store_dir(1);
     // The worst moment: after the check of the files, and before a write that needs the directory.
-    let vanishes = &rig.nodes[&1].disk.vanishes;
+    let vanishes = &rig.stores[&1].disk.vanishes;
     vanishes.set((dir.clone(), away(&dir))).unwrap();
     append(&log, 0..10).await;
     let message = until("the loss is named", || rig.problem("plane-cannot-serve")).await;
@@ -462,7 +461,7 @@ async fn a_last_copy_without_files_is_read_and_takes_no_appends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_last_copy_without_files_stays_open_after_an_append_has_failed_to_create_one() {
-    let rig = Rig::start_as(1, true, |options| options.upkeep_interval = 10 * TIMEOUT).await;
+    let rig = LogNodes::start_as(1, true, |options| options.upkeep_interval = 10 * TIMEOUT).await;
     let log = rig.create(&[]).await;
     let dir = rig.store_dir(1);
     // The first segment is full then.
@@ -477,7 +476,7 @@ async fn a_last_copy_without_files_stays_open_after_an_append_has_failed_to_crea
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_long_it_is() {
-    let mut rig = Rig::plain(1).await;
+    let mut rig = LogNodes::plain(1).await;
     append(&rig.create(&[]).await, 0..30).await;
     rig.stop(1).await;
     unmount(&rig.store_dir(1));
@@ -496,7 +495,7 @@ async fn a_store_from_before_an_accepted_loss_lacks_all_later_records_however_lo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_is_salvaged_after_a_crash_leads_once_an_operator_has_elected_it() {
-    let mut rig = Rig::plain(1).await;
+    let mut rig = LogNodes::plain(1).await;
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     rig.kill(1).await;

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration}
 use rivven_cluster::{MemberChange, MemberOptions, TopicChange};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rig::{Rig, TIMEOUT, append, check, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_continue() {
-    let rig = Rig::start_with(4, |options| options.catch_up_bytes_per_second = 2 << 20).await;
+    let rig = LogNodes::start_with(4, |options| options.catch_up_bytes_per_second = 2 << 20).await;
     let log = rig.create(&[]).await;
     append(&log, 0..500).await;
     let [leader, ..] = rig.whole(500).await;
@@ -30,16 +30,15 @@ async fn the_data_of_an_emptied_node_moves_at_the_configured_rate_while_appends_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_a_removed_node_is_copied_to_another() {
-    let mut rig = Rig::start(4).await;
+    let mut rig = LogNodes::start(4).await;
     let log = rig.create(&[]).await;
     append(&log, 0..50).await;
     let [leader, asked, _] = rig.whole(50).await;
-    let removed = rig.nodes.remove(&leader).unwrap();
+    let removed = rig.take(leader);
     let removal = async {
         let remove = || {
             let change = MemberChange::Remove { node: leader };
-            rig.nodes[&asked]
-                .cluster
+            rig.node(asked)
                 .change_membership(change, MemberOptions::default())
         };
         // The fourth node may still be joining.
@@ -51,19 +50,19 @@ async fn the_data_of_a_removed_node_is_copied_to_another() {
     let (removal, ()) = tokio::join!(timeout(TIMEOUT, removal), append(&log, 50..100));
     removal.unwrap();
     assert!(!rig.whole(100).await.contains(&leader));
-    removed.cluster.kill().await;
+    removed.kill().await;
     check(&log, 0..100).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_a_replaced_node_is_copied_to_its_new_disk() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let (_, [kept, replaced]) = rig.create_on_two(0..10).await;
     rig.kill(replaced).await;
     std::fs::remove_dir_all(rig.store_dir(replaced)).unwrap();
-    std::fs::remove_dir_all(rig.config(replaced).data_dir.as_ref().unwrap()).unwrap();
+    std::fs::remove_dir_all(rig.data_dir(replaced)).unwrap();
     rig.boot(replaced).await;
-    let member = &rig.nodes[&kept].cluster;
+    let member = rig.node(kept);
     let replacement = async {
         let change = || MemberChange::Replace { node: replaced };
         while member
@@ -93,14 +92,14 @@ async fn the_data_of_a_replaced_node_is_copied_to_its_new_disk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone() {
-    let mut rig = Rig::start(3).await;
+    let mut rig = LogNodes::start(3).await;
     let log = rig.create(&[("x-retention-bytes", "500000")]).await;
     append(&log, 0..10).await;
     let [_, away, _] = rig.whole(10).await;
     rig.stop(away).await;
     append(&log, 10..300).await;
-    let is_short = |rig: &Rig| {
-        rig.nodes
+    let is_short = |rig: &LogNodes| {
+        rig.nodes()
             .keys()
             .all(|node| rig.replica(*node).is_some_and(|of| of.bytes < 900_000))
     };
@@ -112,7 +111,7 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
 
     rig.boot(away).await;
     rig.whole(300).await;
-    assert!(rig.nodes[&away].disk.written.load(SeqCst) < 900_000);
+    assert!(rig.stores[&away].disk.written.load(SeqCst) < 900_000);
     let offsets = log.offsets().await.unwrap();
     assert!(offsets.start <= 250, "only {offsets:?} are left");
     check(&log, offsets).await;
@@ -133,20 +132,20 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
 /// Provokes and resolves `store-nearly-full`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
-    let rig = Rig::start(4).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::start(4).await;
+    rig.wait_for_level(7).await;
     let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some("1000".into()))]);
     rig.any().partitions().configure(hold).await.unwrap();
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     let [_, full, _] = rig.whole(10).await;
-    rig.nodes[&full].disk.is_full.store(true, SeqCst);
+    rig.stores[&full].disk.is_full.store(true, SeqCst);
     append(&log, 10..20).await;
     until("the status warns", || rig.problem("store-nearly-full")).await;
     assert!(!rig.whole(20).await.contains(&full));
     check(&log, 0..20).await;
 
-    rig.nodes[&full].disk.is_full.store(false, SeqCst);
+    rig.stores[&full].disk.is_full.store(false, SeqCst);
     until("the warning ends", || {
         rig.problem("store-nearly-full").is_none().then_some(())
     })
@@ -156,8 +155,8 @@ async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
 /// Provokes and resolves `retention-ignored`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_was_ignored_is_named_and_deletes_nothing_until_a_checked_one_replaces_it() {
-    let rig = Rig::start(1).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::start(1).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[("x-retention-ms", "1s")]).await;
     append(&log, 0..10).await;
     let message = until("the status names it", || rig.problem("retention-ignored")).await;

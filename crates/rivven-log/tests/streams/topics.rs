@@ -7,7 +7,7 @@ use rivven_cluster::{Position, TopicSpec, hashring::key_partition, unix_ms};
 use rivven_log::{LogClient, LogError, NewRecord, Reader, Sequence};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::rig::{Rig, TIMEOUT, append, check, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, until};
 
 const PARTITIONS: u32 = 60;
 const KEYS: u64 = 200;
@@ -45,8 +45,8 @@ async fn check_topic(client: &LogClient, count: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_a_key_stay_in_order_over_many_partitions_through_kills_of_one_node_and_of_all() {
     const COUNT: u64 = 6_000;
-    let mut rig = Rig::plain(3).await;
-    rig.has_level_7().await;
+    let mut rig = LogNodes::plain(3).await;
+    rig.wait_for_level(7).await;
     let spec = TopicSpec::new(PARTITIONS).setting("min-in-sync-replicas", "2");
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     let client = LogClient::from(&rig.client).with_timeout(TIMEOUT);
@@ -65,7 +65,7 @@ async fn records_of_a_key_stay_in_order_over_many_partitions_through_kills_of_on
     };
     let kill = async {
         let stored = || {
-            rig.nodes[&2]
+            rig.stores[&2]
                 .observer
                 .replicas()
                 .iter()
@@ -87,7 +87,7 @@ async fn records_of_a_key_stay_in_order_over_many_partitions_through_kills_of_on
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_overtakes_another_waits_for_it() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     let append = async |number, pause_ms| {
         sleep(Duration::from_millis(pause_ms)).await;
@@ -102,7 +102,7 @@ async fn a_batch_that_overtakes_another_waits_for_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seek_finds_the_first_record_of_a_time() {
-    let rig = Rig::start(1).await;
+    let rig = LogNodes::start(1).await;
     let log = rig.create(&[]).await;
     assert_eq!(log.offset_at_time(0).await.unwrap(), 0);
     for first in 0..12 {
@@ -122,8 +122,8 @@ async fn a_seek_finds_the_first_record_of_a_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_records_stay_gone_under_the_next_leader_and_free_their_space() {
-    let mut rig = Rig::start(3).await;
-    rig.has_level_7().await;
+    let mut rig = LogNodes::start(3).await;
+    rig.wait_for_level(7).await;
     let log = rig.create(&[]).await;
     append(&log, 0..100).await;
     assert_eq!(
@@ -154,8 +154,8 @@ async fn deleted_records_stay_gone_under_the_next_leader_and_free_their_space() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
-    let rig = Rig::start(1).await;
-    rig.has_level_7().await;
+    let rig = LogNodes::start(1).await;
+    rig.wait_for_level(7).await;
     let quota = BTreeMap::from([("client-appends-per-second".into(), Some("100kB".into()))]);
     rig.any().partitions().configure(quota).await.unwrap();
     let log = rig.create(&[]).await;
@@ -172,8 +172,8 @@ async fn a_client_beyond_its_quota_is_slowed_down_and_a_node_is_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_partition_leads_without_its_last_records_after_a_crash_and_the_removal_of_the_journal() {
-    let mut rig = Rig::start_as(1, true, |options| options.upkeep_interval = TIMEOUT).await;
-    rig.has_level_7().await;
+    let mut rig = LogNodes::start_as(1, true, |options| options.upkeep_interval = TIMEOUT).await;
+    rig.wait_for_level(7).await;
     let spec = TopicSpec::new(PARTITIONS).replication_factor(1);
     rig.any().partitions().create_topic("log", spec).await.unwrap();
     let producer = LogClient::from(&rig.client)

@@ -2,7 +2,7 @@
 
 use rivven_log::{LogError, Tail};
 
-use crate::rig::{Rig, append, check, record, until};
+use crate::nodes::{LogNodes, append, check, record, until};
 
 async fn read_up_to(tail: &mut Tail, end: u64) {
     while tail.offset() < end {
@@ -13,7 +13,7 @@ async fn read_up_to(tail: &mut Tail, end: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let (log, [behind, best]) = rig.create_on_two(0..10).await;
     let mut early = log.follow(0);
     let mut late = log.follow(0);
@@ -48,7 +48,7 @@ async fn a_reader_learns_of_a_truncation_also_after_the_log_has_grown_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_return_before_the_next_append_keep_their_offsets() {
-    let mut rig = Rig::plain(3).await;
+    let mut rig = LogNodes::plain(3).await;
     let (log, [behind, best]) = rig.create_on_two(0..10).await;
     rig.stop(behind).await;
     append(&log, 10..20).await;

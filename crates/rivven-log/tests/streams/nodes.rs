@@ -1,9 +1,9 @@
-//! Nodes whose stores can hang and run out of space.
+//! [`LogNodes`]: nodes whose stores can hang and run out of space.
 
 use std::{
     collections::BTreeMap,
     io,
-    ops::Range,
+    ops::{Deref, DerefMut, Range},
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
@@ -13,33 +13,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, NodeId, Profile, StartError, TopicId, TopicSpec,
-    disk::Space,
-};
+use cluster_rig::Rig;
+pub(crate) use cluster_rig::TIMEOUT;
+use rivven_cluster::{Client, NodeId, StartError, TopicId, TopicSpec, disk::Space};
 use rivven_log::{
     Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
     SegmentStore, StoredLog,
 };
-use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-/// Maximum wait for any condition; typically a second or two.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(crate) struct Rig {
-    pub(crate) dir: TempDir,
-    pub(crate) configs: Vec<ClusterConfig>,
+/// Rig whose nodes boot with a log.
+pub(crate) struct LogNodes {
+    rig: Rig,
     pub(crate) options: LogOptions,
     /// Whether the stores are used directly. Otherwise they have only the methods that every store must have.
     is_plain: bool,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
+    /// Store of the latest boot of each node.
+    pub(crate) stores: BTreeMap<NodeId, Store>,
     pub(crate) client: Client,
 }
 
-pub(crate) struct Node {
-    pub(crate) cluster: Cluster,
+pub(crate) struct Store {
     pub(crate) observer: LogObserver,
     pub(crate) disk: Arc<Disk>,
 }
@@ -66,13 +60,27 @@ impl Disk {
     }
 }
 
-impl Drop for Node {
+impl Drop for Store {
     fn drop(&mut self) {
         self.disk.hangs.store(false, Ordering::SeqCst);
     }
 }
 
-impl Rig {
+impl Deref for LogNodes {
+    type Target = Rig;
+
+    fn deref(&self) -> &Rig {
+        &self.rig
+    }
+}
+
+impl DerefMut for LogNodes {
+    fn deref_mut(&mut self) -> &mut Rig {
+        &mut self.rig
+    }
+}
+
+impl LogNodes {
     pub(crate) async fn start(count: u16) -> Self {
         Self::start_with(count, |_| {}).await
     }
@@ -88,53 +96,36 @@ impl Rig {
     }
 
     pub(crate) async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
-        let dir = tempfile::tempdir().unwrap();
         let mut options = LogOptions::default();
         (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
         change(&mut options);
-        let mut configs = ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap();
-        let mut nodes = BTreeMap::new();
-        for config in &mut configs {
-            // Tests share two cores: shorter timeouts would cause elections by contention alone.
-            (config.profile, config.raft.election_timeout_min_ms) = (Profile::Local, Some(300));
-            nodes.insert(
-                config.node_id,
-                start_node(config, &options, is_plain).await.unwrap(),
-            );
+        let mut rig = Rig::new(count.into());
+        // Tests share two cores: shorter timeouts would cause elections by contention alone.
+        rig.configure(|config| config.raft.election_timeout_min_ms = Some(300));
+        let mut stores = BTreeMap::new();
+        for node in rig.founders() {
+            let (log, store) = open_log(&rig, node, &options, is_plain);
+            rig.boot_with(node, log).await;
+            stores.insert(node, store);
         }
-        for node in nodes.values() {
-            node.cluster.wait_ready(TIMEOUT).await.unwrap();
-        }
-        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
-            .await
-            .unwrap();
+        rig.wait_ready().await;
+        let client = rig.client().await;
         Self {
-            dir,
-            configs,
+            rig,
             options,
             is_plain,
-            nodes,
+            stores,
             client,
-        }
-    }
-
-    pub(crate) fn any(&self) -> &Cluster {
-        &self.nodes.values().next().unwrap().cluster
-    }
-
-    pub(crate) async fn has_level_7(&self) {
-        let deadline = Instant::now() + TIMEOUT;
-        for node in self.nodes.values() {
-            while !node.cluster.has_feature_level(7).await {
-                assert!(Instant::now() < deadline, "the feature level is never finalised");
-                sleep(Duration::from_millis(20)).await;
-            }
         }
     }
 
     /// Creates the topic `log` with one partition on up to three nodes.
     pub(crate) async fn create(&self, settings: &[(&str, &str)]) -> PartitionLog {
-        let (copies, min) = if self.nodes.len() < 3 { (1, "1") } else { (3, "2") };
+        let (copies, min) = if self.nodes().len() < 3 {
+            (1, "1")
+        } else {
+            (3, "2")
+        };
         let spec = TopicSpec::new(1)
             .replication_factor(copies)
             .setting("min-in-sync-replicas", min);
@@ -165,7 +156,7 @@ impl Rig {
     /// Starts a node whose replica is behind, and elects it once no other leads.
     pub(crate) async fn elect_on_return(&mut self, node: NodeId) {
         self.boot(node).await;
-        let cluster = &self.nodes[&node].cluster;
+        let cluster = self.node(node);
         cluster.wait_ready(TIMEOUT).await.unwrap();
         let partitions = cluster.partitions();
         let is_leaderless = || {
@@ -180,54 +171,30 @@ impl Rig {
         partitions.elect_unclean("log", 0, node, "gone").await.unwrap();
     }
 
-    pub(crate) async fn stop(&mut self, node: NodeId) {
-        self.nodes.remove(&node).unwrap().cluster.shutdown().await;
-    }
-
-    pub(crate) async fn kill(&mut self, node: NodeId) {
-        self.nodes.remove(&node).unwrap().cluster.kill().await;
-    }
-
     pub(crate) async fn boot(&mut self, node: NodeId) {
         self.try_boot(node).await.unwrap();
     }
 
     pub(crate) async fn try_boot(&mut self, node: NodeId) -> Result<(), StartError> {
-        let started = start_node(self.config(node), &self.options, self.is_plain).await?;
-        self.nodes.insert(node, started);
+        let (log, store) = open_log(&self.rig, node, &self.options, self.is_plain);
+        self.rig.try_boot_with(node, log).await?;
+        self.stores.insert(node, store);
         Ok(())
     }
 
-    pub(crate) async fn stop_all(&mut self) {
-        let nodes = std::mem::take(&mut self.nodes);
-        join_all(nodes.values().map(|node| node.cluster.shutdown())).await;
-    }
-
-    pub(crate) async fn kill_all(&mut self) {
-        let nodes = std::mem::take(&mut self.nodes);
-        join_all(nodes.values().map(|node| node.cluster.kill())).await;
-    }
-
     pub(crate) async fn boot_all(&mut self) {
-        for node in 1..=self.configs.len() as u64 {
+        for node in self.founders() {
             self.boot(node).await;
         }
     }
 
-    pub(crate) fn config(&self, node: NodeId) -> &ClusterConfig {
-        self.configs.iter().find(|config| config.node_id == node).unwrap()
-    }
-
     pub(crate) fn store_dir(&self, node: NodeId) -> PathBuf {
-        store_dir(self.config(node))
+        store_dir(&self.rig, node)
     }
 
     /// Message of the first node that has the problem `code`.
     pub(crate) fn problem(&self, code: &str) -> Option<String> {
-        let mut problems = self
-            .nodes
-            .values()
-            .flat_map(|node| node.cluster.status().problems);
+        let mut problems = self.nodes().values().flat_map(|node| node.status().problems);
         problems.find_map(|problem| (problem.code == code).then_some(problem.message))
     }
 
@@ -258,8 +225,12 @@ impl Rig {
         until("three replicas are in sync", whole).await
     }
 
+    /// Last replica of `node`; `None` also if the rig does not run that node.
     pub(crate) fn replica(&self, node: NodeId) -> Option<ReplicaStatus> {
-        self.nodes.get(&node)?.observer.replicas().pop()
+        if !self.nodes().contains_key(&node) {
+            return None;
+        }
+        self.stores[&node].observer.replicas().pop()
     }
 
     /// Segment files of `node`, oldest first.
@@ -280,19 +251,15 @@ impl Rig {
     }
 }
 
-fn store_dir(config: &ClusterConfig) -> PathBuf {
-    config.data_dir.as_ref().unwrap().with_extension("log")
+fn store_dir(rig: &Rig, node: NodeId) -> PathBuf {
+    rig.data_dir(node).with_extension("log")
 }
 
-async fn start_node(
-    config: &ClusterConfig,
-    options: &LogOptions,
-    is_plain: bool,
-) -> Result<Node, StartError> {
+fn open_log(rig: &Rig, node: NodeId, options: &LogOptions, is_plain: bool) -> (Log, Store) {
     // The nodes of a test share one recorder of metrics. With equal intervals, one could always overwrite another.
     let mut options = options.clone();
-    options.upkeep_interval += Duration::from_millis(7 * config.node_id);
-    let store = SegmentStore::open(store_dir(config)).unwrap();
+    options.upkeep_interval += Duration::from_millis(7 * node);
+    let store = SegmentStore::open(store_dir(rig, node)).unwrap();
     let store = store.with_segment_bytes(256 << 10);
     let disk = Arc::<Disk>::default();
     let log = match is_plain {
@@ -300,12 +267,7 @@ async fn start_node(
         false => Log::open(Faulty(store, Arc::clone(&disk)), options).unwrap(),
     };
     let observer = log.observer();
-    let cluster = Cluster::start_with(config.clone(), log).await?;
-    Ok(Node {
-        cluster,
-        observer,
-        disk,
-    })
+    (log, Store { observer, disk })
 }
 
 pub(crate) fn flip_a_bit(file: &Path) {
