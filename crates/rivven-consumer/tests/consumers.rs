@@ -7,60 +7,46 @@
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
+use cluster_rig::{Rig, TIMEOUT};
 use futures_util::future::join_all;
-use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, Profile, Singleton, TopicChange, TopicSpec, unix_ms,
-};
+use rivven_cluster::{Client, Profile, Singleton, TopicChange, TopicSpec, unix_ms};
 use rivven_consumer::{
     BatchConsumer, Consumer, ConsumerOptions, Delivery, Event, Message, OutOfRange, StartAt,
 };
 use rivven_group::{Groups, PartitionId};
 use rivven_log::{Log, LogClient, LogOptions, NewRecord, SegmentStore};
-use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-struct Rig {
-    _dir: TempDir,
-    nodes: Vec<Cluster>,
+/// Nodes with records and groups, and a client of their topic `orders`.
+struct Shop {
+    rig: Rig,
     coordinators: Vec<Singleton>,
     client: Client,
 }
 
-impl Rig {
-    /// Starts nodes with the topic `orders`.
+impl Shop {
     async fn start(count: u16, partitions: u32) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let mut nodes = Vec::new();
+        let mut rig = Rig::new(count.into());
+        // A busy machine would not renew the short leases of the local profile in time.
+        rig.configure(|config| config.profile = Profile::Lan);
         let mut coordinators = Vec::new();
-        for mut config in ClusterConfig::dev_cluster(dir.path(), count.into()).unwrap() {
-            // A busy machine would not renew the short leases of the local profile in time.
-            config.profile = Profile::Lan;
-            let store = SegmentStore::open(dir.path().join(format!("records-{}", config.node_id))).unwrap();
-            let node = Cluster::start_with(config, Log::open(store, LogOptions::default()).unwrap())
-                .await
-                .unwrap();
-            coordinators.push(rivven_group::serve(&node).unwrap());
-            nodes.push(node);
+        for node in rig.founders() {
+            let store = SegmentStore::open(rig.path().join(format!("records-{node}"))).unwrap();
+            let log = Log::open(store, LogOptions::default()).unwrap();
+            rig.boot_with(node, log).await;
+            coordinators.push(rivven_group::serve(rig.node(node)).unwrap());
         }
-        for node in &nodes {
-            node.wait_ready(TIMEOUT).await.unwrap();
-            let finalised = async {
-                while !node.has_feature_level(7).await {
-                    sleep(Duration::from_millis(20)).await;
-                }
-            };
-            timeout(TIMEOUT, finalised).await.unwrap();
-        }
+        rig.wait_ready().await;
+        rig.wait_for_level(7).await;
         let spec = TopicSpec::new(partitions).replication_factor(count);
-        nodes[0].partitions().create_topic("orders", spec).await.unwrap();
-        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
+        rig.node(1)
+            .partitions()
+            .create_topic("orders", spec)
             .await
             .unwrap();
+        let client = rig.client().await;
         Self {
-            _dir: dir,
-            nodes,
+            rig,
             coordinators,
             client,
         }
@@ -94,7 +80,7 @@ impl Rig {
             partitions: Some(partitions),
             ..TopicChange::default()
         };
-        let topics = self.nodes[0].partitions();
+        let topics = self.rig.node(1).partitions();
         topics.change_topic("orders", change).await.unwrap();
         let logs = LogClient::from(&self.client);
         logs.partition("orders", partitions - 1).await.unwrap();
@@ -129,8 +115,8 @@ async fn next_numbers(consumer: &mut Consumer, count: usize) -> Vec<u64> {
 }
 
 /// Lets `consumer`, which has no record to read, commit its start in each partition.
-async fn commit_starts(rig: &Rig, consumer: &mut Consumer, group: &str, partitions: usize) {
-    let group = Groups::from(&rig.client).group(group).unwrap();
+async fn commit_starts(shop: &Shop, consumer: &mut Consumer, group: &str, partitions: usize) {
+    let group = Groups::from(&shop.client).group(group).unwrap();
     let committed = async {
         while group.offsets().await.unwrap().len() < partitions {
             sleep(Duration::from_millis(20)).await;
@@ -144,33 +130,33 @@ async fn commit_starts(rig: &Rig, consumer: &mut Consumer, group: &str, partitio
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_is_younger_than_the_group_is_read_from_its_beginning() {
-    let rig = Rig::start(1, 2).await;
-    rig.produce(0..10).await;
+    let shop = Shop::start(1, 2).await;
+    shop.produce(0..10).await;
     let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
-    let mut running = rig.join("running", latest).await;
-    commit_starts(&rig, &mut running, "running", 2).await;
+    let mut running = shop.join("running", latest).await;
+    commit_starts(&shop, &mut running, "running", 2).await;
     for group in ["stopped", "timed"] {
-        let mut consumer = rig.join(group, latest).await;
-        commit_starts(&rig, &mut consumer, group, 2).await;
+        let mut consumer = shop.join(group, latest).await;
+        commit_starts(&shop, &mut consumer, group, 2).await;
         consumer.close().await.unwrap();
     }
     // A group of release 0.1.3 has only offsets.
     let mut ends = Vec::new();
-    for log in LogClient::from(&rig.client).partitions("orders").await.unwrap() {
+    for log in LogClient::from(&shop.client).partitions("orders").await.unwrap() {
         let end = log.offsets().await.unwrap().end;
         ends.push((PartitionId::of(log.topic_id(), log.partition()), end.into()));
     }
-    let earlier = Groups::from(&rig.client).group("earlier").unwrap();
+    let earlier = Groups::from(&shop.client).group("earlier").unwrap();
     earlier.reset(&ends).await.unwrap();
 
-    rig.grow(5).await;
-    rig.produce(10..50).await;
+    shop.grow(5).await;
+    shop.produce(10..50).await;
     let now = StartAt::TimeMs(unix_ms() + 1);
     for mut consumer in [
         running,
-        rig.join("stopped", latest).await,
-        rig.join("timed", |options| options.start = now).await,
-        rig.join("earlier", latest).await,
+        shop.join("stopped", latest).await,
+        shop.join("timed", |options| options.start = now).await,
+        shop.join("earlier", latest).await,
     ] {
         assert_eq!(next_numbers(&mut consumer, 40).await, Vec::from_iter(10..50));
     }
@@ -178,66 +164,69 @@ async fn a_partition_that_is_younger_than_the_group_is_read_from_its_beginning()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_that_is_created_again_is_read_from_its_beginning() {
-    let rig = Rig::start(1, 1).await;
+    let shop = Shop::start(1, 1).await;
     let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
-    rig.join("billing", latest).await.close().await.unwrap();
-    let deleted = rig.client.topic_id("orders").await.unwrap();
-    let topics = rig.nodes[0].partitions();
+    shop.join("billing", latest).await.close().await.unwrap();
+    let deleted = shop.client.topic_id("orders").await.unwrap();
+    let topics = shop.rig.node(1).partitions();
     topics.delete_topic("orders").await.unwrap();
     let spec = TopicSpec::new(1).replication_factor(1);
     topics.create_topic("orders", spec).await.unwrap();
-    while !rig.client.topic_id("orders").await.is_ok_and(|id| id != deleted) {
+    while !shop.client.topic_id("orders").await.is_ok_and(|id| id != deleted) {
         sleep(Duration::from_millis(20)).await;
     }
-    rig.produce(0..3).await;
-    let mut consumer = rig.join("billing", latest).await;
+    shop.produce(0..3).await;
+    let mut consumer = shop.join("billing", latest).await;
     assert_eq!(next_numbers(&mut consumer, 3).await, [0, 1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_is_older_than_the_group_begins_at_the_start_although_others_have_offsets() {
-    let rig = Rig::start(1, 2).await;
-    rig.produce(0..20).await;
+    let shop = Shop::start(1, 2).await;
+    shop.produce(0..20).await;
     let latest = |options: &mut ConsumerOptions| options.start = StartAt::Latest;
-    rig.join("billing", latest).await.leave().await.unwrap();
-    let log = LogClient::from(&rig.client).partition("orders", 0).await.unwrap();
+    shop.join("billing", latest).await.leave().await.unwrap();
+    let log = LogClient::from(&shop.client)
+        .partition("orders", 0)
+        .await
+        .unwrap();
     let end = log.offsets().await.unwrap().end;
-    let group = Groups::from(&rig.client).group("billing").unwrap();
+    let group = Groups::from(&shop.client).group("billing").unwrap();
     let offset = (PartitionId::of(log.topic_id(), 0), end.into());
     group.reset(&[offset]).await.unwrap();
-    commit_starts(&rig, &mut rig.join("billing", latest).await, "billing", 2).await;
+    commit_starts(&shop, &mut shop.join("billing", latest).await, "billing", 2).await;
     let offsets = group.offsets().await.unwrap();
     assert_eq!(offsets.values().map(|offset| offset.position).sum::<u64>(), 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_consumer_continues_after_a_close_and_repeats_after_a_drop() {
-    let rig = Rig::start(1, 1).await;
-    rig.produce(0..10).await;
-    let mut first = rig.join("billing", |_| {}).await;
+    let shop = Shop::start(1, 1).await;
+    shop.produce(0..10).await;
+    let mut first = shop.join("billing", |_| {}).await;
     assert_eq!([next(&mut first).await, next(&mut first).await], [0, 1]);
     first.close().await.unwrap();
 
-    let mut second = rig
+    let mut second = shop
         .join("billing", |options| options.commit_interval = TIMEOUT)
         .await;
     assert_eq!(next(&mut second).await, 2);
     second.commit().await.unwrap();
     assert_eq!(next(&mut second).await, 3);
     drop(second);
-    assert_eq!(next(&mut rig.join("billing", |_| {}).await).await, 3);
+    assert_eq!(next(&mut shop.join("billing", |_| {}).await).await, 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_ends_without_an_error_while_no_coordinator_runs() {
-    let mut rig = Rig::start(1, 1).await;
-    rig.produce(0..10).await;
-    let mut closing = rig.join("billing", |_| {}).await;
-    let leaving = rig.join("audit", |_| {}).await;
+    let mut shop = Shop::start(1, 1).await;
+    shop.produce(0..10).await;
+    let mut closing = shop.join("billing", |_| {}).await;
+    let leaving = shop.join("audit", |_| {}).await;
     assert_eq!(next(&mut closing).await, 0);
-    rig.coordinators.remove(0).stop().await;
+    shop.coordinators.remove(0).stop().await;
     tokio::try_join!(closing.close(), leaving.leave()).unwrap();
-    let group = Groups::from(&rig.client).group("billing").unwrap();
+    let group = Groups::from(&shop.client).group("billing").unwrap();
     let offsets = group.offsets().await.unwrap();
     assert_eq!(
         Vec::from_iter(offsets.values().map(|offset| offset.position)),
@@ -247,17 +236,20 @@ async fn a_consumer_ends_without_an_error_while_no_coordinator_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_says() {
-    let rig = Rig::start(1, 1).await;
-    rig.produce(0..10).await;
+    let shop = Shop::start(1, 1).await;
+    shop.produce(0..10).await;
     for group in ["earliest", "latest"] {
-        let mut consumer = rig.join(group, |_| {}).await;
+        let mut consumer = shop.join(group, |_| {}).await;
         assert_eq!(next(&mut consumer).await, 0);
         consumer.close().await.unwrap();
     }
-    let log = LogClient::from(&rig.client).partition("orders", 0).await.unwrap();
+    let log = LogClient::from(&shop.client)
+        .partition("orders", 0)
+        .await
+        .unwrap();
     log.delete_before(5).await.unwrap();
 
-    let mut failing = rig.join("earliest", |_| {}).await;
+    let mut failing = shop.join("earliest", |_| {}).await;
     for _ in 0..2 {
         assert_eq!(
             timeout(TIMEOUT, failing.next())
@@ -271,7 +263,7 @@ async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_
     failing.close().await.unwrap();
     assert_eq!(
         next(
-            &mut rig
+            &mut shop
                 .join("earliest", |options| options.out_of_range = OutOfRange::Earliest)
                 .await
         )
@@ -279,17 +271,17 @@ async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_
         5
     );
 
-    let skipping = rig
+    let skipping = shop
         .join("latest", |options| options.out_of_range = OutOfRange::Latest)
         .await;
     for mut consumer in [
         skipping,
-        rig.join("new", |options| options.start = StartAt::Latest).await,
+        shop.join("new", |options| options.start = StartAt::Latest).await,
     ] {
         let end = log.offsets().await.unwrap().end;
         let produce = async {
             for number in end.. {
-                rig.produce(number..number + 1).await;
+                shop.produce(number..number + 1).await;
                 sleep(Duration::from_millis(20)).await;
             }
         };
@@ -302,26 +294,26 @@ async fn records_that_were_deleted_unread_are_reported_or_skipped_as_the_policy_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_partitions_of_a_consumer_that_hangs_move_to_another() {
-    let rig = Rig::start(1, 1).await;
-    rig.produce(0..10).await;
-    let mut hung = rig
+    let shop = Shop::start(1, 1).await;
+    shop.produce(0..10).await;
+    let mut hung = shop
         .join("billing", |options| {
             options.progress_timeout = Duration::from_secs(2)
         })
         .await;
     assert_eq!(next(&mut hung).await, 0);
-    assert_eq!(next(&mut rig.join("billing", |_| {}).await).await, 0);
+    assert_eq!(next(&mut shop.join("billing", |_| {}).await).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_consumers_share_all_records_through_the_death_of_a_node() {
-    let rig = Rig::start(3, 8).await;
-    let mut ann = rig.join("billing", |_| {}).await;
-    let mut bob = rig.join("billing", |_| {}).await;
+    let shop = Shop::start(3, 8).await;
+    let mut ann = shop.join("billing", |_| {}).await;
+    let mut bob = shop.join("billing", |_| {}).await;
     let produce = async {
-        rig.produce(0..500).await;
-        rig.nodes[0].kill().await;
-        rig.produce(500..1_000).await;
+        shop.produce(0..500).await;
+        shop.rig.node(1).kill().await;
+        shop.produce(500..1_000).await;
     };
     let consume = async {
         let mut seen = BTreeSet::new();
@@ -340,10 +332,10 @@ async fn two_consumers_share_all_records_through_the_death_of_a_node() {
     assert_eq!(readers.unwrap(), 2);
 }
 
-async fn join_for_batches(rig: &Rig, max_unacknowledged: usize) -> BatchConsumer {
+async fn join_for_batches(shop: &Shop, max_unacknowledged: usize) -> BatchConsumer {
     let mut options = ConsumerOptions::default();
     options.max_unacknowledged = max_unacknowledged;
-    BatchConsumer::join(&rig.client, "batches", ["orders"], options)
+    BatchConsumer::join(&shop.client, "batches", ["orders"], options)
         .await
         .unwrap()
 }
@@ -373,9 +365,9 @@ fn offsets(batch: &[Delivery]) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_bounded_repeated_if_dropped_and_committed_only_as_far_as_acknowledged() {
-    let rig = Rig::start(1, 1).await;
-    rig.produce(0..20).await;
-    let mut consumer = join_for_batches(&rig, 4).await;
+    let shop = Shop::start(1, 1).await;
+    shop.produce(0..20).await;
+    let mut consumer = join_for_batches(&shop, 4).await;
     let mut batch = take(&mut consumer, 4).await;
     let partition = batch[0].partition().clone();
     batch.drain(1..).for_each(Delivery::ack);
@@ -395,18 +387,18 @@ async fn batches_are_bounded_repeated_if_dropped_and_committed_only_as_far_as_ac
     batch.into_iter().for_each(Delivery::ack);
     consumer.close().await.unwrap();
 
-    let mut successor = join_for_batches(&rig, 4).await;
+    let mut successor = join_for_batches(&shop, 4).await;
     assert_eq!(offsets(&take(&mut successor, 2).await), [11, 12]);
     assert!(!successor.seek(&partition, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_partition_moves_only_after_its_buffer_is_acknowledged() {
-    let rig = Rig::start(1, 2).await;
-    rig.produce(0..20).await;
-    let mut first = join_for_batches(&rig, 100).await;
+    let shop = Shop::start(1, 2).await;
+    shop.produce(0..20).await;
+    let mut first = join_for_batches(&shop, 100).await;
     let buffer = take(&mut first, 20).await;
-    let mut second = join_for_batches(&rig, 100).await;
+    let mut second = join_for_batches(&shop, 100).await;
     let Event::Revoked(moving) = timeout(TIMEOUT, first.next(1)).await.unwrap().unwrap() else {
         panic!("the revocation was not announced");
     };
