@@ -6,34 +6,36 @@ mod workers;
 
 use std::{path::Path, time::Duration};
 
+use cluster_rig::{Rig, TIMEOUT};
 use futures_util::future::join_all;
 use rivven_admin::MetricsRecorder;
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, Profile, TopicChange, TopicSpec,
+    Client, ClientConfig, Cluster, Profile, TopicChange, TopicSpec,
     identity::{KeyGrant, KeyGrants, Label, SanTemplate, issue_client},
     simulation,
 };
 use rivven_group::{
     Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,
 };
-use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn start() -> (TempDir, Cluster) {
-    let dir = tempfile::tempdir().unwrap();
-    let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+fn new_rig(founders: u64) -> Rig {
+    let mut rig = Rig::new(founders);
     // A busy machine would not renew the short lease of a local coordinator in time.
-    config.profile = Profile::Lan;
-    let node = Cluster::start(config).await.unwrap();
+    rig.configure(|config| config.profile = Profile::Lan);
+    rig
+}
+
+async fn start() -> (Rig, Cluster) {
+    let rig = new_rig(1);
+    let node = rig.start(1).await;
     rivven_group::serve(&node).unwrap();
     node.wait_ready(TIMEOUT).await.unwrap();
     let group = Groups::from(&node).group("any").unwrap();
     let nobody = MemberId::new("nobody");
     let coordinated = async { while group.leave(&nobody, false).await.is_err() {} };
     timeout(TIMEOUT, coordinated).await.unwrap();
-    (dir, node)
+    (rig, node)
 }
 
 /// Client whose certificate grants only the keys of the group `billing`.
@@ -68,9 +70,9 @@ fn the_example_runs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_opens_only_its_own_group() {
-    let (dir, node) = start().await;
-    let writer = client(dir.path(), "writer", true).await;
-    let reader = client(dir.path(), "reader", false).await;
+    let (rig, node) = start().await;
+    let writer = client(rig.path(), "writer", true).await;
+    let reader = client(rig.path(), "reader", false).await;
     let writer = Groups::from(&writer);
     let reader = Groups::from(&reader);
     let shards = || with_long_session(Subscription::shards(1));
@@ -99,7 +101,7 @@ async fn a_certificate_opens_only_its_own_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let topics = node.partitions();
     let group = Groups::from(&node).group("billing").unwrap();
     let orders = || with_long_session(Subscription::topics(["orders"]));
@@ -139,10 +141,8 @@ async fn a_worker_follows_its_topic_and_hands_over_to_its_successor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
-    let (dir, node) = start().await;
-    let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
-        .await
-        .unwrap();
+    let (rig, node) = start().await;
+    let client = rig.client().await;
     let mut workers = Vec::new();
     for batch in 0..10 {
         let join = async |_| {
@@ -161,13 +161,13 @@ async fn idle_workers_with_a_handle_each_leave_slots_for_other_calls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_cluster() {
-    let (dir, node) = start().await;
+    let (rig, node) = start().await;
     let set = async |key: &str, value: &str| {
         let settings = [(key.to_owned(), Some(value.to_owned()))].into();
         node.partitions().configure(settings).await.unwrap();
     };
-    let ann = client(dir.path(), "ann", true).await;
-    let bob = client(dir.path(), "bob", true).await;
+    let ann = client(rig.path(), "ann", true).await;
+    let bob = client(rig.path(), "bob", true).await;
     let [ann, bob, own] = [Groups::from(&ann), Groups::from(&bob), Groups::from(&node)]
         .map(|groups| groups.group("billing").unwrap());
     // Each topic has 100 bytes.
@@ -206,7 +206,7 @@ async fn members_count_against_the_quota_of_their_client_and_the_room_of_the_clu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_claim_that_is_never_given_up_is_taken_away() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
     let shards = || with_long_session(Subscription::shards(2)).revoke_timeout(Duration::from_millis(500));
     let mut stuck = group.join(shards()).await.unwrap();
@@ -247,7 +247,7 @@ async fn poll(group: &Group, member: &MemberId, epoch: u32, count: usize) -> Ass
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_front_serves_consumers_step_by_step() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
     let ann = MemberId::named("ann", "1");
     let bob = MemberId::new("2");
@@ -295,7 +295,7 @@ async fn a_front_serves_consumers_step_by_step() {
 /// iggy#2352: offsets must not outlive their group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_group_without_members_is_reset_or_deleted() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let groups = Groups::from(&node);
     let group = groups.group("a").unwrap();
     let member = MemberId::new("1");
@@ -320,17 +320,16 @@ async fn only_a_group_without_members_is_reset_or_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_never_reaches_the_raft_leader_gets_its_share() {
-    let dir = tempfile::tempdir().unwrap();
+    let rig = new_rig(3);
     let mut nodes = Vec::new();
-    for mut config in ClusterConfig::dev_cluster(dir.path(), 3).unwrap() {
-        config.profile = Profile::Lan;
-        nodes.push(Cluster::start(config).await.unwrap());
+    for node in rig.founders() {
+        nodes.push(rig.start(node).await);
     }
     for node in &nodes {
         rivven_group::serve(node).unwrap();
         node.wait_ready(TIMEOUT).await.unwrap();
     }
-    let config = ClientConfig::dev(dir.path()).unwrap();
+    let config = ClientConfig::dev(rig.path()).unwrap();
     let transport = config.open_transport().unwrap();
     transport.deny(nodes.first().unwrap().status().controller.unwrap());
     let client = simulation::connect(transport, &config.nodes).await.unwrap();
@@ -348,7 +347,7 @@ async fn a_client_that_never_reaches_the_raft_leader_gets_its_share() {
 async fn members_and_expired_sessions_are_in_the_metrics() {
     let recorder = MetricsRecorder::default();
     let _recording = metrics::set_default_local_recorder(&recorder);
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
     let shows = async |line: &str| {
         while !recorder.render().lines().any(|shown| shown == line) {
@@ -374,7 +373,7 @@ fn stalled(node: &Cluster) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_without_progress_loses_its_claims_and_returns_when_it_asks() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
     let limit = Duration::from_secs(1);
     let shard = || Subscription::shards(1).session(3 * limit);
@@ -402,7 +401,7 @@ async fn a_worker_without_progress_loses_its_claims_and_returns_when_it_asks() {
 /// Provokes and resolves `group-stalled`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_that_leaves_claims_untaken_is_named() {
-    let (_dir, node) = start().await;
+    let (_rig, node) = start().await;
     let group = Groups::from(&node).group("billing").unwrap();
     let shards = Subscription::shards(2)
         .session(Duration::from_secs(6))
