@@ -13,6 +13,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use cluster_rig::Rig;
 use rivven_cluster::{Cluster, ClusterConfig};
 use rivven_state::{BoxError, CheckError, DiskState, Encoded, Messages, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
@@ -316,26 +317,21 @@ fn mistakes_of_a_state_on_disk_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refill_that_differs_from_its_source_never_serves_also_if_the_state_has_its_own_content() {
-    let dir = tempfile::tempdir().unwrap();
-    let configs = ClusterConfig::dev_cluster(dir.path(), 3).unwrap();
-    let start = |config: &ClusterConfig, mistake| {
+    let rig = Rig::new(3);
+    let start = |config: ClusterConfig, mistake| {
         let open = move |dir: &Path| {
             let mut users = Users::open(dir, mistake)?;
             users.tables.has_own_content = true;
             Ok(users)
         };
-        Cluster::builder(config.clone()).disk_state("users", open).start()
+        Cluster::builder(config).disk_state("users", open).start()
     };
-    let starts = configs.iter().map(|config| start(config, Mistake::None));
-    let mut nodes = futures_util::future::try_join_all(starts).await.unwrap();
-    for node in &nodes {
-        node.wait_ready(LIMIT).await.unwrap();
-    }
+    let mut nodes = rig.start_all_with(|config| start(config, Mistake::None)).await;
     let users = |node: &Cluster| node.state::<Users>("users").unwrap().with_timeout(LIMIT);
     users(&nodes[0]).propose("admin".into()).await.unwrap();
     nodes[2].shutdown().await;
-    fs::remove_dir_all(configs[2].data_dir.as_ref().unwrap().join("states")).unwrap();
-    nodes[2] = start(&configs[2], Mistake::KeepsFirstRow).await.unwrap();
+    fs::remove_dir_all(rig.data_dir(3).join("states")).unwrap();
+    nodes[2] = start(rig.config(3), Mistake::KeepsFirstRow).await.unwrap();
     let is_refused = || {
         let cause = nodes[2].status().states.pop().and_then(|state| state.cause);
         cause.is_some_and(|cause| cause.contains("the filled replica differs"))

@@ -5,8 +5,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use cluster_rig::Rig;
 use futures_util::{StreamExt as _, future::select_all, stream::FuturesUnordered};
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, Outcome};
+use rivven_cluster::{Client, Cluster, Outcome};
 use rivven_state::{Context, JsonHandle, Replicated, StateCheck, prelude::*};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -44,33 +45,27 @@ impl State for Notes {
     }
 }
 
-struct Rig {
+/// Node with the state `notes`, and a client of it.
+struct Notebook {
     node: Cluster,
     client: Client,
     of_node: Replicated<Notes>,
     of_client: Replicated<Notes>,
-    _dir: tempfile::TempDir,
+    _rig: Rig,
 }
 
-impl Rig {
+impl Notebook {
     async fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
-        let node = Cluster::builder(config)
-            .state("notes", Notes::default())
-            .start()
-            .await
-            .unwrap();
-        node.wait_ready(LIMIT).await.unwrap();
-        let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
-            .await
-            .unwrap();
+        let rig = Rig::new(1);
+        let program = |config| Cluster::builder(config).state("notes", Notes::default()).start();
+        let node = rig.start_all_with(program).await.remove(0);
+        let client = rig.client().await;
         Self {
             of_node: node.state("notes").unwrap().with_timeout(LIMIT),
             of_client: client.state("notes").unwrap().with_timeout(LIMIT),
             node,
             client,
-            _dir: dir,
+            _rig: rig,
         }
     }
 
@@ -86,29 +81,35 @@ fn note(len: usize) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_gets_the_name_of_the_client_and_a_key_belongs_to_one_caller() {
-    let rig = Rig::start().await;
-    let first = rig.of_client.propose_once("k", note(1)).await.unwrap();
+    let notebook = Notebook::start().await;
+    let first = notebook.of_client.propose_once("k", note(1)).await.unwrap();
     let name = first.answer.clone().unwrap();
     assert!(name.starts_with("client/"), "{name}");
-    assert_eq!(rig.of_client.propose(note(1)).await.unwrap().answer, first.answer);
-    assert_eq!(rig.of_node.propose_once("k", note(1)).await.unwrap().answer, None);
-    let json = JsonHandle::new(&rig.client, "notes").unwrap();
+    assert_eq!(
+        notebook.of_client.propose(note(1)).await.unwrap().answer,
+        first.answer
+    );
+    assert_eq!(
+        notebook.of_node.propose_once("k", note(1)).await.unwrap().answer,
+        None
+    );
+    let json = JsonHandle::new(&notebook.client, "notes").unwrap();
     let repeat = json.propose(Some("k"), r#""x""#.into()).await.unwrap();
     assert_eq!(
         (repeat.index, repeat.answer),
         (first.index, format!("\"{name}\""))
     );
     assert_eq!(json.query(Linearizable, "null".into()).await.unwrap().answer, "3");
-    rig.node.shutdown().await;
+    notebook.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
-    let rig = Rig::start().await;
-    rig.set("state-size", "100kB").await;
-    let first = rig.of_client.propose_once("first", note(1)).await;
+    let notebook = Notebook::start().await;
+    notebook.set("state-size", "100kB").await;
+    let first = notebook.of_client.propose_once("first", note(1)).await;
     let until_result = async |is_ok: bool| loop {
-        let result = rig.of_client.propose(note(10_000)).await;
+        let result = notebook.of_client.propose(note(10_000)).await;
         if result.is_ok() == is_ok {
             break result;
         }
@@ -118,11 +119,11 @@ async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
         code(timeout(LIMIT, until_result(false)).await.unwrap()),
         "state-size-quota"
     );
-    assert!(rig.of_client.query(Linearizable, ()).await.unwrap() >= 10);
-    rig.of_node.propose(note(1)).await.unwrap();
+    assert!(notebook.of_client.query(Linearizable, ()).await.unwrap() >= 10);
+    notebook.of_node.propose(note(1)).await.unwrap();
     let (repeat, new) = tokio::join!(
-        rig.of_client.propose_once("first", note(1)),
-        rig.of_client.propose_once("new", note(1))
+        notebook.of_client.propose_once("first", note(1)),
+        notebook.of_client.propose_once("new", note(1))
     );
     assert_eq!(
         (repeat.unwrap(), &*code(new)),
@@ -130,31 +131,31 @@ async fn beyond_its_size_a_state_takes_from_clients_only_what_frees_space() {
     );
     // Both are in one batch, behind the first.
     let (_, added, removed) = tokio::join!(
-        rig.of_client.propose(note(1)),
-        rig.of_client.propose(note(1)),
-        rig.of_client.propose(note(0))
+        notebook.of_client.propose(note(1)),
+        notebook.of_client.propose(note(1)),
+        notebook.of_client.propose(note(0))
     );
     assert_eq!(code(added), "state-size-quota");
     removed.unwrap();
     timeout(LIMIT, until_result(true)).await.unwrap().unwrap();
-    rig.node.shutdown().await;
+    notebook.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_count_against_the_quota_of_their_client() {
-    let rig = Rig::start().await;
-    rig.set("client-watches", "2").await;
-    let mut watches = [(); 3].map(|()| rig.of_client.watch(()));
+    let notebook = Notebook::start().await;
+    notebook.set("client-watches", "2").await;
+    let mut watches = [(); 3].map(|()| notebook.of_client.watch(()));
     let waits = watches
         .iter_mut()
         .map(|watch| Box::pin(watch.until(|count| *count > 0)));
     let (refused, _, waiting) = select_all(waits).await;
     assert_eq!(code(refused), "watch-quota");
-    rig.of_node.propose(note(1)).await.unwrap();
+    notebook.of_node.propose(note(1)).await.unwrap();
     for wait in waiting {
         assert_eq!(wait.await.unwrap().answer, 1);
     }
-    rig.node.shutdown().await;
+    notebook.node.shutdown().await;
 }
 
 /// Timers that are all due, and whose command handles one.
@@ -198,8 +199,8 @@ async fn equal_timers_fire_without_pauses_and_one_that_cannot_fire_is_reported()
             .contains("the command of the timer changes nothing")
     );
 
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     let builder = Cluster::builder(config).state("equal", due(1));
     let node = builder.state("large", due(2 << 20)).start().await.unwrap();
     let mut left = node.state::<Due>("equal").unwrap().with_timeout(LIMIT).watch(());
@@ -226,9 +227,11 @@ async fn equal_timers_fire_without_pauses_and_one_that_cannot_fire_is_reported()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handle_refuses_commands_beyond_its_memory_and_takes_them_again_later() {
-    let rig = Rig::start().await;
-    rig.of_node.propose(note(1)).await.unwrap();
-    let mut proposals: FuturesUnordered<_> = (0..200).map(|_| rig.of_node.propose(note(1_000_000))).collect();
+    let notebook = Notebook::start().await;
+    notebook.of_node.propose(note(1)).await.unwrap();
+    let mut proposals: FuturesUnordered<_> = (0..200)
+        .map(|_| notebook.of_node.propose(note(1_000_000)))
+        .collect();
     let refusal = loop {
         if let Err(error) = proposals.next().await.unwrap() {
             break error;
@@ -243,10 +246,10 @@ async fn a_handle_refuses_commands_beyond_its_memory_and_takes_them_again_later(
     // The handle discards the commands whose callers have left.
     drop(proposals);
     let is_taken = async {
-        while rig.of_node.propose(note(0)).await.is_err() {
+        while notebook.of_node.propose(note(0)).await.is_err() {
             sleep(Duration::from_millis(10)).await;
         }
     };
     timeout(LIMIT, is_taken).await.unwrap();
-    rig.node.shutdown().await;
+    notebook.node.shutdown().await;
 }

@@ -2,8 +2,9 @@
 
 use std::{collections::VecDeque, sync::RwLock};
 
+use cluster_rig::Rig;
 use futures_util::future::{join_all, try_join_all};
-use rivven_cluster::{Client, ClientConfig, Cluster, ClusterConfig, duties::MetadataOnly};
+use rivven_cluster::{Cluster, duties::MetadataOnly};
 use rivven_state::{Messages, prelude::*};
 use serde::{Deserialize, Serialize};
 
@@ -32,8 +33,8 @@ impl State for Jobs {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_exceed_one_reply_all_arrive() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     let builder = Cluster::builder(config).state("jobs", Jobs::default());
     let node = builder.data_plane(MetadataOnly).start().await.unwrap();
     node.wait_ready(LIMIT).await.unwrap();
@@ -52,21 +53,15 @@ async fn answers_that_exceed_one_reply_all_arrive() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_the_state_passes_requests_on() {
-    let dir = tempfile::tempdir().unwrap();
-    let configs = ClusterConfig::dev_cluster(dir.path(), 3).unwrap();
-    let builder = |config: &ClusterConfig| Cluster::builder(config.clone()).state("old", Jobs::default());
-    let mut nodes = try_join_all(configs.iter().map(|config| builder(config).start()))
-        .await
-        .unwrap();
-    try_join_all(nodes.iter().map(|node| node.wait_ready(LIMIT)))
-        .await
-        .unwrap();
+    let rig = Rig::new(3);
+    let builder = |config| Cluster::builder(config).state("old", Jobs::default());
+    let mut nodes = rig.start_all_with(|config| builder(config).start()).await;
     // A client talks to the leader.
     let leader = nodes[0].status().controller.unwrap();
-    for (node, config) in nodes.iter_mut().zip(&configs) {
+    for node in &mut nodes {
         if node.node_id() != leader {
             node.shutdown().await;
-            *node = builder(config)
+            *node = builder(rig.config(node.node_id()))
                 .state("new", Jobs::default())
                 .start()
                 .await
@@ -78,9 +73,7 @@ async fn a_node_without_the_state_passes_requests_on() {
     let jobs = upgraded.state::<Jobs>("new").unwrap().with_timeout(LIMIT);
     jobs.propose(Some("first".into())).await.unwrap();
 
-    let client = Client::connect(ClientConfig::dev(dir.path()).unwrap())
-        .await
-        .unwrap();
+    let client = rig.client().await;
     client
         .kv()
         .with_timeout(LIMIT)
@@ -134,8 +127,8 @@ impl State for History {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_type_that_decodes_to_another_value_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     let builder = Cluster::builder(config.clone()).state("history", History(Vec::new()));
     let error = builder.start().await.unwrap_err();
     assert_eq!(error.code(), "state-invalid");
@@ -158,8 +151,8 @@ async fn a_type_that_decodes_to_another_value_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sudden_burst_of_large_answers_after_small_ones_arrives() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     let node = Cluster::builder(config)
         .state("jobs", Jobs::default())
         .start()
@@ -218,8 +211,8 @@ impl State for Viewed {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_queries_of_a_view_delay_nothing_and_a_handle_of_another_type_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     let node = Cluster::builder(config)
         .state("sum", Viewed(0))
         .start()

@@ -23,16 +23,16 @@ mod ledger;
 mod volume;
 
 use std::{
-    path::Path,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use cluster_rig::Rig;
 use futures_util::future::{join_all, try_join_all};
 use http_body_util::BodyExt as _;
 use rivven_admin::HealthService;
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, Outcome,
+    Client, ClientConfig, Cluster, ClusterConfig, Outcome, StartError,
     identity::{self, KeyGrant, KeyGrants, Label, SanTemplate},
     offline,
 };
@@ -67,23 +67,9 @@ impl State for Gated {
     }
 }
 
-async fn start(config: ClusterConfig) -> Cluster {
+async fn start(config: ClusterConfig) -> Result<Cluster, StartError> {
     let builder = Cluster::builder(config).state("gated", Gated::default());
-    builder.disk_state("ledger", Ledger::open).start().await.unwrap()
-}
-
-async fn cluster(dir: &Path, count: u64) -> Vec<Cluster> {
-    let nodes = join_all(
-        ClusterConfig::dev_cluster(dir, count)
-            .unwrap()
-            .into_iter()
-            .map(start),
-    )
-    .await;
-    try_join_all(nodes.iter().map(|node| node.wait_ready(LIMIT)))
-        .await
-        .unwrap();
-    nodes
+    builder.disk_state("ledger", Ledger::open).start().await
 }
 
 fn ledger(access: &impl rivven_state::StateAccess) -> Replicated<Ledger> {
@@ -107,16 +93,15 @@ fn code<T>(result: Result<T, StateError>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut nodes = cluster(dir.path(), 3).await;
+    let rig = Rig::new(3);
+    let mut nodes = rig.start_all_with(start).await;
     let first = ledger(&nodes[0]);
     try_join_all((0..60).map(|_| first.propose(salary(60_000))))
         .await
         .unwrap();
     nodes.pop().unwrap().shutdown().await;
-    let config = ClusterConfig::dev_cluster(dir.path(), 3).unwrap().remove(2);
-    std::fs::remove_dir_all(config.data_dir.as_ref().unwrap().join("states")).unwrap();
-    nodes.push(start(config.clone()).await);
+    std::fs::remove_dir_all(rig.data_dir(3).join("states")).unwrap();
+    nodes.push(start(rig.config(3)).await.unwrap());
     nodes[2].wait_ready(LIMIT).await.unwrap();
     assert_eq!(ledger(&nodes[2]).query(Local, "ann".into()).await, Ok(60));
 
@@ -127,14 +112,12 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
     }
     join_all(nodes.iter().map(Cluster::shutdown)).await;
     assert_eq!(code(first.propose(salary(0)).await), "not-running");
-    let file = dir.path().join("backup");
+    let file = rig.path().join("backup");
     std::fs::write(&file, bytes).unwrap();
     assert!(rivven_cluster::raft::verify_backup(&file).unwrap().states["ledger"] > 60 * 60_000);
-    let config = ClusterConfig::dev_cluster(dir.path().join("new"), 1)
-        .unwrap()
-        .remove(0);
-    offline::restore(config.clone(), &file).await.unwrap();
-    let restored = start(config).await;
+    let new = Rig::new(1);
+    offline::restore(new.config(1), &file).await.unwrap();
+    let restored = start(new.config(1)).await.unwrap();
     assert!(ledger(&restored).propose(salary(0)).await.unwrap().index > 60);
     assert_eq!(ledger(&restored).query(Linearizable, "ann".into()).await, Ok(61));
     restored.shutdown().await;
@@ -143,8 +126,8 @@ async fn a_ledger_is_streamed_to_an_empty_replica_and_into_a_backup() {
 /// One thread runs all three nodes, so a method on the runtime would stop them all.
 #[tokio::test]
 async fn an_apply_that_hangs_stops_only_its_state_and_is_named() {
-    let dir = tempfile::tempdir().unwrap();
-    let nodes = cluster(dir.path(), 3).await;
+    let rig = Rig::new(3);
+    let nodes = rig.start_all_with(start).await;
     let held = Arc::new(std::sync::Barrier::new(2));
     let release = Arc::new(std::sync::Barrier::new(2));
     let barriers = (Arc::clone(&held), Arc::clone(&release));
@@ -212,15 +195,15 @@ impl Messages for Other {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_names_types_sizes_and_rights_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let config = rig.config(1);
     for names in [["../bank", "a"], ["Bank", "a"], ["", "a"], ["a", "a"]] {
         let builder = Cluster::builder(config.clone())
             .state(names[0], Gated(0))
             .state(names[1], Gated(0));
         assert_eq!(builder.start().await.unwrap_err().code(), "state-invalid");
     }
-    let node = cluster(dir.path(), 1).await.remove(0);
+    let node = rig.start_all_with(start).await.remove(0);
     assert_eq!(code(node.state::<Ledger>("other")), "state-unknown");
     assert_eq!(
         code(ledger(&node).propose(salary(1 << 20)).await),
@@ -234,7 +217,7 @@ async fn wrong_names_types_sizes_and_rights_are_refused() {
         prefix: "rivven/states/ledger/".into(),
         may_write: false,
     };
-    let certs = dir.path().join("certs");
+    let certs = rig.path().join("certs");
     let guest = Label::new("guest").unwrap();
     identity::issue_client(
         &certs,
@@ -243,7 +226,7 @@ async fn wrong_names_types_sizes_and_rights_are_refused() {
         KeyGrants::new(vec![grant]).unwrap(),
     )
     .unwrap();
-    let mut config = ClientConfig::dev(dir.path()).unwrap();
+    let mut config = ClientConfig::dev(rig.path()).unwrap();
     let client = Client::connect(config.clone()).await.unwrap();
     let receipt = ledger(&client).propose(salary(0)).await.unwrap();
     assert_eq!(
@@ -272,11 +255,11 @@ fn the_encoding_of_the_ledger_is_pinned() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_leave_the_reserve_of_the_disk_to_keys_and_go_on_once_there_is_room() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(volume) = volume::Volume::mount(dir.path()) else {
+    let rig = Rig::new(1);
+    let Some(volume) = volume::Volume::mount(rig.path()) else {
         return println!("skipped: this system allows no mount of a small file system");
     };
-    let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let mut config = rig.config(1);
     config.data_dir = Some(volume.path.join("data"));
     let builder = Cluster::builder(config).disk_state("ledger", Ledger::open);
     let node = builder.start().await.unwrap();
