@@ -12,15 +12,15 @@
 use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
+use cluster_rig::Rig;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Request, StatusCode, header};
 use rivven_admin::{
     APPLIED_INDEX_HEADER, AdminOptions, AdminService, AdminToken, ErrorBody, GossipKeysBody, HealthService,
     ListingBody, MAX_BODY_BYTES, MetricsRecorder, SessionBody, TOKEN_BYTES,
 };
-use rivven_cluster::{Cluster, ClusterConfig, identity};
+use rivven_cluster::{Cluster, ClusterConfig};
 use serde::de::DeserializeOwned;
-use tempfile::TempDir;
 
 #[path = "api/coordination.rs"]
 mod coordination;
@@ -41,7 +41,7 @@ struct Api {
     service: AdminService,
     cluster: Cluster,
     token: AdminToken,
-    dir: TempDir,
+    rig: Rig,
 }
 
 struct Answer {
@@ -57,13 +57,13 @@ impl Api {
     }
 
     async fn start_with(metrics: Option<MetricsRecorder>, configure: fn(&mut ClusterConfig)) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        identity::write_cluster(&dir.path().join("certs"), &[1]).unwrap();
-        let mut config = ClusterConfig::dev(dir.path().join("data"));
-        config.tls_dir = Some(dir.path().join("certs/node-1"));
+        let mut rig = Rig::new(1);
+        // A node without peers, on ports that the system chooses.
+        let mut config = ClusterConfig::dev(rig.data_dir(1));
+        config.tls_dir = Some(rig.tls_dir(1));
         configure(&mut config);
-        let cluster = Cluster::start(config).await.unwrap();
-        cluster.wait_ready(Duration::from_secs(60)).await.unwrap();
+        *rig.config_mut(1) = config;
+        let cluster = rig.start_all().await.remove(0);
         let token = AdminToken::from_random([3; TOKEN_BYTES]);
         let options = AdminOptions {
             token: token.clone(),
@@ -74,7 +74,7 @@ impl Api {
             service: AdminService::new(cluster.clone(), options),
             cluster,
             token,
-            dir,
+            rig,
         }
     }
 

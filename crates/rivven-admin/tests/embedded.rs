@@ -12,12 +12,13 @@ use std::{
 };
 
 use axum::{Router, body::Body};
+use cluster_rig::Rig;
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use rivven_admin::{AdminToken, HealthService, TOKEN_BYTES};
 use rivven_cluster::{
-    AuditTarget, Cluster, ClusterConfig,
+    AuditTarget,
     identity::{Access, AccessRole, KeyGrant, Principal, Role},
     transport::{self, CallCtx, methods},
 };
@@ -105,10 +106,10 @@ async fn ask(router: &mut Router, request: &str, token: Option<&AdminToken>) -> 
 
 #[tokio::test]
 async fn a_program_serves_the_api_and_records_every_series_of_the_alerts() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
+    let rig = Rig::new(1);
+    let mut config = rig.config(1);
     // A folder in place of the audit log is a problem of the node.
-    let audit = dir.path().join("audit.log");
+    let audit = rig.path().join("audit.log");
     std::fs::create_dir(&audit).unwrap();
     (config.audit.target, config.audit.file) = (Some(AuditTarget::File), Some(audit.clone()));
     config.audit.keys = Some(true);
@@ -169,10 +170,9 @@ methods! {
 
 #[tokio::test]
 async fn own_calls_work_at_every_step_of_a_rolling_upgrade() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut configs = ClusterConfig::dev_cluster(dir.path(), 2).unwrap();
-    let two = Cluster::start(configs.remove(1)).await.unwrap();
-    let one = Cluster::start(configs.remove(0)).await.unwrap();
+    let rig = Rig::new(2);
+    let two = rig.start(2).await;
+    let one = rig.start(1).await;
     for node in [&one, &two] {
         node.wait_ready(LIMIT).await.unwrap();
     }

@@ -384,7 +384,7 @@ async fn few_keys(admin: Caller<'_>) {
 
 async fn audit(admin: Caller<'_>) {
     admin.0.cluster.audit().flush().await;
-    let log = std::fs::read_to_string(admin.0.dir.path().join("data/audit.log")).unwrap();
+    let log = std::fs::read_to_string(admin.0.rig.data_dir(1).join("audit.log")).unwrap();
     assert!(!log.contains("secret"), "{log}");
     let entries = log.lines().map(|line| {
         let entry: Value = serde_json::from_str(line).unwrap();
