@@ -17,10 +17,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use cluster_rig::Rig;
 use futures_util::future::join_all;
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{
-    Client, ClientConfig, Cluster, ClusterConfig, TopicSpec,
+    Client, Cluster, TopicSpec,
     identity::{Access, AccessRole, KeyGrant, Principal, Role, Roles},
     transport::{
         BootEpoch, CallCtx, Caller, ClusterId, InstanceId, LocalIdentity, MemoryNetwork, Method, MethodSpec,
@@ -141,14 +142,14 @@ methods! {
 struct Node {
     cluster: Cluster,
     _admin: AdminService,
-    dir: tempfile::TempDir,
+    rig: Rig,
 }
 
 impl Node {
     async fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
-        let store = SegmentStore::open(dir.path().join("records")).unwrap();
+        let rig = Rig::new(1);
+        let config = rig.config(1);
+        let store = SegmentStore::open(rig.path().join("records")).unwrap();
         let log = Log::open(store, LogOptions::default()).unwrap();
         let builder = Cluster::builder(config)
             .data_plane(log)
@@ -167,14 +168,12 @@ impl Node {
         Self {
             cluster,
             _admin: admin,
-            dir,
+            rig,
         }
     }
 
     async fn client(&self) -> Client {
-        Client::connect(ClientConfig::dev(self.dir.path()).unwrap())
-            .await
-            .unwrap()
+        self.rig.client().await
     }
 
     /// Methods of this project that a client may call.
