@@ -18,7 +18,6 @@ mod members;
 mod monitoring;
 mod nemesis;
 mod output;
-mod pods;
 mod restart;
 mod scenario;
 mod smoke;
@@ -55,7 +54,7 @@ pub(crate) use self::nemesis::{etcd::Etcd, node as embedding_node, states::relea
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `exhaustion`, `under-load`, those with etcd,
-    /// `kafka-clients` and `monitoring`, which need further programs.
+    /// `kafka-clients`, `monitoring` and `pods`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.

@@ -9,8 +9,9 @@ use super::{
     hosts::{Capability, DISK_MB},
     idle_strangers, kafka, kill_leader, members, monitoring, nemesis,
     nemesis::Extra,
-    pods, restart, smoke, upgrade,
+    restart, smoke, upgrade,
 };
+use crate::drills::kubernetes;
 
 /// Scenario: a fault, and the properties that must hold despite it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -64,7 +65,7 @@ pub(super) enum Scenario {
     FailedDisk,
     /// a disk is full while its node restarts: the node reports it, and works again once there is space
     FullDisk,
-    /// the Kubernetes manifests start pods, which are scaled, restarted one by one, and given a new volume
+    /// the same as `cargo xtask kubernetes --require`
     Pods,
     /// random faults of nodes, disks and links stay in place: the cluster serves, its verdict is true, all is
     /// linearizable
@@ -140,6 +141,7 @@ impl Scenario {
                     | Self::KafkaClients
                     | Self::FourthNode
                     | Self::Monitoring
+                    | Self::Pods
             )
     }
 
@@ -244,7 +246,7 @@ impl Scenario {
             Self::PowerCut => disks::power_cut(context).await,
             Self::FailedDisk => disks::failed(context).await,
             Self::FullDisk => disks::full(context).await,
-            Self::Pods => pods::run(context).await,
+            Self::Pods => kubernetes::main(context.root, &kubernetes::Args::required(context.binary.clone())),
             Self::Nemesis => nemesis::random::run(context, Extra::Nothing).await,
             Self::States => nemesis::random::run(context, Extra::States).await,
             Self::Records => nemesis::random::run(context, Extra::Records).await,

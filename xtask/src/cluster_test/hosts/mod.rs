@@ -4,7 +4,6 @@
 //! with the last process that uses them, however it ends.
 
 mod capability;
-mod container;
 mod disk;
 mod faults;
 mod host;
@@ -32,7 +31,6 @@ use tempfile::TempDir;
 pub(super) use self::capability::Capability;
 use self::namespaces::{Namespaces, command, run};
 pub(crate) use self::{
-    container::Container,
     host::Host,
     lasting::Lasting,
     links::{DelayLine, require_link_programs},
