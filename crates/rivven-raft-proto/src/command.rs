@@ -1,6 +1,7 @@
 //! Commands as the log stores them: a namespace and bytes.
 
 pub(super) mod client;
+mod namespace;
 
 use std::fmt;
 
@@ -8,18 +9,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 pub use client::{CLIENT_COMMANDS_LEVEL, Client, ClientCommand, OWN_LEASES_LEVEL, Sender, encode};
-
-/// Namespace of commands to the system state that wraps every state machine.
-pub const NAMESPACE_SYSTEM: u16 = 0;
-
-/// Namespace of commands to the application's state machine.
-pub const NAMESPACE_APPLICATION: u16 = 1;
-
-/// Namespace of commands that are sent in a session. A session tag precedes the command.
-pub const NAMESPACE_SESSION: u16 = 2;
-
-/// Namespace of commands of clients: the client's name and the namespace of the command precede the command.
-pub const NAMESPACE_CLIENT: u16 = 3;
+pub use namespace::{
+    NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM, Namespace,
+};
 
 /// Command in the log: its namespace and its encoded bytes.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
-    command::{
-        self, ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
-        Sender, decode_exact,
-    },
+    command::{self, ClientCommand, Namespace, Sender, decode_exact},
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use rivven_transport_rpc::decode::{self, DecodeError};
@@ -80,9 +77,9 @@ impl Proposal {
         S::check(command).map_err(ProposeError::Refused)?;
         let (namespace, tag) = match id {
             Some(ProposalId { session, seq }) => {
-                (NAMESPACE_SESSION, SessionTag { session, seq }.encode().to_vec())
+                (Namespace::Session, SessionTag { session, seq }.encode().to_vec())
             }
-            None => (NAMESPACE_APPLICATION, Vec::new()),
+            None => (Namespace::Application, Vec::new()),
         };
         let tag_len = tag.len();
         let body = postcard::to_extend(command, tag).map_err(|error| not_encodable(&error))?;
@@ -105,7 +102,7 @@ impl Proposal {
             Err(error) => return Err(not_encodable(&error)),
         }
         Ok(Self {
-            namespace,
+            namespace: namespace.number(),
             body: body.into(),
             needs: Needs::of::<S>(command),
             is_urgent: S::is_urgent(command),
@@ -117,7 +114,7 @@ impl Proposal {
         command.check().map_err(ProposeError::Refused)?;
         let body = postcard::to_allocvec(command).map_err(|error| not_encodable(&error))?;
         Ok(Self {
-            namespace: NAMESPACE_SYSTEM,
+            namespace: Namespace::System.number(),
             body: body.into(),
             needs: Needs::of_system(command),
             is_urgent: true,
@@ -126,20 +123,24 @@ impl Proposal {
 
     /// Returns whether the proposal can be repeated even though it may have been applied.
     pub(crate) fn can_repeat(&self) -> bool {
-        match self.namespace {
-            NAMESPACE_CLIENT => ClientCommand::decode(&self.body)
-                .is_some_and(|command| command.namespace == NAMESPACE_SESSION),
-            namespace => namespace == NAMESPACE_SESSION,
+        match Namespace::of(self.namespace) {
+            Some(Namespace::Client) => ClientCommand::decode(&self.body)
+                .is_some_and(|command| command.namespace == Namespace::Session.number()),
+            Some(Namespace::Session) => true,
+            Some(Namespace::System | Namespace::Application) | None => false,
         }
     }
 
     /// Adds the client that proposes the command.
     pub fn of_client(self, client: &Sender) -> Self {
-        if self.finalizes() || self.namespace == NAMESPACE_CLIENT || client.principal.name.is_empty() {
+        if self.finalizes()
+            || self.namespace == Namespace::Client.number()
+            || client.principal.name.is_empty()
+        {
             return self;
         }
         Self {
-            namespace: NAMESPACE_CLIENT,
+            namespace: Namespace::Client.number(),
             body: command::encode(client, self.namespace, &self.body),
             ..self
         }

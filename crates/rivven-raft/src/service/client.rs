@@ -7,10 +7,7 @@ use futures_util::FutureExt as _;
 use rivven_raft_client::submit::{Proposal, Proposer};
 use rivven_raft_proto::{
     Consistency, ReadError,
-    command::{
-        ClientCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM,
-        decode_exact,
-    },
+    command::{ClientCommand, Namespace, decode_exact},
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
@@ -175,27 +172,28 @@ pub(super) async fn held_reply(
 /// Validates a proposal like the node that it came from, and returns its requirements.
 fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal) -> Result<Needs, Refusal> {
     let malformed = |error: &dyn std::fmt::Display| Refusal::new("malformed-request", error.to_string());
-    let body = match proposal.namespace {
+    let body = match Namespace::of(proposal.namespace) {
         // Members name the client that has called them. A client itself is named by its certificate.
-        NAMESPACE_CLIENT if role == Some(Role::Node) => {
+        Some(Namespace::Client) if role == Some(Role::Node) => {
             let command = ClientCommand::decode(&proposal.body);
             let command = command.ok_or_else(|| malformed(&"the name of the client is missing"))?;
             let namespace = command.namespace;
             let body = command.body;
             return check(machine_type, role, &WireProposal { namespace, body });
         }
-        NAMESPACE_SYSTEM => {
+        Some(Namespace::System) => {
             let command: SystemCommand = decode_exact(&proposal.body).map_err(|error| malformed(&error))?;
             command.check_from(role)?;
             return Ok(Needs::of_system(&command));
         }
-        NAMESPACE_APPLICATION => proposal.body.clone(),
-        NAMESPACE_SESSION => {
+        Some(Namespace::Application) => proposal.body.clone(),
+        Some(Namespace::Session) => {
             let tagged = SessionTag::decode(&proposal.body);
             let (_, command) = tagged.ok_or_else(|| malformed(&"the proposal is too short for a session"))?;
             command
         }
-        namespace => {
+        Some(Namespace::Client) | None => {
+            let namespace = proposal.namespace;
             let message = format!("peers cannot propose commands of namespace {namespace}");
             return Err(Refusal::new("unknown-namespace", message));
         }

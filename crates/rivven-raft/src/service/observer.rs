@@ -5,7 +5,7 @@ use std::{mem, sync::Arc};
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     CommandObserver, ObservedCommand, ObservedResult,
-    command::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
+    command::Namespace,
     system::{Reply, SessionTag, SystemCommand},
     wire::{ProposeResponse, WireProposal},
 };
@@ -89,7 +89,7 @@ impl Observer {
                 | ProposeResponse::Stopped { .. } => {}
                 ProposeResponse::Held { .. } => self.report(proposal, ObservedResult::Applied(None)),
                 ProposeResponse::Unknown { .. } => self.report(proposal, ObservedResult::Unknown),
-                ProposeResponse::Done { .. } if proposal.namespace == NAMESPACE_SYSTEM => {
+                ProposeResponse::Done { .. } if proposal.namespace == Namespace::System.number() => {
                     self.report(proposal, ObservedResult::Applied(None));
                 }
                 ProposeResponse::Done { reply } => match Reply::decode(reply) {
@@ -108,14 +108,14 @@ impl Observer {
     }
 
     fn report(&self, proposal: &WireProposal, result: ObservedResult<'_>) {
-        match proposal.namespace {
-            NAMESPACE_APPLICATION => self.0.observe(ObservedCommand::Command(&proposal.body), result),
-            NAMESPACE_SESSION => {
+        match Namespace::of(proposal.namespace) {
+            Some(Namespace::Application) => self.0.observe(ObservedCommand::Command(&proposal.body), result),
+            Some(Namespace::Session) => {
                 if let Some((_, command)) = SessionTag::decode(&proposal.body) {
                     self.0.observe(ObservedCommand::Command(&command), result);
                 }
             }
-            NAMESPACE_SYSTEM => {
+            Some(Namespace::System) => {
                 let command = match postcard::from_bytes(&proposal.body) {
                     Ok(SystemCommand::OpenSession { .. }) => ObservedCommand::OpenSession,
                     Ok(SystemCommand::CloseSession { session }) => ObservedCommand::CloseSession(session),
@@ -127,7 +127,7 @@ impl Observer {
                 };
                 self.0.observe(command, result);
             }
-            _ => {}
+            Some(Namespace::Client) | None => {}
         }
     }
 }

@@ -11,10 +11,7 @@ use openraft::{
 use rivven_kv::internal::Defragmenter;
 use rivven_raft_proto::{
     ApplyCtx, StateMachine,
-    command::{
-        Client, ClientCommand, LogCommand, NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION,
-        NAMESPACE_SYSTEM,
-    },
+    command::{Client, ClientCommand, LogCommand, Namespace},
     system::{Admission, Features, Reply, SessionTag, System, SystemCommand, SystemResponse},
 };
 use tokio::{
@@ -407,7 +404,7 @@ impl Applied {
     }
 
     fn command(&mut self, id: &LogId, command: &LogCommand) -> Result<Answer, String> {
-        if command.namespace != NAMESPACE_CLIENT {
+        if command.namespace != Namespace::Client.number() {
             return self.command_of(id, None, command.namespace, &command.body);
         }
         let command = ClientCommand::decode(&command.body)
@@ -423,11 +420,11 @@ impl Applied {
         namespace: u16,
         body: &Bytes,
     ) -> Result<Answer, String> {
-        match namespace {
-            NAMESPACE_SYSTEM => self.system_command(id, client, body),
-            NAMESPACE_APPLICATION => self.application_command(id, client, body),
-            NAMESPACE_SESSION => self.session_command(id, client, body),
-            namespace => Err(format!(
+        match Namespace::of(namespace) {
+            Some(Namespace::System) => self.system_command(id, client, body),
+            Some(Namespace::Application) => self.application_command(id, client, body),
+            Some(Namespace::Session) => self.session_command(id, client, body),
+            Some(Namespace::Client) | None => Err(format!(
                 "log entry {} is for namespace {namespace}, which this release does not know; upgrade this node",
                 id.index
             )),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::{collection::vec, prelude::*};
 use rivven_raft_proto::{
     Refounding, RefoundingCause, SessionId,
+    command::{NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM},
     system::{
         Refound,
         membership::{JoinRequest, MemberCommand, MemberRole},
