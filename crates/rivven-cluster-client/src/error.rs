@@ -2,10 +2,7 @@
 
 use rivven_kv::{KvReadError, Refusal};
 use rivven_partition::PartitionError;
-use rivven_raft_proto::{
-    ProposeError,
-    error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
-};
+use rivven_raft_proto::{ProposeError, limits::ProposalLimits};
 use rivven_transport::Outcome;
 
 /// Failure of a write. [`WriteError::outcome`] tells whether it may have taken effect.
@@ -26,8 +23,9 @@ pub enum WriteError {
     Partition(PartitionError),
     /// Too many writes are in flight. Not done; back off and repeat.
     #[error(
-        "too many writes are in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
-        MAX_PROPOSAL_BYTES >> 20
+        "too many writes are in flight (the fixed limit is {} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
+        ProposalLimits::MAX_COUNT,
+        ProposalLimits::MAX_BYTES >> 20
     )]
     Overloaded,
     /// No Raft leader was reached in time, or this node has stopped. Not done; repeat on another node.

@@ -15,6 +15,7 @@ use futures_util::FutureExt;
 use rivven_raft_proto::{
     Consistency, ProposeError, Read, ReadError, StateMachine,
     error::not_leader,
+    limits::ProposalLimits,
     wire::{ProposeResponse, WireQuery, WireWait},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
@@ -27,7 +28,7 @@ use self::{
     watches::Watches,
 };
 use crate::submit::{
-    Attempt, Attempting, ProposalLimits, Proposer,
+    Attempt, Attempting, Proposer,
     forward_batch::BatchForwarder,
     may_retry,
     proposal::{Proposal, ProposeOptions},

@@ -12,20 +12,17 @@ use futures_util::{
     future::{BoxFuture, Either, select},
 };
 use rivven_kv::Refusal;
-pub use rivven_raft_proto::error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS};
 use rivven_raft_proto::{
     ProposeError, StateMachine,
     command::Sender,
     error::{Down, leader_replaced, not_leader},
+    limits::ProposalLimits,
     system::{SystemCommand, SystemResponse},
     wire::{MAX_BATCH, ProposeResponse},
 };
 use rivven_transport_rpc::{CallError, Outcome};
 use rivven_types::NodeId;
-use tokio::{
-    sync::SemaphorePermit,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use self::proposal::ProposeOptions;
 use crate::submit::proposal::{response, system_response};
@@ -49,35 +46,6 @@ pub async fn may_retry(deadline: Instant) -> bool {
     }
     sleep(RETRY_INTERVAL).await;
     true
-}
-
-/// Permits that a waiting proposal holds: one for its number, one for its bytes.
-pub(crate) type Permits<'a> = (SemaphorePermit<'a>, SemaphorePermit<'a>);
-
-/// Limits of the number and the bytes of waiting proposals.
-#[derive(Debug)]
-pub struct ProposalLimits {
-    proposals: tokio::sync::Semaphore,
-    bytes: tokio::sync::Semaphore,
-}
-
-impl Default for ProposalLimits {
-    fn default() -> Self {
-        Self {
-            proposals: tokio::sync::Semaphore::new(MAX_PROPOSALS),
-            bytes: tokio::sync::Semaphore::new(MAX_PROPOSAL_BYTES),
-        }
-    }
-}
-
-impl ProposalLimits {
-    /// Permits for `count` proposals of `bytes` in total; `None` if a limit is reached.
-    pub fn admit(&self, count: usize, bytes: usize) -> Option<Permits<'_>> {
-        let count = u32::try_from(count).ok()?;
-        let bytes = u32::try_from(bytes.max(1)).ok()?;
-        let count_permits = self.proposals.try_acquire_many(count).ok()?;
-        Some((count_permits, self.bytes.try_acquire_many(bytes).ok()?))
-    }
 }
 
 /// Outcome of a proposal, with the encoded response.

@@ -8,13 +8,7 @@ use rivven_kv::{KvReadError, Refusal};
 use rivven_transport_rpc::Outcome;
 use rivven_types::NodeId;
 
-use crate::SessionId;
-
-/// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
-pub const MAX_PROPOSALS: usize = 65_536;
-
-/// Size limit in bytes of proposals that wait for their outcome at one time.
-pub const MAX_PROPOSAL_BYTES: usize = 64 << 20;
+use crate::{SessionId, limits::ProposalLimits};
 
 /// Code of a request that a node refuses because a recovery has given up its history.
 pub const CLUSTER_RECOVERED: &str = "cluster-recovered";
@@ -52,8 +46,9 @@ pub enum ProposeError {
     Refused(Refusal),
     /// Too many proposals are in flight on this node or on the leader. Not applied; back off and repeat.
     #[error(
-        "too many proposals in flight (the fixed limit is {MAX_PROPOSALS} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
-        MAX_PROPOSAL_BYTES >> 20
+        "too many proposals in flight (the fixed limit is {} or {} MiB), or more large ones than the links and disks carry in time; back off and repeat",
+        ProposalLimits::MAX_COUNT,
+        ProposalLimits::MAX_BYTES >> 20
     )]
     Overloaded,
     /// No leader could be reached before the deadline. Not applied; repeat once there is a leader.

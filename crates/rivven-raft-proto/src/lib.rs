@@ -9,6 +9,7 @@ pub mod config;
 pub mod consistency;
 pub mod error;
 mod kv;
+pub mod limits;
 pub mod machine;
 pub mod observer;
 pub mod system;

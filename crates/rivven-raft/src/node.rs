@@ -30,10 +30,10 @@ use std::{
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
-use rivven_raft_client::submit::{BatchForwarder, ProposalLimits};
+use rivven_raft_client::submit::BatchForwarder;
 use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
-    system::Levels,
+    limits::ProposalLimits, system::Levels,
 };
 use rivven_raft_store::NodeDir;
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};

@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rivven_raft_client::{
     ProposeOptions,
-    submit::{Attempt, Attempting, Proposal, ProposalLimits, Proposer, SUPERSEDED_GRACE},
+    submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
 };
 use rivven_raft_proto::{
     FinalizeError, ProposeError, StateMachine,
     command::{CLIENT_COMMANDS_LEVEL, LogCommand, Sender},
     error::leader_replaced,
+    limits::ProposalLimits,
     system::{Needs, SystemCommand},
     wire::ProposeResponse,
 };

@@ -5,9 +5,11 @@ use std::time::Duration;
 use rivven_raft_client::{
     Session,
     session::Submitter,
-    submit::{Attempting, Proposal, ProposalLimits, Proposer},
+    submit::{Attempting, Proposal, Proposer},
 };
-use rivven_raft_proto::{Digest, ProposeError, SessionId, StateMachine, command::Sender};
+use rivven_raft_proto::{
+    Digest, ProposeError, SessionId, StateMachine, command::Sender, limits::ProposalLimits,
+};
 use tokio::time::Instant;
 
 use super::{Owner, RaftNode};

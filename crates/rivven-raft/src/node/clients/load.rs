@@ -7,10 +7,7 @@ use std::{
 };
 
 use rivven_kv::Refusal;
-use rivven_raft_proto::{
-    ClientLimits,
-    error::{MAX_PROPOSAL_BYTES, MAX_PROPOSALS},
-};
+use rivven_raft_proto::{ClientLimits, limits::ProposalLimits};
 use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -144,15 +141,15 @@ impl ClientLoads {
         deadline: Instant,
     ) -> Result<InFlight<'_>, Refusal> {
         let in_flight = self.begin(client, |load| {
-            let fits = load.proposals + count <= MAX_PROPOSALS / SHARES
-                && load.bytes + bytes <= MAX_PROPOSAL_BYTES / SHARES;
+            let fits = load.proposals + count <= ProposalLimits::MAX_COUNT / SHARES
+                && load.bytes + bytes <= ProposalLimits::MAX_BYTES / SHARES;
             fits.then_some((count, bytes, 0))
         });
         let mut in_flight = in_flight.ok_or_else(|| {
             let message = format!(
                 "{client} has {} proposals or {} MiB in flight on this node, a fixed limit; wait for some of them",
-                MAX_PROPOSALS / SHARES,
-                (MAX_PROPOSAL_BYTES / SHARES) >> 20
+                ProposalLimits::MAX_COUNT / SHARES,
+                (ProposalLimits::MAX_BYTES / SHARES) >> 20
             );
             Refusal::new("request-quota", message)
         })?;
@@ -329,13 +326,13 @@ mod tests {
     async fn a_client_with_its_share_in_flight_leaves_room_for_others() {
         let loads = ClientLoads::default();
         let deadline = Instant::now() + Duration::from_secs(5);
-        let most = MAX_PROPOSALS / SHARES;
+        let most = ProposalLimits::MAX_COUNT / SHARES;
         let propose = |client, count, bytes| loads.propose(client, (count, bytes), u32::MAX, deadline);
         let all = propose("a", most, 0).await.unwrap();
         assert_eq!(propose("a", 1, 0).await.unwrap_err().code, "request-quota");
-        propose("b", 1, MAX_PROPOSAL_BYTES / SHARES).await.unwrap();
+        propose("b", 1, ProposalLimits::MAX_BYTES / SHARES).await.unwrap();
         assert_eq!(
-            propose("b", 1, MAX_PROPOSAL_BYTES).await.unwrap_err().code,
+            propose("b", 1, ProposalLimits::MAX_BYTES).await.unwrap_err().code,
             "request-quota"
         );
         drop(all);
