@@ -18,7 +18,7 @@ use rivven_raft_proto::{
     error::{Down, leader_replaced, not_leader},
     limits::ProposalLimits,
     system::{SystemCommand, SystemResponse},
-    wire::{MAX_BATCH, ProposeResponse},
+    wire::{ProposeMany, ProposeResponse},
 };
 use rivven_transport_rpc::{CallError, Outcome};
 use rivven_types::NodeId;
@@ -217,10 +217,13 @@ pub(crate) fn submit_many(
 /// Number of `proposals` that fit into one message; at least one.
 fn fitting(proposals: &[Proposal]) -> usize {
     let mut bytes = 0_usize;
-    let fits = proposals.iter().take(MAX_BATCH).take_while(|proposal| {
-        bytes = bytes.saturating_add(proposal.body.len() + PROPOSAL_OVERHEAD_BYTES);
-        bytes <= BATCH_BYTES
-    });
+    let fits = proposals
+        .iter()
+        .take(ProposeMany::MAX_PROPOSALS)
+        .take_while(|proposal| {
+            bytes = bytes.saturating_add(proposal.body.len() + PROPOSAL_OVERHEAD_BYTES);
+            bytes <= BATCH_BYTES
+        });
     fits.count().max(1)
 }
 

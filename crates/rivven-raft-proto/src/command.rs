@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-pub use client::{CLIENT_COMMANDS_LEVEL, Client, ClientCommand, OWN_LEASES_LEVEL, Sender, encode};
+pub use client::{Client, ClientCommand, Sender, encode};
 pub use namespace::{
     NAMESPACE_APPLICATION, NAMESPACE_CLIENT, NAMESPACE_SESSION, NAMESPACE_SYSTEM, Namespace,
 };

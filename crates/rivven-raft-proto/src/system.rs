@@ -18,7 +18,7 @@ mod tests;
 use bytes::Bytes;
 
 use self::{digest::DigestChain, membership::Records};
-use crate::command::client::{Client, OWN_LEASES_LEVEL};
+use crate::command::client::{Client, ClientCommand};
 
 pub use self::membership::change::MemberError;
 pub use self::membership::change::MemberOptions;
@@ -100,7 +100,7 @@ impl System {
     /// Whether `client`, or this cluster itself, may use a session. One that was opened before it could have an owner
     /// can be used by every client that may use all keys.
     pub fn may_use(&self, session: SessionId, client: Option<Client<'_>>) -> bool {
-        let client = client.filter(|_| self.features.rivven_level() >= OWN_LEASES_LEVEL);
+        let client = client.filter(|_| self.features.rivven_level() >= ClientCommand::OWN_LEASES_LEVEL);
         client.is_none_or(|client| match self.sessions.owners.get(session.0) {
             Some(owner) => *owner == *client.name,
             None => !client.is_restricted,

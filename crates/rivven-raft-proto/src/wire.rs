@@ -14,12 +14,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Consistency, MAX_COMMAND_BYTES, error::Down};
 
-/// Maximum number of proposals in one message.
-pub const MAX_BATCH: usize = 1_024;
-
-/// Size limit in bytes of replies in one response; further replies are cached for their proposers to fetch. Even
-/// with one more reply of any size the response fits into a frame of its class.
-pub const ANSWER_BYTES: usize = (4 << 20) - (128 << 10);
+/// Size limit in bytes of the responses to one message of proposals.
+const MAX_RESPONSES_BYTES: usize = ProposeMany::MAX_REPLY_BYTES + MAX_COMMAND_MESSAGE_BYTES;
 
 /// Size limit in bytes of a query, and of its answer.
 const MAX_QUERY_BYTES: usize = MAX_COMMAND_MESSAGE_BYTES;
@@ -32,7 +28,7 @@ const OUTSIDERS: Roles = Roles::of(&[Role::Operator, Role::Client]);
 
 methods! {
     /// Proposals for the leader, in the order in which to append them to its log. Returns a response for each.
-    pub ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS, {
+    pub ProposeMany = 0x0115, "raft.propose-many", Client, MAX_COMMAND_MESSAGE_BYTES => MAX_RESPONSES_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, USERS, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
     };
     /// Reply that did not fit into the response to [`ProposeMany`].
@@ -57,13 +53,22 @@ methods! {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
     /// [`ProposeMany`] for a follower, which passes the proposals on to the leader.
-    pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => ANSWER_BYTES + MAX_COMMAND_MESSAGE_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS, {
+    pub RelayProposals = 0x011b, "raft.relay-proposals", Client, MAX_COMMAND_MESSAGE_BYTES => MAX_RESPONSES_BYTES, Vec<WireProposal> => Vec<ProposeResponse>, OUTSIDERS, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_WRITE);
     };
     /// [`Query`] that a follower answers at every consistency, with the read index of the leader.
     pub RelayQuery = 0x011c, "raft.relay-query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, OUTSIDERS, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
     };
+}
+
+impl ProposeMany {
+    /// Maximum number of proposals in one message.
+    pub const MAX_PROPOSALS: usize = 1_024;
+
+    /// Size limit in bytes of replies in one response; further replies are cached for their proposers to fetch. Even
+    /// with one more reply of any size the response fits into a frame of its class.
+    pub const MAX_REPLY_BYTES: usize = (4 << 20) - (128 << 10);
 }
 
 /// Query of a client to the state machine.

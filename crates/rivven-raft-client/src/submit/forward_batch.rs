@@ -16,9 +16,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_proto::wire::{
-    HeldReply, MAX_BATCH, ProposeMany, ProposeResponse, RelayProposals, WireProposal,
-};
+use rivven_raft_proto::wire::{HeldReply, ProposeMany, ProposeResponse, RelayProposals, WireProposal};
 use rivven_transport_rpc::{CallCtx, CallError, FlowControl, PeerStatus, TaskGroup, TraceContext, Transport};
 use rivven_types::NodeId;
 use tokio::{
@@ -136,7 +134,7 @@ impl PeerQueue {
     }
 
     fn is_full(&self) -> bool {
-        self.waiting.len() >= MAX_BATCH || self.bytes >= BATCH_BYTES
+        self.waiting.len() >= ProposeMany::MAX_PROPOSALS || self.bytes >= BATCH_BYTES
     }
 
     /// Next batch for a sender that has finished its previous one; `None` ends the sender.
@@ -152,7 +150,7 @@ impl PeerQueue {
     fn take(&mut self) -> Vec<QueuedProposal> {
         let mut count = 0;
         let mut bytes = 0_usize;
-        for queued in self.waiting.iter().take(MAX_BATCH) {
+        for queued in self.waiting.iter().take(ProposeMany::MAX_PROPOSALS) {
             let with = bytes.saturating_add(queued.bytes());
             if count > 0 && with > BATCH_BYTES {
                 break;

@@ -7,12 +7,6 @@ use rivven_transport_rpc::identity::Principal;
 
 use super::{NAMESPACE_APPLICATION, NAMESPACE_SESSION, NAMESPACE_SYSTEM};
 
-/// Level of the feature `rivven` from which on commands contain the name of their client.
-pub const CLIENT_COMMANDS_LEVEL: u32 = 4;
-
-/// Level of the feature `rivven` from which on leases and sessions belong to the client that has opened them.
-pub const OWN_LEASES_LEVEL: u32 = 5;
-
 /// Bit of the namespace that marks a client which may use certain keys only.
 const RESTRICTED: u16 = 1 << 15;
 
@@ -49,6 +43,12 @@ pub struct ClientCommand {
 }
 
 impl ClientCommand {
+    /// Level of the feature `rivven` from which on commands contain the name of their client.
+    pub const LEVEL: u32 = 4;
+
+    /// Level of the feature `rivven` from which on leases and sessions belong to the client that has opened them.
+    pub const OWN_LEASES_LEVEL: u32 = 5;
+
     /// Splits the body of a command in the namespace of clients; `None` if it is malformed.
     pub fn decode(body: &Bytes) -> Option<Self> {
         let (len, rest) = body.split_first()?;
@@ -85,7 +85,7 @@ impl ClientCommand {
 pub fn encode(sender: &Sender, namespace: u16, command: &[u8]) -> Bytes {
     let name = &sender.principal.name;
     let keys = sender.principal.access.keys();
-    let is_restricted = sender.level >= OWN_LEASES_LEVEL && keys.is_some();
+    let is_restricted = sender.level >= ClientCommand::OWN_LEASES_LEVEL && keys.is_some();
     let namespace = namespace | if is_restricted { RESTRICTED } else { 0 };
     let longest = name.len().min(u8::MAX.into());
     let name = (0..=longest).rev().find_map(|end| name.get(..end));

@@ -32,7 +32,7 @@ pub(crate) mod wire;
 pub(crate) use self::record::MemberRecord;
 pub use events::{MAX_MEMBERSHIP_EVENTS, MembershipEvent, MembershipEventKind, Recorded};
 pub use plan::Next;
-pub use priority::{MAX_LAG, Preference};
+pub use priority::Preference;
 pub use quorum::QuorumState;
 pub use record::{
     DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_PRIORITY, MemberCommand, MemberRole, Records,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::RaftError, raft::VoteRequest};
-use rivven_raft_proto::system::membership::MAX_LAG;
+use rivven_raft_proto::system::membership::Policy;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -57,7 +57,11 @@ pub(crate) async fn hand_over(
             let matched = matched.flatten().map(|id| id.index);
             let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&to).copied());
             let answered = heard.flatten().is_some_and(|heard| *heard >= begun);
-            let most = if Instant::now() < content { 0 } else { MAX_LAG };
+            let most = if Instant::now() < content {
+                0
+            } else {
+                Policy::MAX_HAND_OVER_LAG
+            };
             if answered && paused.is_none() {
                 paused = Some((raft.pacing.flow.pause(), metrics.last_log_index));
             }
@@ -141,6 +145,8 @@ fn is_close(matched: Option<u64>, last: Option<u64>, most: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MAX_LAG: u64 = Policy::MAX_HAND_OVER_LAG;
 
     #[test]
     fn a_follower_is_close_when_it_lacks_few_entries() {

@@ -6,7 +6,7 @@ pub(crate) mod reply_cache;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_proto::{StateMachine, command::CLIENT_COMMANDS_LEVEL, wire::ProposeResponse};
+use rivven_raft_proto::{StateMachine, command::ClientCommand, wire::ProposeResponse};
 use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
@@ -87,7 +87,7 @@ impl Inner {
 
     /// See [`RaftNode::limits_clients`].
     pub(crate) fn limits_clients(&self) -> bool {
-        self.shared.numbers().rivven_level >= CLIENT_COMMANDS_LEVEL
+        self.shared.numbers().rivven_level >= ClientCommand::LEVEL
     }
 }
 

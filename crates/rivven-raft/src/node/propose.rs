@@ -9,7 +9,7 @@ use rivven_raft_client::{
 };
 use rivven_raft_proto::{
     FinalizeError, ProposeError, StateMachine,
-    command::{CLIENT_COMMANDS_LEVEL, LogCommand, Sender},
+    command::{ClientCommand, LogCommand, Sender},
     error::leader_replaced,
     limits::ProposalLimits,
     system::{Needs, SystemCommand},
@@ -92,7 +92,7 @@ impl Proposer for Inner {
 
     fn client(&self) -> Option<Sender> {
         let level = self.shared.numbers().rivven_level;
-        let principal = Principal::current().filter(|_| level >= CLIENT_COMMANDS_LEVEL)?;
+        let principal = Principal::current().filter(|_| level >= ClientCommand::LEVEL)?;
         Some(Sender { principal, level })
     }
 

@@ -11,8 +11,8 @@ use rivven_raft_proto::{
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
-        ANSWER_BYTES, MAX_BATCH, ProposeResponse, WireHistory, WireMembers, WireProposal, WireQuery,
-        WireQueryResponse, WireWait,
+        ProposeMany, ProposeResponse, WireHistory, WireMembers, WireProposal, WireQuery, WireQueryResponse,
+        WireWait,
     },
 };
 use rivven_transport_rpc::{
@@ -53,10 +53,11 @@ pub(super) async fn propose_many(
     proposals: Vec<WireProposal>,
     via: Via,
 ) -> Result<Vec<ProposeResponse>, Rejection> {
-    if proposals.len() > MAX_BATCH {
+    if proposals.len() > ProposeMany::MAX_PROPOSALS {
         return Err(malformed(format!(
-            "{} proposals, the limit is {MAX_BATCH}",
-            proposals.len()
+            "{} proposals, the limit is {}",
+            proposals.len(),
+            ProposeMany::MAX_PROPOSALS
         )));
     }
     if let Some(refused) = node.abandoned.response_to(caller.role) {
@@ -91,7 +92,7 @@ pub(super) async fn propose_many(
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
     node.charge_replies(&responses);
-    let mut room = ANSWER_BYTES;
+    let mut room = ProposeMany::MAX_REPLY_BYTES;
     let mut responses = responses
         .into_iter()
         .map(|response| fit(&node, &mut room, response));

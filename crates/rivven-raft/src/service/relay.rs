@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_proto::{Consistency, ReadError, command::OWN_LEASES_LEVEL, wire::ProposeResponse};
+use rivven_raft_proto::{Consistency, ReadError, command::ClientCommand, wire::ProposeResponse};
 use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;
@@ -29,7 +29,7 @@ pub(super) async fn check(node: Arc<Inner>, caller: Caller, (): ()) -> Result<No
 /// Makes sure that this node names the client as the finalised feature level demands. A node that lags may know a lower
 /// level, at which quotas and the ownership of leases would not apply.
 pub(super) async fn learn_level(node: &Inner, deadline: Instant) -> Result<(), ProposeResponse> {
-    if node.shared.numbers().rivven_level >= OWN_LEASES_LEVEL {
+    if node.shared.numbers().rivven_level >= ClientCommand::OWN_LEASES_LEVEL {
         return Ok(());
     }
     catch_up(node, deadline).await.map_err(not_done)

@@ -10,7 +10,7 @@ use rivven_raft_proto::{
         SystemCommand,
         membership::{DEFAULT_PRIORITY, JoinRequest, MemberChange, MemberRole},
     },
-    wire::{MAX_BATCH, ProposeResponse, WireProposal},
+    wire::{ProposeResponse, WireProposal},
 };
 use rivven_transport_rpc::{CallCtx, CallError, Transport};
 
@@ -159,7 +159,7 @@ async fn malformed_messages_are_refused_and_harm_nothing() {
         body: postcard::to_allocvec(&long).unwrap().into(),
     };
     assert_eq!(refusal(&peer, long).await, "key-too-long");
-    let many = vec![proposal_of(&[]); MAX_BATCH + 1];
+    let many = vec![proposal_of(&[]); ProposeMany::MAX_PROPOSALS + 1];
     let refused = call::<ProposeMany>(&peer, &many).await.unwrap_err();
     assert_eq!(refused.code(), "malformed-request");
     assert!(node.status().stopped.is_none());

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_proto::{
     ApplyCtx, ClientLimits, RIVVEN_FEATURE, RefoundingCause, StateMachine,
-    command::OWN_LEASES_LEVEL,
+    command::ClientCommand,
     machine::not_allowed,
     system::{Features, Needs, Reply},
 };
@@ -245,7 +245,7 @@ fn check<S: StateMachine>(
     S::check(&command)?;
     match keys {
         Some(_) if S::is_checked_for_owner(&command) => {
-            Ok(Needs::Finalized(RIVVEN_FEATURE, OWN_LEASES_LEVEL))
+            Ok(Needs::Finalized(RIVVEN_FEATURE, ClientCommand::OWN_LEASES_LEVEL))
         }
         Some(keys) if !S::is_command_within(keys, &command) => Err(key_not_granted(keys)),
         _ => Ok(Needs::of::<S>(&command)),

@@ -41,7 +41,10 @@ fn what_waits_goes_together_within_the_limits_of_a_message() {
     };
     check(&[], &[]);
     check(&[10; 3], &[3]);
-    check(&[10; MAX_BATCH + 1], &[MAX_BATCH, 1]);
+    check(
+        &[10; ProposeMany::MAX_PROPOSALS + 1],
+        &[ProposeMany::MAX_PROPOSALS, 1],
+    );
     check(&[BATCH_BYTES, 1, BATCH_BYTES / 2, BATCH_BYTES / 2, 1], &[1, 2, 2]);
     check(&[4 << 20, 4 << 20], &[1, 1]);
 }
@@ -56,16 +59,19 @@ fn a_message_leaves_beside_another_only_if_it_is_full() {
         .is_due()
     };
     assert!(due(&[10], 0));
-    assert!(!due(&[10; MAX_BATCH - 1], 1));
-    for full in [&[10; MAX_BATCH][..], &[BATCH_BYTES]] {
+    assert!(!due(&[10; ProposeMany::MAX_PROPOSALS - 1], 1));
+    for full in [&[10; ProposeMany::MAX_PROPOSALS][..], &[BATCH_BYTES]] {
         assert!(due(full, 1) && due(full, MAX_SENDERS - 1) && !due(full, MAX_SENDERS));
     }
     // Of two senders that finish, only one takes a batch that is not full.
     let mut queue = PeerQueue {
         senders: 2,
-        ..queue(&[10; MAX_BATCH + 1])
+        ..queue(&[10; ProposeMany::MAX_PROPOSALS + 1])
     };
-    assert_eq!(queue.next().map(|batch| batch.len()), Some(MAX_BATCH));
+    assert_eq!(
+        queue.next().map(|batch| batch.len()),
+        Some(ProposeMany::MAX_PROPOSALS)
+    );
     assert!(queue.next().is_none());
     assert_eq!(queue.next().map(|batch| batch.len()), Some(1));
     assert!(queue.next().is_none());

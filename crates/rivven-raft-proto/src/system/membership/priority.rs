@@ -16,10 +16,6 @@ use tokio::time::Instant;
 
 use super::{Policy, View, record::MAX_MEMBERS};
 
-/// Maximum number of entries that the next leader may lack. No proposals are accepted from the transfer until it has
-/// them, so they must be few; under load the number is never zero.
-pub const MAX_LAG: u64 = 256;
-
 /// Time for which an interruption counts, and the upper limit of the waiting time.
 const MEMORY: Duration = Duration::from_secs(3_600);
 
@@ -136,7 +132,7 @@ impl Preference {
 /// Whether the voter lags so little that a transfer blocks writes only briefly.
 fn is_almost_caught_up(view: &View, policy: &Policy, node: NodeId) -> bool {
     let lag = view.members.get(&node).and_then(|member| member.health.lag);
-    lag.is_some_and(|lag| lag <= MAX_LAG) && view.is_ready(node, policy)
+    lag.is_some_and(|lag| lag <= Policy::MAX_HAND_OVER_LAG) && view.is_ready(node, policy)
 }
 
 /// Time for which a voter must be healthy before a leader of priority `own` transfers leadership to it.

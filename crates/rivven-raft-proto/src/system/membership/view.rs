@@ -82,6 +82,10 @@ impl Policy {
     /// Maximum number of voters, regardless of the configured target. Each voter adds a disk that a majority may have
     /// to wait for.
     pub const MAX_VOTERS: usize = 9;
+
+    /// Maximum number of entries that the next leader may lack. No proposals are accepted from the transfer until it has
+    /// them, so they must be few; under load the number is never zero.
+    pub const MAX_HAND_OVER_LAG: u64 = 256;
 }
 
 /// State on which all membership decisions are based.
