@@ -18,7 +18,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Client, ProposalId,
-    submit::{Proposer, proposal::ProposeOptions, unexpected},
+    submit::{Proposer, proposal::ProposeOptions},
 };
 
 /// Maximum number of attempts to open a session while the outcome is unknown.
@@ -283,7 +283,7 @@ async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Resul
     };
     match opened {
         SystemResponse::SessionOpened { session } => Ok(session),
-        other => Err(unexpected(&other)),
+        other => Err(other.unexpected()),
     }
 }
 
@@ -294,6 +294,6 @@ fn found(session: SessionId, response: &SystemResponse) -> Result<(), ProposeErr
             session,
             cause: "it has ended".into(),
         }),
-        other => Err(unexpected(other)),
+        other => Err(other.unexpected()),
     }
 }

@@ -149,13 +149,6 @@ fn lost() -> ProposeError {
     }
 }
 
-/// Error for a response that does not belong to the command, which was applied.
-pub fn unexpected(response: &SystemResponse) -> ProposeError {
-    ProposeError::Unknown {
-        cause: format!("the leader answered with {response:?}, which this release does not understand"),
-    }
-}
-
 /// Submits several proposals in order and returns the outcome of each.
 ///
 /// Groups that fit into one message are sent one after the other: if several were in flight, a change of leader

@@ -43,7 +43,7 @@ pub const MAX_COMMAND_BYTES: usize = 4 << 20;
 ///
 /// # Errors
 /// The bytes are not exactly one value of this type.
-pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
         (value, []) => Ok(value),
         (_, rest) => Err(format!("{} bytes follow its last known field", rest.len())),

@@ -8,7 +8,7 @@ use rivven_kv::{KvReadError, Refusal};
 use rivven_transport_rpc::Outcome;
 use rivven_types::NodeId;
 
-use crate::{SessionId, limits::ProposalLimits};
+use crate::{SessionId, limits::ProposalLimits, system::SystemResponse};
 
 /// Code of a request that a node refuses because a recovery has given up its history.
 pub const CLUSTER_RECOVERED: &str = "cluster-recovered";
@@ -118,6 +118,15 @@ impl ProposeError {
             Self::Stopped { .. } => "stopped",
             Self::SessionLost { .. } => "session-lost",
             Self::Unknown { .. } => "unknown-outcome",
+        }
+    }
+}
+
+impl SystemResponse {
+    /// Error for a response that does not belong to its command, which was applied.
+    pub fn unexpected(&self) -> ProposeError {
+        ProposeError::Unknown {
+            cause: format!("the leader answered with {self:?}, which this release does not understand"),
         }
     }
 }

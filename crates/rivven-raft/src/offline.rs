@@ -24,10 +24,7 @@ use openraft::{
     EntryPayload,
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
-use rivven_raft_proto::{
-    RIVVEN_FEATURE, Refounding, RefoundingCause,
-    system::{Refound, SystemCommand},
-};
+use rivven_raft_proto::{Refounding, system::SystemCommand};
 use rivven_raft_store::{NodeDirError, SnapshotError, StoreError};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
@@ -222,23 +219,8 @@ async fn append_refounding<L: RaftLogStorage<TypeConfig>>(
     let configs = vec![BTreeSet::from([sole.node])];
     let membership =
         Membership::new(configs, BTreeMap::from([(sole.node, member)])).map_err(io::Error::other)?;
-    // A restore creates a new cluster, whose only member is of this release. After a recovery, members of an earlier
-    // release may return.
-    let finalize = (record.cause == RefoundingCause::Restored).then(|| SystemCommand::Finalize {
-        feature: RIVVEN_FEATURE.to_owned(),
-        level: Refound::TIMED_LEVEL,
-        checked: true,
-    });
-    let refound = Refound {
-        record,
-        addr: sole.addr,
-        lost,
-    };
     let mut payloads = vec![EntryPayload::Membership(membership)];
-    for command in finalize
-        .into_iter()
-        .chain([SystemCommand::Refound(Box::new(refound))])
-    {
+    for command in SystemCommand::of_refounding(record, sole.addr, lost) {
         payloads.push(EntryPayload::Normal(command.to_log().map_err(io::Error::other)?));
     }
     let entry = |(behind, payload)| LogEntry {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivven_kv::Refusal;
 use rivven_raft_proto::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
-    command::{self, ClientCommand, Namespace, Sender, decode_exact},
+    command::{self, ClientCommand, Namespace, Sender},
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use rivven_transport_rpc::decode::{self, DecodeError};
@@ -171,7 +171,7 @@ pub(crate) fn response<R: DeserializeOwned>(
         cause: what.to_owned(),
     };
     match Reply::decode(reply) {
-        Some(Reply::Response(response)) => decode_exact(&response)
+        Some(Reply::Response(response)) => Reply::decode_response(&response)
             // The command was applied; only its response cannot be decoded by this node.
             .map_err(|error| {
                 unknown(format!(
@@ -190,7 +190,7 @@ pub(crate) fn response<R: DeserializeOwned>(
 
 /// Decodes the log's response to a command of the system state.
 pub(crate) fn system_response(reply: &Bytes) -> Result<SystemResponse, ProposeError> {
-    match decode_exact(reply) {
+    match SystemResponse::decode(reply) {
         Ok(SystemResponse::Refused(refusal)) => Err(ProposeError::Refused(refusal)),
         Ok(response) => Ok(response),
         Err(error) => Err(ProposeError::Unknown {

@@ -1,13 +1,19 @@
 //! Commands to the system state, and their responses.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use rivven_kv::Refusal;
 use rivven_transport_rpc::identity::{Role, Roles};
+use rivven_types::{InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use super::{Refound, SessionId, feature::check_level, membership::MemberCommand, session::check_ttl};
+use super::{
+    RIVVEN_FEATURE, Refound, Refounding, RefoundingCause, SessionId, feature::check_level,
+    membership::MemberCommand, session::check_ttl,
+};
 use crate::{
-    command::{LogCommand, NAMESPACE_SYSTEM},
+    command::{LogCommand, NAMESPACE_SYSTEM, decode_exact},
     machine::not_allowed,
 };
 
@@ -73,6 +79,26 @@ pub enum SystemResponse {
 }
 
 impl SystemCommand {
+    /// Commands that refound a group, in the order of the log. The arguments are the fields of a [`Refound`].
+    pub fn of_refounding(
+        record: Refounding,
+        addr: PeerAddr,
+        lost: BTreeMap<NodeId, Option<InstanceId>>,
+    ) -> Vec<Self> {
+        let mut commands = Vec::new();
+        // A restore creates a new cluster, whose only member is of this release. After a recovery, members of an
+        // earlier release may return.
+        if record.cause == RefoundingCause::Restored {
+            commands.push(Self::Finalize {
+                feature: RIVVEN_FEATURE.to_owned(),
+                level: Refound::TIMED_LEVEL,
+                checked: true,
+            });
+        }
+        commands.push(Self::Refound(Box::new(Refound { record, addr, lost })));
+        commands
+    }
+
     /// Checks a command before it is proposed, by a peer or by this node.
     ///
     /// # Errors
@@ -126,6 +152,14 @@ impl SystemResponse {
         postcard::to_allocvec(self).map(Bytes::from)
     }
 
+    /// Decodes the response to a system command.
+    ///
+    /// # Errors
+    /// The bytes are not exactly one response of this release.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        decode_exact(bytes)
+    }
+
     /// Removes the message of a refusal, which may differ between releases. Returns `None` if there is none.
     pub fn without_texts(&self) -> Option<Self> {
         match self {
@@ -142,6 +176,14 @@ impl SystemResponse {
 const CHECKED: u8 = 1;
 
 impl SystemCommand {
+    /// Decodes a command that a peer or a client proposes.
+    ///
+    /// # Errors
+    /// The bytes are not exactly one command of this release.
+    pub fn from_proposal(body: &[u8]) -> Result<Self, String> {
+        decode_exact(body)
+    }
+
     /// Decodes a command from a log entry.
     ///
     /// # Errors

@@ -3,6 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use rivven_kv::Refusal;
 
+use crate::command::decode_exact;
+
 const RESPONSE: u8 = 0;
 const REFUSED: u8 = 1;
 const NO_SESSION: u8 = 2;
@@ -61,6 +63,14 @@ impl Reply {
     /// postcard cannot encode the type.
     pub fn encode_response<T: serde::Serialize>(response: &T) -> Result<Bytes, postcard::Error> {
         postcard::to_extend(response, vec![RESPONSE]).map(Bytes::from)
+    }
+
+    /// Decodes the content of a [`Self::Response`].
+    ///
+    /// # Errors
+    /// The bytes are not exactly one value of this type.
+    pub fn decode_response<T: serde::de::DeserializeOwned>(response: &[u8]) -> Result<T, String> {
+        decode_exact(response)
     }
 }
 

@@ -14,7 +14,7 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, join_all},
 };
-use rivven_raft_client::submit::{Proposer, unexpected};
+use rivven_raft_client::submit::Proposer;
 use rivven_raft_proto::{
     FinalizeError, StateMachine,
     system::{Levels, SystemCommand, SystemResponse},
@@ -144,7 +144,7 @@ impl Inner {
             };
             match <dyn Proposer>::submit_system(&**self, &command, SYSTEM_DEADLINE).await? {
                 SystemResponse::Finalized { level } => Ok(level),
-                other => Err(unexpected(&other).into()),
+                other => Err(other.unexpected().into()),
             }
         }
         .boxed()

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use rivven_raft_client::submit::{Proposal, Proposer};
 use rivven_raft_proto::{
     Consistency, ReadError,
-    command::{ClientCommand, Namespace, decode_exact},
+    command::{ClientCommand, Namespace},
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
@@ -183,7 +183,7 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
             return check(machine_type, role, &WireProposal { namespace, body });
         }
         Some(Namespace::System) => {
-            let command: SystemCommand = decode_exact(&proposal.body).map_err(|error| malformed(&error))?;
+            let command = SystemCommand::from_proposal(&proposal.body).map_err(|error| malformed(&error))?;
             command.check_from(role)?;
             return Ok(Needs::of_system(&command));
         }
