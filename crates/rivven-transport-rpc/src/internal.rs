@@ -6,18 +6,12 @@ pub use crate::{
         limits::{CallLimits, Waiting},
     },
     identity::access::InCertificate,
-    limits::{
-        IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT, handshake_delay,
-        keyed::KeyedLimits,
-    },
+    limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, handshake_delay, keyed::KeyedLimits},
     method::max_frame,
-    metrics::{
-        CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics,
-        events::{Dialler, refused},
-    },
+    metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     mutex::lock,
     network::{TransportParts, tls::AcceptTls},
-    router::{Dispatch, NOT_ALLOWED},
+    router::Dispatch,
     stream::{
         frame::Frame,
         pipe::{Broken, FrameReader, FrameWriter, transfer_pipe},

@@ -14,13 +14,10 @@ pub const MAX_IN_FLIGHT: usize = 256;
 
 /// Further calls in flight that only the methods of this project may make, so that the calls of a program cannot hold
 /// up heartbeats, reads and renewals.
-pub const RESERVED_IN_FLIGHT: usize = 32;
+pub(crate) const RESERVED_IN_FLIGHT: usize = 32;
 
 /// Lowest id of the methods of a program.
 pub(crate) const FIRST_PROGRAM_METHOD: u16 = 0x8000;
-
-/// Bytes of requests in flight to one peer in one class; further ones wait.
-pub const MAX_IN_FLIGHT_BYTES: usize = 32 << 20;
 
 /// Calls of one class that may wait for a free slot, or for a connection to one peer; further ones are
 /// refused as overloaded.

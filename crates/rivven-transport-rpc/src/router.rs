@@ -33,7 +33,7 @@ use crate::{
     decode,
     identity::{Principal, Role, Roles},
     method::is_taken,
-    metrics::{CallInProgress, CallMetrics, CallSide},
+    metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
     stream::{Handlers, TransferCheck},
 };
 
@@ -41,7 +41,7 @@ use crate::{
 const LOG_TARGET: &str = "rivven_transport::router";
 
 /// Rejection code: the role in the caller's certificate does not allow the method.
-pub const NOT_ALLOWED: &str = "role-not-allowed";
+const NOT_ALLOWED: &str = "role-not-allowed";
 
 /// Lowest id that no method of this project has.
 const FIRST_FREE_ID: u16 = 0x0800;
@@ -327,6 +327,16 @@ pub trait Dispatch {
     /// Reports a refusal, with the fields of [`Refused`], to the function of [`Router::observe_refusals`].
     fn report_refusal(&self, who: Option<&str>, from: Option<SocketAddr>, method: Option<&str>, code: &str);
 
+    /// Counts a call of method `id` that was refused before its handler ran, with the label `class`. Also
+    /// [reports](Self::report_refusal) the refusal if the role of `client` does not allow the method.
+    fn record_refused_call(
+        &self,
+        id: u16,
+        class: &'static str,
+        client: Option<&Principal>,
+        rejection: &Rejection,
+    );
+
     /// Prepares the execution of a handler. It starts with the first poll of the result.
     fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling;
 
@@ -403,6 +413,20 @@ impl Dispatch for Router {
             method,
             code,
         });
+    }
+
+    fn record_refused_call(
+        &self,
+        id: u16,
+        class: &'static str,
+        client: Option<&Principal>,
+        rejection: &Rejection,
+    ) {
+        count_refusal(class, rejection);
+        if let Some(client) = client.filter(|_| rejection.code == NOT_ALLOWED) {
+            let method = self.spec(id).map(|spec| spec.name);
+            self.report_refusal(Some(&client.name), client.address, method, &rejection.code);
+        }
     }
 
     fn begin(&self, caller: Caller, id: u16, body: Bytes) -> Handling {

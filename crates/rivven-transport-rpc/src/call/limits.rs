@@ -11,7 +11,7 @@ use tokio::{
 use crate::{
     CallError,
     call::failures,
-    limits::{FIRST_PROGRAM_METHOD, MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, MAX_WAITING, RESERVED_IN_FLIGHT},
+    limits::{FIRST_PROGRAM_METHOD, MAX_IN_FLIGHT, MAX_WAITING, RESERVED_IN_FLIGHT},
 };
 
 /// Permits of one call, for the call itself and for the bytes of its request.
@@ -28,13 +28,19 @@ pub struct CallLimits {
 }
 
 impl CallLimits {
+    /// Calls that a caller may have in flight to one peer in one class, including the reserved ones.
+    pub const MAX_CALLS: usize = MAX_IN_FLIGHT + RESERVED_IN_FLIGHT;
+
+    /// Bytes of requests in flight to one peer in one class; further ones wait.
+    pub const MAX_BYTES: usize = 32 << 20;
+
     /// Creates the limits for calls to `node`.
     pub const fn new(node: NodeId) -> Self {
         Self {
             node,
             calls: Semaphore::const_new(MAX_IN_FLIGHT),
             reserved: Semaphore::const_new(RESERVED_IN_FLIGHT),
-            bytes: Semaphore::const_new(MAX_IN_FLIGHT_BYTES),
+            bytes: Semaphore::const_new(Self::MAX_BYTES),
             waiting: AtomicUsize::new(0),
         }
     }

@@ -48,7 +48,7 @@ impl Drop for Connected {
 
 /// Counts a request or transfer that was refused before its handler ran. Only for this crate's own
 /// rejections, which have a fixed set of codes.
-pub fn refused(class: &'static str, rejection: &Rejection) {
+pub(crate) fn refused(class: &'static str, rejection: &Rejection) {
     counter!(REFUSED, "class" => class, "reason" => rejection.code.clone()).increment(1);
 }
 

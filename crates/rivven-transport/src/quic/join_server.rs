@@ -12,7 +12,7 @@ use rivven_crypto::Negotiated;
 use rivven_transport_pki::internal::{JOINS_FROM, UNAVAILABLE};
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
-    internal::{Dialler, failures, lock, refused},
+    internal::{Dialler, Dispatch as _, failures, lock},
     plain_addr,
 };
 use rivven_types::{BootEpoch, InstanceId};
@@ -85,7 +85,9 @@ async fn one_call(
     }
     let answer = match refuse(shared, head.method, head.len) {
         Some(rejection) => {
-            refused("stranger", &rejection);
+            shared
+                .router
+                .record_refused_call(head.method, "stranger", None, &rejection);
             Some(Err(rejection))
         }
         None => match frames.next().await? {

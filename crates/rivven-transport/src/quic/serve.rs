@@ -15,7 +15,7 @@ use quinn::{VarInt, WriteError};
 use rivven_transport_rpc::{
     Caller, Class, MAX_CALL_TIME, PeerIdentity, Rejection, TaskGroup, TraceContext,
     admission::MemoryPermit,
-    internal::{Dispatch as _, NOT_ALLOWED, failures, max_frame, refused},
+    internal::{Dispatch as _, failures, max_frame},
 };
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -179,8 +179,7 @@ impl ServedStream {
                             Ok(memory) => memory,
                             Err(rejection) => {
                                 decoder.skip();
-                                refused(self.class.name(), &rejection);
-                                self.report_refusal(head.method, &rejection);
+                                self.record_refusal(head.method, &rejection);
                                 calls.queue(answer_frame(head, Ok(Err(rejection)), permit));
                                 continue;
                             }
@@ -248,17 +247,10 @@ impl ServedStream {
         self.shared.router.refuse(method, self.class, caller, len)
     }
 
-    /// Reports that a client or operator may not call a method.
-    fn report_refusal(&self, method: u16, rejection: &Rejection) {
-        let Some(sender) = self.principal.as_ref().filter(|_| rejection.code == NOT_ALLOWED) else {
-            return;
-        };
-        self.shared.router.report_refusal(
-            Some(&sender.name),
-            sender.address,
-            self.shared.router.spec(method).map(|spec| spec.name),
-            &rejection.code,
-        );
+    fn record_refusal(&self, method: u16, rejection: &Rejection) {
+        let client = self.principal.as_deref();
+        let router = &self.shared.router;
+        router.record_refused_call(method, self.class.name(), client, rejection);
     }
 
     /// Starts the handler of a request, and runs it until it has to wait.

@@ -6,13 +6,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use rivven_transport_rpc::internal::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES, RESERVED_IN_FLIGHT, lock};
+use rivven_transport_rpc::internal::{CallLimits, lock};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// Maximum number of calls: all that a caller may have in flight.
-const MAX_CALLS: usize = MAX_IN_FLIGHT + RESERVED_IN_FLIGHT;
-
-/// Limits of the calls on one call stream.
+/// Limits of the calls on one call stream: all that a caller may have in flight.
 ///
 /// A call counts from the header of its request until its answer is written, first with the bytes of the request, then
 /// with those of the answer. So nothing more is read from a peer that does not read its answers.
@@ -75,7 +72,8 @@ impl ServedLimits {
 
 impl Used {
     fn add(&mut self, len: usize) -> bool {
-        let fits = self.calls < MAX_CALLS && self.bytes.saturating_add(len) <= MAX_IN_FLIGHT_BYTES;
+        let fits =
+            self.calls < CallLimits::MAX_CALLS && self.bytes.saturating_add(len) <= CallLimits::MAX_BYTES;
         if !fits && self.calls > 0 {
             return false;
         }
@@ -123,19 +121,19 @@ mod tests {
         let tracker = TaskTracker::new();
         let limits = Arc::new(ServedLimits::default());
         let acquire = |len| limits.try_acquire(len, tracker.token());
-        let half = MAX_IN_FLIGHT_BYTES / 2;
+        let half = CallLimits::MAX_BYTES / 2;
         let one = acquire(half).unwrap();
         let mut two = acquire(half).unwrap();
         assert!(acquire(1).is_none());
         drop(one);
-        two.answered(MAX_IN_FLIGHT_BYTES);
+        two.answered(CallLimits::MAX_BYTES);
         assert!(acquire(1).is_none(), "a long answer waits to be written");
         drop(two);
-        let many: Vec<_> = (0..MAX_CALLS).map(|_| acquire(0).unwrap()).collect();
+        let many: Vec<_> = (0..CallLimits::MAX_CALLS).map(|_| acquire(0).unwrap()).collect();
         assert!(acquire(0).is_none());
         drop(many);
         assert!(
-            acquire(2 * MAX_IN_FLIGHT_BYTES).is_some(),
+            acquire(2 * CallLimits::MAX_BYTES).is_some(),
             "a single call is always allowed"
         );
     }
@@ -144,7 +142,7 @@ mod tests {
     async fn a_waiting_call_gets_its_permit_when_the_limits_allow_it() {
         let tracker = TaskTracker::new();
         let limits = Arc::new(ServedLimits::default());
-        let full = limits.acquire(MAX_IN_FLIGHT_BYTES, tracker.token()).await;
+        let full = limits.acquire(CallLimits::MAX_BYTES, tracker.token()).await;
         let mut next = std::pin::pin!(limits.acquire(1, tracker.token()));
         assert!(futures_util::poll!(next.as_mut()).is_pending());
         drop(full);
