@@ -14,7 +14,7 @@ pub use crate::{
     router::Dispatch,
     stream::{
         frame::Frame,
-        pipe::{Broken, FrameReader, FrameWriter, transfer_pipe},
+        pipe::{ChunkWriter, transfer_pipe},
         serve::TransferCheck,
     },
     task::{

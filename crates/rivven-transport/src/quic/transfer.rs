@@ -1,15 +1,13 @@
 //! Transfers: one stream on the bulk connection for each.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
-use bytes::{BufMut, BytesMut};
-use futures_util::{FutureExt, future::BoxFuture};
+use bytes::Bytes;
 use rivven_transport_rpc::{
     Caller, PeerIdentity, TaskGroup, TransferPipe,
-    internal::{Broken, Dispatch as _, Frame, FrameReader, FrameWriter, TransferCheck, transfer_pipe},
+    internal::{ChunkWriter, Dispatch as _, TransferCheck, transfer_pipe},
 };
 use tokio::{
-    io::AsyncReadExt,
     sync::Semaphore,
     time::{Instant, timeout},
 };
@@ -24,7 +22,7 @@ use super::{
 };
 use crate::identity::Role;
 
-/// Frame writer on a stream. Resets the stream on drop, unless it was finished.
+/// Sending half of a transfer. Resets the stream on drop, unless it was finished.
 struct Writer {
     stream: SendStream,
     finished: bool,
@@ -33,16 +31,12 @@ struct Writer {
     _tokens: Option<[TaskTrackerToken; 2]>,
 }
 
-impl FrameWriter for Writer {
-    fn write(&mut self, frame: Frame) -> BoxFuture<'_, Result<(), Broken>> {
-        async move {
-            let mut pieces = frame
-                .encode()
-                .ok_or_else(|| Broken("a frame is too long".into()))?;
-            let written = self.stream.write_all_chunks(&mut pieces).await;
-            written.map_err(|error| Broken(error.to_string()))
-        }
-        .boxed()
+impl ChunkWriter for Writer {
+    async fn write_all(&mut self, chunks: &mut [Bytes]) -> io::Result<()> {
+        self.stream
+            .write_all_chunks(chunks)
+            .await
+            .map_err(io::Error::other)
     }
 
     fn finish(&mut self) {
@@ -59,28 +53,6 @@ impl Drop for Writer {
     }
 }
 
-/// Frame reader on a stream. Stops the stream on drop.
-struct Reader(RecvStream);
-
-impl FrameReader for Reader {
-    fn read(&mut self) -> BoxFuture<'_, Result<Frame, Broken>> {
-        async move {
-            let mut prefix = [0; Frame::LEN_BYTES];
-            AsyncReadExt::read_exact(&mut self.0, &mut prefix).await?;
-            let len = Frame::len_of(prefix).map_err(|error| Broken(error.to_string()))?;
-            let mut body = BytesMut::with_capacity(len);
-            while body.len() < len {
-                let missing = len - body.len();
-                if self.0.read_buf(&mut (&mut body).limit(missing)).await? == 0 {
-                    return Err(Broken("the stream ended within a frame".into()));
-                }
-            }
-            Frame::decode(&body.freeze()).map_err(|error| Broken(error.to_string()))
-        }
-        .boxed()
-    }
-}
-
 fn pipe(
     (send, recv): (SendStream, RecvStream),
     tokens: Option<[TaskTrackerToken; 2]>,
@@ -93,7 +65,7 @@ fn pipe(
         finished: false,
         _tokens: tokens,
     };
-    transfer_pipe(writer, Reader(recv), gone, moved)
+    transfer_pipe(writer, recv, gone, moved)
 }
 
 /// Opens the stream of a transfer on `outbound`. `None` if the connection was left or has ended.
