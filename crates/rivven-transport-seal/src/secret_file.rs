@@ -31,32 +31,12 @@ impl From<io::Error> for ReadError {
     }
 }
 
-/// Reads a file without a check of its mode.
+/// Reads a secret that the node itself has written. Restricts the mode of the file to the owner.
 ///
 /// # Errors
-/// The file cannot be read, is too long, or is not text.
-pub fn read_text(path: &Path) -> Result<Zeroizing<String>, ReadError> {
-    read(&File::open(path)?)
-}
-
-/// Reads a file that must not be readable by others, such as a key provided by an operator.
-///
-/// # Errors
-/// As [`read_text`]; also if others may read or write the file.
-pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, ReadError> {
-    let file = File::open(path)?;
-    if file.is_exposed()? {
-        return Err(ReadError::Exposed);
-    }
-    read(&file)
-}
-
-/// [`read_secret`] for a file written by the node itself. Restricts its mode to the owner.
-///
-/// # Errors
-/// As [`read_text`]; also if others may read or write the file.
-pub fn read_own_secret(path: &Path) -> Result<Zeroizing<String>, ReadError> {
-    let text = read_secret(path)?;
+/// As [`FileMode::read`].
+pub(crate) fn read_own_secret(path: &Path) -> Result<Zeroizing<String>, ReadError> {
+    let text = FileMode::Secret.read(path)?;
     File::open(path)?.make_private();
     Ok(text)
 }
@@ -85,7 +65,7 @@ fn read(mut file: &File) -> Result<Zeroizing<String>, ReadError> {
     Ok(text)
 }
 
-/// Users who can read a file that is written.
+/// Users who can read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileMode {
     /// Only its owner.
@@ -95,6 +75,18 @@ pub enum FileMode {
 }
 
 impl FileMode {
+    /// Reads a file. Checks its mode only if it is secret.
+    ///
+    /// # Errors
+    /// The file cannot be read, is too long, or is not text; or it is secret, and others may read or write it.
+    pub fn read(self, path: &Path) -> Result<Zeroizing<String>, ReadError> {
+        let file = File::open(path)?;
+        if self == Self::Secret && file.is_exposed()? {
+            return Err(ReadError::Exposed);
+        }
+        read(&file)
+    }
+
     /// Creates a file atomically. Never replaces an existing file, provided that no other process creates the same file
     /// at the same time.
     ///
@@ -120,13 +112,48 @@ impl FileMode {
     }
 }
 
+/// Secret file with a key that the node itself has generated: one line with a header and 64 hexadecimal digits.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyFile<'a> {
+    /// Path of the file.
+    pub path: &'a Path,
+    /// Text before the digits.
+    pub header: &'a str,
+}
+
+impl KeyFile<'_> {
+    /// Reads the key, and restricts the mode of the file to its owner. `None` if the file has another format.
+    ///
+    /// # Errors
+    /// As [`FileMode::read`].
+    pub fn read(self) -> Result<Option<Zeroizing<[u8; 32]>>, ReadError> {
+        let text = read_own_secret(self.path)?;
+        let line = text.strip_suffix('\n');
+        let digits = line.and_then(|line| line.strip_prefix(self.header));
+        Ok(digits.and_then(from_hex::<32>))
+    }
+
+    /// Creates the file with `key`.
+    ///
+    /// # Errors
+    /// As [`FileMode::create`].
+    pub fn create(self, key: &[u8; 32]) -> io::Result<()> {
+        // Allocated once: growing the buffer would leave copies of the secret in memory that are not wiped.
+        let mut text = Zeroizing::new(String::with_capacity(self.header.len() + 65));
+        text.push_str(self.header);
+        text.push_str(&to_hex(key));
+        text.push('\n');
+        FileMode::Secret.create(self.path, &text)
+    }
+}
+
 /// Encodes a 32-byte secret as 64 hexadecimal digits.
-pub fn to_hex(bytes: &[u8; 32]) -> Zeroizing<String> {
+pub(crate) fn to_hex(bytes: &[u8; 32]) -> Zeroizing<String> {
     Zeroizing::new(HEXLOWER.encode(bytes))
 }
 
 /// Decodes `N` bytes from hexadecimal digits, such as the output of [`to_hex`].
-pub fn from_hex<const N: usize>(text: &str) -> Option<Zeroizing<[u8; N]>> {
+pub(crate) fn from_hex<const N: usize>(text: &str) -> Option<Zeroizing<[u8; N]>> {
     let mut bytes = Zeroizing::new([0; N]);
     let is_whole = text.len() == 2 * N
         && HEXLOWER_PERMISSIVE
@@ -147,7 +174,7 @@ mod tests {
         let path = dir.path().join("ca.pem");
         let read = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
-            read_text(&path).map(|text| text.to_string())
+            FileMode::Public.read(&path).map(|text| text.to_string())
         };
         let utf16: Vec<u8> = "\u{feff}pem".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [b"pem", b"\xef\xbb\xbfpem".as_slice(), &utf16] {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_crypto::{PrivateKey, PrivateKeyError, Provider};
-use rivven_transport_seal::internal::{FileMode, ReadError, read_secret};
+use rivven_transport_seal::internal::{FileMode, ReadError};
 use zeroize::Zeroizing;
 
 use super::IdentityError;
@@ -163,12 +163,15 @@ pub(super) fn private_key(text: &str, path: &Path, provider: &Provider) -> Resul
 /// # Errors
 /// [`IdentityError`]: missing, unreadable, readable by others, or too long.
 pub fn read_key(path: &Path) -> Result<Zeroizing<String>, IdentityError> {
-    read_secret(path).map_err(|error| read_error(path, error, "pkey -inform der"))
+    FileMode::Secret
+        .read(path)
+        .map_err(|error| read_error(path, error, "pkey -inform der"))
 }
 
 /// Reads a file without a check of its mode.
 pub(super) fn read_text(path: &Path) -> Result<Zeroizing<String>, IdentityError> {
-    rivven_transport_seal::internal::read_text(path)
+    FileMode::Public
+        .read(path)
         .map_err(|error| read_error(path, error, "x509 -inform der"))
 }
 
@@ -191,7 +194,9 @@ fn read_error(path: &Path, error: ReadError, convert: &'static str) -> IdentityE
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
 
 fn holds_key(certificate: &Path) -> bool {
-    rivven_transport_seal::internal::read_text(certificate).is_ok_and(|text| text.contains(PRIVATE_KEY))
+    FileMode::Public
+        .read(certificate)
+        .is_ok_and(|text| text.contains(PRIVATE_KEY))
 }
 
 /// Private key in the PEM text, with its boundaries.

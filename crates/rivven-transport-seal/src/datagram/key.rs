@@ -89,7 +89,7 @@ impl GossipKey {
     /// [`GossipKeyError`]: the file is missing, exposed to others, or not a key.
     pub fn load(path: &Path) -> Result<Self, GossipKeyError> {
         let path_buf = || path.to_path_buf();
-        match secret_file::read_secret(path) {
+        match secret_file::FileMode::Secret.read(path) {
             Ok(text) => Self::from_text(&text),
             Err(ReadError::Io(source)) => Err(GossipKeyError::Unreadable {
                 path: path_buf(),

@@ -89,7 +89,7 @@ pub(super) fn read(path: &Path) -> Result<Option<KeyRing>, KeyFileError> {
 /// Returns `false` if the checksum beside the file is that of another text: a flipped bit can turn a key into another
 /// one.
 fn matches_checksum(path: &Path, text: &str) -> bool {
-    let stored = secret_file::read_text(&path.with_extension(CHECKSUM_EXTENSION));
+    let stored = secret_file::FileMode::Public.read(&path.with_extension(CHECKSUM_EXTENSION));
     stored.ok().is_none_or(|stored| stored == checksum(text))
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_crypto::{EntropyError, hkdf_sha256, random_bytes};
-use rivven_transport_seal::internal::{FileMode, ReadError, from_hex, read_own_secret, to_hex};
+use rivven_transport_seal::internal::{KeyFile, ReadError};
 use zeroize::Zeroizing;
 
 /// Start of the file; 0 is the format version, which is unstable.
@@ -84,16 +84,15 @@ impl QuicKeys {
     /// [`QuicKeysError`].
     pub fn load_or_create(path: &Path) -> Result<Self, QuicKeysError> {
         let path_buf = || path.to_path_buf();
-        match read_own_secret(path) {
-            Ok(text) => Self::parse(&text).ok_or_else(|| QuicKeysError::Malformed { path: path_buf() }),
+        let file = KeyFile { path, header: HEADER };
+        match file.read() {
+            Ok(Some(key)) => Ok(Self(key)),
             Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 let keys = Self::generate()?;
-                FileMode::Secret
-                    .create(path, &keys.to_text())
-                    .map_err(|source| QuicKeysError::Io {
-                        path: path_buf(),
-                        source,
-                    })?;
+                file.create(&keys.0).map_err(|source| QuicKeysError::Io {
+                    path: path_buf(),
+                    source,
+                })?;
                 Ok(keys)
             }
             Err(ReadError::Io(error)) if rivven_disk::is_unreadable(&error) => {
@@ -104,23 +103,10 @@ impl QuicKeys {
                 source,
             }),
             Err(ReadError::Exposed) => Err(QuicKeysError::Exposed { path: path_buf() }),
-            Err(ReadError::TooLong | ReadError::NotText) => {
+            Ok(None) | Err(ReadError::TooLong | ReadError::NotText) => {
                 Err(QuicKeysError::Malformed { path: path_buf() })
             }
         }
-    }
-
-    fn to_text(&self) -> Zeroizing<String> {
-        let mut text = Zeroizing::new(String::with_capacity(HEADER.len() + 65));
-        text.push_str(HEADER);
-        text.push_str(&to_hex(&self.0));
-        text.push('\n');
-        text
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let digits = text.strip_prefix(HEADER)?.strip_suffix('\n')?;
-        from_hex(digits).map(Self)
     }
 
     /// Key of stateless resets.
