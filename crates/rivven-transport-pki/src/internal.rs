@@ -3,7 +3,6 @@
 pub use crate::{
     clock::WallClock,
     identity::{
-        authority::sections,
         credentials::TlsCredentials,
         expiry::{AuthorityRecord, IdentityDetails},
         holder::{principal_of, record_of},
@@ -16,5 +15,6 @@ pub use crate::{
         due::{attempt_at, now, remind},
         issuance::JOINS_FROM,
     },
-    join::{ledger::UNAVAILABLE, token::TokenContent},
+    join::{ledger::UNAVAILABLE, token::content::TokenContent},
+    upkeep::spawn_upkeep,
 };

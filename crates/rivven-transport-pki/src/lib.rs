@@ -9,3 +9,4 @@ pub mod identity;
 pub mod internal;
 pub mod issuer;
 pub mod join;
+mod upkeep;

@@ -95,7 +95,7 @@ use std::{
 
 use quinn::Endpoint;
 use rivven_crypto::{EntropyError, Provider};
-use rivven_transport_pki::internal::{ReloadFiles as _, remind};
+use rivven_transport_pki::internal::spawn_upkeep;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
     internal::{Ticks, lock},
@@ -104,10 +104,7 @@ use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
-use crate::{
-    identity::{IdentityWatch, RELOAD_INTERVAL},
-    issuer::RENEWABLE_FOR,
-};
+use crate::{identity::IdentityWatch, issuer::RENEWABLE_FOR};
 use buffers::enlarge_buffers;
 use config::Configs;
 use network::QuicNetwork;
@@ -542,32 +539,13 @@ fn tcp_server(trust: &Arc<trust::Trust>) -> Result<rustls::ServerConfig, BindErr
 
 /// Starts the tasks that last as long as the endpoint.
 fn spawn_tasks(shared: &Arc<Shared>, endpoint: Option<Endpoint>, crowded: Arc<quinn::ServerConfig>) {
-    let identity = shared.trust.watch().clone();
-    shared.upkeep.spawn(remind(identity.clone()));
-    if identity.has_files() {
-        shared.upkeep.spawn(follow_files(shared.upkeep.clone(), identity));
-    }
+    spawn_upkeep(shared.trust.watch(), &shared.upkeep);
     if let Some(endpoint) = endpoint {
         shared
             .tasks
             .spawn(admission::accept_loop(Arc::clone(shared), endpoint, crowded));
     }
     shared.upkeep.spawn(report_refusals(Arc::clone(shared)));
-}
-
-/// Reloads the identity whenever its files change.
-async fn follow_files(tasks: TaskGroup, identity: IdentityWatch) {
-    loop {
-        tokio::time::sleep(RELOAD_INTERVAL).await;
-        let identity = identity.clone();
-        if tasks
-            .blocking(move || identity.reload_if_changed())
-            .await
-            .is_err()
-        {
-            return;
-        }
-    }
 }
 
 /// Logs the number of suppressed refusals for each address, once it makes no further attempts.

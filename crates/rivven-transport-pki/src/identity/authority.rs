@@ -39,7 +39,7 @@ const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----";
 
 /// Splits a PEM bundle after each certificate. Text before a certificate stays with it; text after the last
 /// certificate forms its own section.
-pub fn sections(bundle: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn sections(bundle: &str) -> impl Iterator<Item = &str> {
     bundle
         .split_inclusive(END_OF_CERTIFICATE)
         .take(MAX_CERTIFICATES + 1)

@@ -1,5 +1,6 @@
 //! Join token: created by a member, given to the operator of a new node, spent once.
 
+pub(crate) mod content;
 mod text;
 
 use std::fmt;
@@ -196,24 +197,5 @@ impl JoinToken {
     #[must_use]
     pub fn addresses(&self) -> &[PeerAddr] {
         &self.addresses
-    }
-}
-
-/// Parts of a [`JoinToken`] that only the joining node reads.
-pub trait TokenContent {
-    /// Fingerprint of the authority that must have certified the issuer.
-    fn authority(&self) -> &[u8; 32];
-
-    /// Secret that the issuer spends.
-    fn secret(&self) -> &JoinSecret;
-}
-
-impl TokenContent for JoinToken {
-    fn authority(&self) -> &[u8; 32] {
-        &self.authority
-    }
-
-    fn secret(&self) -> &JoinSecret {
-        &self.secret
     }
 }

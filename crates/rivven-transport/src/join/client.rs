@@ -8,16 +8,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_crypto::{EntropyError, SigningKey, boundaries_on_lines, sha256};
-use rivven_transport_pki::internal::{TokenContent as _, UNAVAILABLE, make as make_request, sections};
+use rivven_crypto::{EntropyError, SigningKey};
+use rivven_transport_pki::internal::{TokenContent as _, UNAVAILABLE};
 use rivven_transport_rpc::{CallCtx, Method, MethodSpec, Rejection};
 use rivven_transport_seal::internal::FileMode;
 use rivven_types::PeerAddr;
-use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::time::{Instant, sleep};
 use zeroize::{Zeroize as _, Zeroizing};
 
-use super::{Join, JoinRequest, JoinResponse, JoinToken};
+use super::{Join, JoinResponse, JoinToken};
 use crate::{
     identity::{
         CA_FILE, CERT_FILE, CertificateName, GOSSIP_KEY_FILE, IdentityError, KEY_FILE, NodeIdentity,
@@ -105,11 +104,7 @@ pub async fn join(token: &JoinToken, dir: &Path, timeout: Duration) -> Result<()
     let deadline = CallCtx::timeout(timeout).deadline;
     let lookups = Lookups::default();
     let key = Directory(dir).key()?;
-    let asked = JoinRequest {
-        node: token.node(),
-        secret: token.secret().clone(),
-        request: make_request(&key)?,
-    };
+    let asked = token.request(&key)?;
     // Allocated at full size: growing the buffer would leave copies of the secret in memory.
     let mut body = Zeroizing::new(vec![0; <Join as Method>::MAX_REQUEST]);
     // Encoding cannot fail: the request fits into the buffer.
@@ -234,7 +229,7 @@ impl Directory<'_> {
             path: self.path(CERT_FILE),
             cause: "the cluster's template of names is invalid",
         })?;
-        let Some(authority) = pinned(token, &answer.authorities) else {
+        let Some(authority) = token.pinned(&answer.authorities) else {
             let path = self.path(CERT_FILE);
             let ca = self.path(CA_FILE);
             return Err(IdentityError::NotSignedByCa { path, ca }.into());
@@ -270,18 +265,6 @@ impl Directory<'_> {
                 unwritable(&certificate)(error)
             })
     }
-}
-
-/// Finds the token's authority among those of the answer, PEM.
-///
-/// Ignores the others: the issuer has proven its membership under this authority only, which does not entitle
-/// it to choose further authorities for the joining node.
-fn pinned<'a>(token: &JoinToken, authorities: &'a str) -> Option<&'a str> {
-    let is_pinned = |section: &&str| {
-        CertificateDer::from_pem_slice(boundaries_on_lines(section).as_bytes())
-            .is_ok_and(|certificate| sha256(&certificate) == *token.authority())
-    };
-    sections(authorities).find(is_pinned)
 }
 
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> JoinError {
