@@ -10,18 +10,16 @@ use rivven_transport::{
 };
 use rivven_transport_rpc::internal::unix_ms;
 
-use crate::{Problem, ProblemKind, StartError};
+use crate::{Problem, ProblemKind, StartError, founding::file::FOUNDING_FILE};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::certificates";
 
 /// Loads the identity of this node, and the issuer if it is one. An issuer without a certificate creates its own.
 ///
-/// `founding` is the name of the file that a node has once its cluster is founded.
-///
 /// # Errors
 /// A certificate or key is missing, is not valid, or does not fit the configuration.
-pub fn load(config: &CheckedConfig, founding: &str) -> Result<(NodeIdentity, Option<Issuer>), StartError> {
+pub fn load(config: &CheckedConfig) -> Result<(NodeIdentity, Option<Issuer>), StartError> {
     if let Some(issuer) = &config.issuer {
         let tls_dir = &config.tls_dir;
         let node_id = config.node_id;
@@ -43,7 +41,7 @@ pub fn load(config: &CheckedConfig, founding: &str) -> Result<(NodeIdentity, Opt
             configured: config.node_id,
         });
     }
-    let is_founded = rivven_disk::exists(&config.data_dir.join(founding)).unwrap_or(false);
+    let is_founded = rivven_disk::exists(&config.data_dir.join(FOUNDING_FILE)).unwrap_or(false);
     let issuer = match load_issuer(config, &identity) {
         // The authority was replaced, and this node has kept the earlier key. It is a member, so it starts.
         Err(IdentityError::KeyMismatch { .. }) if is_founded => None,

@@ -70,7 +70,7 @@ pub struct Context {
     joins: Mutex<Option<String>>,
 }
 
-/// Parts that a starting node opens before its [`Context`], which takes them over.
+/// Parts that a starting node opens before its ports. [`Self::connect`] turns them into its [`Context`].
 #[derive(Debug)]
 pub struct OpenedParts {
     /// Settings of this node.
@@ -79,10 +79,6 @@ pub struct OpenedParts {
     pub local: LocalIdentity,
     /// Certificate and authorities of this node.
     pub identity: IdentityWatch,
-    /// Calls to other nodes.
-    pub transport: Transport,
-    /// Gossip.
-    pub swim: SwimNode,
     /// Founding, or the agreement on one.
     pub founders: Arc<Founders>,
     /// Starts of this data directory that the cluster may know.
@@ -94,13 +90,17 @@ pub struct OpenedParts {
 impl Context {
     /// Creates the context of a node that starts on the current runtime. Opens its audit log, which also records the
     /// refusals of `router`.
-    pub fn new(parts: OpenedParts, router: &Router, stage: watch::Receiver<Stage>) -> Self {
+    pub(crate) fn new(
+        parts: OpenedParts,
+        transport: Transport,
+        swim: SwimNode,
+        router: &Router,
+        stage: watch::Receiver<Stage>,
+    ) -> Self {
         let OpenedParts {
             config,
             local,
             identity,
-            transport,
-            swim,
             founders,
             starts,
             machine,

@@ -1,6 +1,7 @@
 //! [`Members`]: the cluster members as seen by this node's failure detector.
 
 pub(super) mod changes;
+mod connect;
 mod peer_check;
 mod ring_meta;
 mod watch;
@@ -12,7 +13,6 @@ use serde::Serialize;
 
 pub use changes::{change_membership, membership, plan_membership};
 pub use peer_check::{PeerCheck, may_register};
-pub use ring_meta::RingMeta;
 pub use watch::{compare_foundings, run, watch_gossip};
 
 pub use rivven_swim::{MemberEvent, MemberEvents};

@@ -17,14 +17,15 @@ use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
 use crate::{
     AuditLog, StartError, certificates,
-    founding::{Founder, Founding, FoundingId, file, starts},
+    founding::{
+        Founder, Founding, FoundingId,
+        file::{self, FOUNDING_FILE},
+        starts,
+    },
 };
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::offline";
-
-/// Name of the founding file in a data directory.
-pub const FOUNDING_FILE: &str = "founding.json";
 
 /// Name of the file with the new founding of a recovery, until the log is changed.
 const NEXT_FILE: &str = "founding.next.json";
@@ -164,7 +165,7 @@ async fn restore_checked(
     if config.tls_dir.starts_with(&config.data_dir) {
         return Err(OfflineError::TlsInside { path: config.tls_dir });
     }
-    let (identity, _) = certificates::load(&config, FOUNDING_FILE)?;
+    let (identity, _) = certificates::load(&config)?;
     let addr = address(&config);
     let cluster = identity.cluster();
     let node = identity.node();

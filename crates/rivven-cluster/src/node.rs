@@ -1,7 +1,6 @@
 //! [`LocalNode`]: starts the parts and tasks of one node, and stops them.
 
 use std::{
-    io,
     path::Path,
     sync::{Arc, Mutex},
     time::Duration,
@@ -36,21 +35,18 @@ use rivven_cluster_runtime::{
     bootstrap::{self, HostParts},
     certificates,
     context::{Context, OpenedParts},
-    error::discard_damaged,
     founding::{Founders, Starts},
     machine::{self, Machine},
-    members::{self, PeerCheck, RingMeta, compare_foundings, watch_gossip},
-    offline::{self, FOUNDING_FILE},
+    members::{self, PeerCheck, compare_foundings, watch_gossip},
+    offline,
     raft_handle::RaftHandle,
     running::Running,
     status::Stage,
 };
 use rivven_cluster_state::published::Published;
 use rivven_raft::NodeDir;
-use rivven_swim::{SwimBuilder, SwimConfig, SwimNode};
 use rivven_transport::{
-    LocalIdentity, QuicKeys, QuicKeysError, QuicTransport, Router, TaskGroup, Transport,
-    gossip_keys::KeyRingStore,
+    LocalIdentity, Router, TaskGroup,
     identity::{IdentityWatch, NodeIdentity},
     random_bytes,
 };
@@ -128,7 +124,7 @@ impl LocalNode {
         plane: Option<Arc<dyn AnyPlane>>,
     ) -> Result<(Self, Arc<PeerCheck>), StartError> {
         let config = CheckedConfig::of(&config)?;
-        let (identity, issuer) = certificates::load(&config, FOUNDING_FILE)?;
+        let (identity, issuer) = certificates::load(&config)?;
         let (dir, local) = open_dir(&config.data_dir, &identity)?;
         let machine = machine::machine(&config.data_dir);
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
@@ -136,31 +132,21 @@ impl LocalNode {
         let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
-        let founding = dir.path().join(FOUNDING_FILE);
         let router = Router::new();
-        let founders = Arc::new(Founders::open(local.clone(), founding, tasks.clone())?);
+        let founders = Arc::new(Founders::open(local.clone(), dir.path(), tasks.clone())?);
         let check = serve_founding(&router, &founders, &starts);
-        let identity = IdentityWatch::from(identity);
-        let endpoints = (&local, &identity);
-        let served = (&router, &check);
-        let connected = match &machine {
-            Some(machine) => connect_simulated(machine, &config, &local, served, &keys.keyring).await,
-            None => connect(&config, endpoints, served, &keys.keyring, dir.path()).await,
-        };
-        let (transport, swim) = connected?;
-        observe::serve_probes(&router, &transport, &founders);
         let stage = watch::Sender::new(Stage::Up);
         let parts = OpenedParts {
             config,
             local,
-            identity,
-            transport,
-            swim,
+            identity: IdentityWatch::from(identity),
             founders,
             starts,
             machine,
         };
-        let context = Arc::new(Context::new(parts, &router, stage.subscribe()));
+        let connecting = parts.connect(&router, &check, &keys.keyring, dir.path(), stage.subscribe());
+        let context = Arc::new(connecting.await?);
+        observe::serve_probes(&router, &context.transport, &context.founders);
         let raft = Arc::new(RaftHandle::new(&context));
         let published = Arc::new(Published::new());
         let starter = bootstrap::RaftStarter::new(&raft, &context, &published, &router, dir);
@@ -399,94 +385,4 @@ fn serve_founding(router: &Router, founders: &Arc<Founders>, starts: &Arc<Starts
     founders.serve(router);
     observe::serve_pings(router, founders);
     PeerCheck::serve(router, founders, starts)
-}
-
-/// Opens the QUIC endpoint and starts gossip.
-async fn connect(
-    config: &CheckedConfig,
-    (local, identity): (&LocalIdentity, &IdentityWatch),
-    (router, check): (&Router, &Arc<PeerCheck>),
-    keyring: &KeyRingStore,
-    data_dir: &Path,
-) -> Result<(Transport, SwimNode), StartError> {
-    let path = data_dir.join("quic.key");
-    let keys = match QuicKeys::load_or_create(&path) {
-        Err(QuicKeysError::Malformed { .. }) => {
-            discard_damaged(&path)?;
-            QuicKeys::load_or_create(&path)?
-        }
-        loaded => loaded?,
-    };
-    let transport = QuicTransport::builder(identity.clone(), local.clone())
-        .keys(keys)
-        .bind(config.bind_address)
-        .router(router.clone())
-        .provider(config.provider.clone())
-        .renewable_for(config.renewable_for)
-        .max_client_connections(config.max_client_connections)
-        .tcp_clients(config.tcp_clients)
-        .tolerate_silence(Duration::from_millis(config.election_timeout_ms.start))
-        .start()?;
-    check.enforce(&transport, router);
-    let gossip =
-        gossip(config, local, (&transport, router), keyring).peers_file(data_dir.join("gossip.peers"));
-    match gossip.start().await {
-        Ok(swim) => Ok((transport, swim)),
-        Err(error) => {
-            transport.shutdown(Duration::ZERO).await;
-            Err(error.into())
-        }
-    }
-}
-
-/// Joins the network of a simulated machine, and starts gossip on it.
-async fn connect_simulated(
-    machine: &Machine,
-    config: &CheckedConfig,
-    local: &LocalIdentity,
-    (router, check): (&Router, &Arc<PeerCheck>),
-    keyring: &KeyRingStore,
-) -> Result<(Transport, SwimNode), StartError> {
-    let network = &machine.network;
-    let tasks = &machine.tasks;
-    let failed = |source| rivven_swim::StartError::PortInUse {
-        addr: config.gossip_bind.into(),
-        source,
-    };
-    let joined = network.join_in(local.clone(), router.clone(), tasks.clone());
-    let transport = joined.map_err(|error| failed(io::Error::other(error)))?;
-    check.enforce(&transport, router);
-    network.bind(config.bind_address.into(), local.node);
-    let socket = network
-        .bind_datagrams(local.node, config.gossip_bind)
-        .map_err(failed)?;
-    let gossip = gossip(config, local, (&transport, router), keyring)
-        .seed(machine.seed)
-        .simulated(socket, tasks.clone());
-    Ok((transport.clone(), gossip.start().await?))
-}
-
-/// Settings of this node's gossip.
-fn gossip(
-    config: &CheckedConfig,
-    local: &LocalIdentity,
-    (transport, router): (&Transport, &Router),
-    keyring: &KeyRingStore,
-) -> SwimBuilder {
-    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let swim = SwimConfig {
-        bind_addr: config.gossip_bind.into(),
-        known_peers: config.known_peers.clone(),
-        protocol_period_ms: millis(config.protocol_period),
-        suspect_timeout_ms: millis(config.suspect_timeout),
-    };
-    let builder = SwimNode::builder(swim)
-        .identity(local.clone())
-        .key(keyring.keys())
-        .streams(transport.clone(), router.clone())
-        .meta(RingMeta::of(config).encode());
-    match &config.gossip_advertise {
-        Some(addr) => builder.advertise(addr.clone()),
-        None => builder,
-    }
 }

@@ -18,6 +18,9 @@ use crate::StartError;
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::founding::file";
 
+/// Name of the founding file in a data directory.
+pub(crate) const FOUNDING_FILE: &str = "founding.json";
+
 /// Format version. 0 is unstable: the next release may refuse it.
 const VERSION: u32 = 0;
 

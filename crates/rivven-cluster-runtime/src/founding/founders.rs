@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -68,7 +68,8 @@ impl Founders {
     ///
     /// # Errors
     /// The file of the founding cannot be read.
-    pub fn open(local: LocalIdentity, path: PathBuf, tasks: TaskGroup) -> Result<Self, StartError> {
+    pub fn open(local: LocalIdentity, data_dir: &Path, tasks: TaskGroup) -> Result<Self, StartError> {
+        let path = data_dir.join(file::FOUNDING_FILE);
         let accepted = file::read(&path, &local)?.map(Arc::new);
         if let Some(founding) = &accepted {
             // An earlier sync may have failed: the file is then readable, but lost in a power cut.

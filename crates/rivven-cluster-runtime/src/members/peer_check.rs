@@ -124,7 +124,7 @@ impl PeerCheck {
     }
 
     /// Applies the check to all later outgoing calls of `transport` and incoming calls of `router`.
-    pub fn enforce(self: &Arc<Self>, transport: &Transport, router: &Router) {
+    pub(super) fn enforce(self: &Arc<Self>, transport: &Transport, router: &Router) {
         let check = Arc::clone(self);
         transport.check_callees(move |transport, to, method, deadline| {
             check.callee(transport, to, method, deadline)

@@ -8,14 +8,14 @@ const VERSION: u8 = 0;
 
 /// Parameters that determine the layout of a ring, besides its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RingMeta {
+pub(crate) struct RingMeta {
     pub(crate) spec: u16,
     pub(crate) virtual_nodes: u32,
 }
 
 impl RingMeta {
     /// Describes the ring that `config` sets up.
-    pub fn of(config: &CheckedConfig) -> Self {
+    pub(crate) fn of(config: &CheckedConfig) -> Self {
         Self {
             spec: Ring::new(config.virtual_nodes).spec().number(),
             virtual_nodes: config.virtual_nodes,
@@ -23,7 +23,7 @@ impl RingMeta {
     }
 
     /// Seven bytes: version, specification, virtual nodes; little-endian.
-    pub fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.extend(self.spec.to_le_bytes());
         bytes.extend(self.virtual_nodes.to_le_bytes());
