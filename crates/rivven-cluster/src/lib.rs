@@ -57,6 +57,8 @@
 mod api;
 mod cluster;
 mod data_plane;
+#[cfg(feature = "simulation")]
+mod machines;
 mod node;
 pub mod offline;
 mod released;

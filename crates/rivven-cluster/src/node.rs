@@ -36,7 +36,7 @@ use rivven_cluster_runtime::{
     certificates,
     context::{Context, OpenedParts},
     founding::{Founders, Starts},
-    machine::{self, Machine},
+    machine::Machine,
     members::{self, PeerCheck, compare_foundings, watch_gossip},
     offline,
     raft_handle::RaftHandle,
@@ -126,7 +126,10 @@ impl LocalNode {
         let config = CheckedConfig::of(&config)?;
         let (identity, issuer) = certificates::load(&config)?;
         let (dir, local) = open_dir(&config.data_dir, &identity)?;
-        let machine = machine::machine(&config.data_dir);
+        #[cfg(feature = "simulation")]
+        let machine = crate::machines::machine(&config.data_dir);
+        #[cfg(not(feature = "simulation"))]
+        let machine: Option<Machine> = None;
         let tasks = machine.as_ref().map_or_else(TaskGroup::current, Machine::tasks);
         let starts = Starts::open(dir.path(), local.clone(), tasks.clone());
         let plane = PlaneHost::open(plane, dir.path(), &local, &tasks).await?;

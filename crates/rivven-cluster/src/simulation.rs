@@ -16,7 +16,8 @@ use rivven_types::PeerAddr;
 
 use crate::{Cluster, WeakCluster};
 
-pub use rivven_cluster_runtime::machine::{Machine, set_machine};
+pub use crate::machines::set_machine;
+pub use rivven_cluster_runtime::machine::Machine;
 
 /// Handles of the simulated nodes, by data directory.
 static OBSERVED: Mutex<BTreeMap<PathBuf, Arc<Observed>>> = Mutex::new(BTreeMap::new());
