@@ -27,10 +27,9 @@ use rivven_transport::{
 use rivven_types::{BootEpoch, InstanceId, NodeId, PeerAddr};
 use tokio::runtime::Handle;
 
-use self::{call_any::call_any, dev::addresses, topics::Topics};
+use self::{call_any::call_any, dev::PortsFile, topics::Topics};
 use crate::{Election, Kv, LeaderError, Lock, PartitionLeader, kv::Guards};
 
-pub use dev::PORTS_FILE;
 pub(crate) use topics::AskLeaders;
 pub use topics::{LeaderWatch, TopicLeaders, serve};
 
@@ -110,7 +109,7 @@ impl ClientConfig {
     /// # Errors
     /// `dir` has no such cluster.
     pub fn dev(dir: impl AsRef<Path>) -> io::Result<Self> {
-        let nodes = addresses(dir.as_ref())?.0;
+        let nodes = PortsFile::of(dir.as_ref()).addresses()?.0;
         let tls_dir = dir.as_ref().join("certs/client-app");
         Ok(Self::new(tls_dir, nodes.into_iter().map(PeerAddr::from)))
     }

@@ -39,7 +39,6 @@ pub use rivven_raft_client::session::Submitter;
 pub use self::guards::Guards;
 pub use self::held::Held;
 pub use self::held::Holder;
-pub use self::held::validity;
 pub use self::listing::KvListing;
 pub use self::node::KvNode;
 pub use self::queue_keys::{QueueKeys, QueueKind, check_name};

@@ -1,14 +1,14 @@
 //! Configurations of nodes on one machine, for tests and first tries.
 
 use std::{
-    fs, io,
+    io,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU16, Ordering},
 };
 
-use rivven_cluster_client::client::{PORTS_FILE, dev::addresses};
+use rivven_cluster_client::client::dev::PortsFile;
 use rivven_transport::identity::{self, Label, SanTemplate, Subject};
 use rivven_types::NodeId;
 
@@ -63,10 +63,11 @@ impl ClusterConfig {
     pub fn dev_cluster(dir: impl AsRef<Path>, nodes: u64) -> io::Result<Vec<Self>> {
         let dir = dir.as_ref();
         let ids: Vec<NodeId> = (1..=nodes).collect();
-        if !dir.join(PORTS_FILE).exists() {
+        let ports = PortsFile::of(dir);
+        if !ports.exists() {
             create(dir, &ids)?;
         }
-        let (quic, gossip) = addresses(dir)?;
+        let (quic, gossip) = ports.addresses()?;
         if quic.len() != ids.len() {
             let message = "the directory has a cluster with another number of nodes; use another one";
             return Err(io::Error::other(message));
@@ -94,9 +95,7 @@ fn create(dir: &Path, ids: &[NodeId]) -> io::Result<()> {
     identity::write_cluster(&certs, ids).map_err(io::Error::other)?;
     let client = Subject::Client(Label::new("app").map_err(io::Error::other)?);
     identity::issue_to(&certs, &client, &SanTemplate::default()).map_err(io::Error::other)?;
-    let ports = free_ports(2 * ids.len()).into_iter();
-    let lines: String = ports.map(|port| format!("{port}\n")).collect();
-    fs::write(dir.join(PORTS_FILE), lines)
+    PortsFile::of(dir).write(&free_ports(2 * ids.len()))
 }
 
 /// Free ports of loopback, each returned only once by this process.

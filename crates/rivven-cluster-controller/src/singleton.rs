@@ -22,7 +22,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
-    kv::{Held, Holder, check_name, validity},
+    kv::{Held, Holder, check_name},
 };
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, running::Running, status::Stage};
 use rivven_cluster_state::published::Published;
@@ -293,7 +293,7 @@ impl JobRunner {
             Ok(view) if view.is_at(token) => {}
             _ => return Ended::Cancelled,
         }
-        let holder = Holder::new(asked + validity(self.lease));
+        let holder = Holder::new(asked, self.lease);
         let cancel = watch::Sender::new(false);
         let run = SingletonRun {
             token,
@@ -353,7 +353,7 @@ impl JobRunner {
             let asked = Instant::now();
             next = match self.read(self.lease / 2).await {
                 Ok(view) if view.is_at(token) => {
-                    holder.extend(asked + validity(self.lease));
+                    holder.extend(asked, self.lease);
                     asked + self.lease / 5
                 }
                 Ok(_) => return,

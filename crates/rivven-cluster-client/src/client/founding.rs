@@ -46,15 +46,15 @@ pub struct FoundingAnswer {
 }
 
 impl FoundingAnswer {
+    /// Registers the handler that tells clients which cluster this node belongs to. The handler calls `answer` for each
+    /// request.
+    pub fn serve(router: &Router, answer: impl Fn() -> Option<Self> + Send + Sync + 'static) {
+        router.register::<AskFounding, _, _>(move |_caller, ()| std::future::ready(Ok(answer())));
+    }
+
     fn succeeds(&self, other: &Self) -> bool {
         self.predecessors.contains(&other.id)
     }
-}
-
-/// Registers the handler that tells clients which cluster this node belongs to. The handler calls `answer` for each
-/// request.
-pub fn serve_founding(router: &Router, answer: impl Fn() -> Option<FoundingAnswer> + Send + Sync + 'static) {
-    router.register::<AskFounding, _, _>(move |_caller, ()| std::future::ready(Ok(answer())));
 }
 
 /// Builds the error of a call that was never sent to `node`, because a preliminary check of the node failed with

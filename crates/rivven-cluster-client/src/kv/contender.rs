@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     Kv,
     guards::Awaited,
-    held::{Held, Holder, validity},
+    held::{Held, Holder},
     lock_error::{LockError, LockLost},
     queue_keys::{QueueKeys, QueueKind},
 };
@@ -235,7 +235,7 @@ impl Place {
                 return;
             }
         };
-        let holder = Holder::new(asked + validity(self.ttl));
+        let holder = Holder::new(asked, self.ttl);
         let _ = joined.send(Ok(Joined {
             token: entry.create_revision,
             first,

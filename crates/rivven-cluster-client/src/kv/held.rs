@@ -11,7 +11,7 @@ use super::lock_error::LockLost;
 
 /// Time from sending a renewal until the lock counts as lost, of a lease of `ttl`. The remaining tenth allows for
 /// clocks that run at different speeds.
-pub fn validity(ttl: Duration) -> Duration {
+fn validity(ttl: Duration) -> Duration {
     ttl / 10 * 9
 }
 
@@ -48,9 +48,9 @@ impl Held {
 pub struct Holder(watch::Sender<Instant>);
 
 impl Holder {
-    /// Creates the state of a leadership that is confirmed until `until`.
-    pub fn new(until: Instant) -> Self {
-        Self(watch::Sender::new(until))
+    /// Creates the state of a leadership with a lease of `ttl`, which was requested at `asked`.
+    pub fn new(asked: Instant, ttl: Duration) -> Self {
+        Self(watch::Sender::new(asked + validity(ttl)))
     }
 
     /// Handle with which the program sees whether it is still held.
@@ -58,8 +58,9 @@ impl Holder {
         Held(self.0.subscribe())
     }
 
-    /// Extends the time to `until`, unless a check may already have failed.
-    pub fn extend(&self, until: Instant) {
+    /// Extends the time by a renewal for `ttl` that was requested at `asked`, unless a check may already have failed.
+    pub fn extend(&self, asked: Instant, ttl: Duration) {
+        let until = asked + validity(ttl);
         self.0.send_if_modified(|current| {
             let is_valid = Instant::now() < *current;
             if is_valid {

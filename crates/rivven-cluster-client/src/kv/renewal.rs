@@ -5,11 +5,7 @@ use std::time::Duration;
 use rivven_kv::{KvCommand, KvResponse, LeaseId};
 use tokio::time::{Instant, sleep_until};
 
-use super::{
-    Kv,
-    contender::repeat_unknown,
-    held::{Holder, validity},
-};
+use super::{Kv, contender::repeat_unknown, held::Holder};
 use crate::WriteError;
 
 impl Kv {
@@ -31,7 +27,7 @@ impl Kv {
             Ok(other) => return WriteError::unexpected(&other),
             Err(error) => return error,
         };
-        let holder = Holder::new(asked + validity(ttl));
+        let holder = Holder::new(asked, ttl);
         kv.renew_for(&holder, (lease, ttl), asked).await
     }
 
@@ -58,7 +54,7 @@ impl Kv {
                 }
                 None if failure.is_some() => Instant::now() + ttl / 20,
                 None => {
-                    holder.extend(asked + validity(ttl));
+                    holder.extend(asked, ttl);
                     next_renewal(self.guards.created, asked, ttl)
                 }
             };

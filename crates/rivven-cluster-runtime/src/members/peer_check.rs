@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join_all};
-use rivven_cluster_client::client::founding::{FoundingAnswer, not_sent, serve_founding};
+use rivven_cluster_client::client::founding::{FoundingAnswer, not_sent};
 use rivven_cluster_state::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
@@ -119,7 +119,7 @@ impl PeerCheck {
             async move { Ok(mine) }
         });
         let asked = Arc::clone(&check);
-        serve_founding(router, move || asked.tell_client());
+        FoundingAnswer::serve(router, move || asked.tell_client());
         check
     }
 
