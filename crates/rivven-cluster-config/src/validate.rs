@@ -16,7 +16,7 @@ use rivven_transport::{
     identity::{SanTemplate, SanTemplateError},
     issuer::RENEWABLE_FOR,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::with_port};
 
 use super::{
     check::{Check, MAX_FOUNDERS},
@@ -383,14 +383,6 @@ fn gossip_address(ip: IpAddr, config: &ClusterConfig) -> Option<PeerAddr> {
         return Some(SocketAddr::new(ip, port).into());
     }
     with_port(config.advertise_address.as_ref()?, port)
-}
-
-/// Same host with another port.
-pub fn with_port(addr: &PeerAddr, port: u16) -> Option<PeerAddr> {
-    match addr.as_socket_addr() {
-        Some(addr) => Some(SocketAddr::new(addr.ip(), port).into()),
-        None => format!("{}:{port}", addr.host()).parse().ok(),
-    }
 }
 
 /// Rule by which a checked configuration determines the founders.

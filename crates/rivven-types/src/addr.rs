@@ -1,6 +1,9 @@
 //! Peer address: a host and a port, kept as text until a connection is made.
 
-use alloc::string::{String, ToString};
+use alloc::{
+    format,
+    string::{String, ToString},
+};
 use core::{
     fmt,
     net::{IpAddr, Ipv6Addr, SocketAddr},
@@ -97,6 +100,14 @@ impl PeerAddr {
     pub fn is_unspecified(&self) -> bool {
         self.as_socket_addr()
             .is_some_and(|addr| addr.ip().is_unspecified())
+    }
+}
+
+/// Same host with another port.
+pub fn with_port(addr: &PeerAddr, port: u16) -> Option<PeerAddr> {
+    match addr.as_socket_addr() {
+        Some(addr) => Some(SocketAddr::new(addr.ip(), port).into()),
+        None => format!("{}:{port}", addr.host()).parse().ok(),
     }
 }
 

@@ -21,7 +21,7 @@ pub use scope::AddrScope;
 /// Parts for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{backoff::Backoff, planted::is_planted, random::SplitMix64};
+    pub use crate::{addr::with_port, backoff::Backoff, planted::is_planted, random::SplitMix64};
 }
 
 /// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in

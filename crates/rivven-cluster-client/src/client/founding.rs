@@ -21,7 +21,7 @@ use rivven_transport::{
     identity::Roles,
     methods,
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{failures, lock};
 use rivven_types::{InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -54,18 +54,6 @@ impl FoundingAnswer {
 
     fn succeeds(&self, other: &Self) -> bool {
         self.predecessors.contains(&other.id)
-    }
-}
-
-/// Builds the error of a call that was never sent to `node`, because a preliminary check of the node failed with
-/// `error`.
-pub fn not_sent(node: NodeId, error: CallError) -> CallError {
-    match error {
-        CallError::Deadline | CallError::MaybeExecuted { .. } => CallError::Unreachable {
-            node,
-            cause: error.to_string(),
-        },
-        error => error,
     }
 }
 
@@ -162,7 +150,7 @@ fn check(
                 known.nodes.extend(peer.map(|peer| (node, (peer, None))));
                 Ok(())
             }
-            Err(error) => Err(not_sent(node, error)),
+            Err(error) => Err(failures::check_failed(node, error)),
         }
     };
     Some(verdict.boxed())

@@ -5,8 +5,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_cluster_config::validate::with_port;
-use rivven_types::PeerAddr;
+use rivven_types::{PeerAddr, internal::with_port};
 
 use crate::context::Context;
 

@@ -14,14 +14,14 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::join_all};
-use rivven_cluster_client::client::founding::{FoundingAnswer, not_sent};
+use rivven_cluster_client::client::founding::FoundingAnswer;
 use rivven_cluster_state::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
     CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
     identity::Role, methods,
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{failures, lock};
 use rivven_types::{BootEpoch, InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -293,7 +293,7 @@ impl PeerCheck {
         let transport = transport.clone();
         let verdict = async move {
             let theirs = this.greet(&transport, to, deadline).await;
-            let theirs = theirs.map_err(|error| not_sent(to, error))?;
+            let theirs = theirs.map_err(|error| failures::check_failed(to, error))?;
             this.judge(mine, to, theirs.map(|theirs| theirs.id))
                 .map_err(CallError::Rejected)
         };

@@ -1,6 +1,7 @@
 //! Rejections and errors that are the same for every implementation of the network.
 
 use bytes::Bytes;
+use rivven_types::NodeId;
 
 use super::{CallError, Rejection};
 use crate::{MethodSpec, limits::MAX_REJECTION_TEXT};
@@ -42,5 +43,17 @@ pub fn shut_down() -> CallError {
 pub fn unsent_in_time() -> CallError {
     CallError::NotSent {
         cause: "its deadline passed before it could leave this node".into(),
+    }
+}
+
+/// Builds the error of a call that was never sent to `node`, because a preliminary check of the node failed with
+/// `error`.
+pub fn check_failed(node: NodeId, error: CallError) -> CallError {
+    match error {
+        CallError::Deadline | CallError::MaybeExecuted { .. } => CallError::Unreachable {
+            node,
+            cause: error.to_string(),
+        },
+        error => error,
     }
 }
