@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use rivven_cluster_client::WriteError;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::{TransferError, context::Context, members::membership, raft_handle::RaftHandle};
+use rivven_cluster_runtime::{TransferError, context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionCommand, PartitionError, PartitionMap};
 use rivven_raft::{MemberInfo, MemberStanding, Outcome};
@@ -155,7 +155,7 @@ impl<'a> Drainer<'a> {
         node: NodeId,
         impaired: &BTreeSet<NodeId>,
     ) -> Result<DrainStatus, WriteError> {
-        let members = membership(self.raft).await;
+        let members = self.raft.membership().await;
         let read = |state: &ClusterState| {
             (
                 state.partitions.map().clone(),

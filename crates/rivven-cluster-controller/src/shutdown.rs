@@ -39,39 +39,42 @@ pub struct ShutdownReport {
     pub warnings: Vec<String>,
 }
 
-/// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
-/// of Raft. Then accepts no more writes, and waits for the results of the others.
-pub async fn hand_over(
-    drainer: Drainer<'_>,
-    jobs: &Running,
-    guards: &Guards,
-    plane: Option<&PlaneHost>,
-) -> ShutdownReport {
-    let mut report = ShutdownReport::default();
-    if let Some(raft) = drainer.raft.get() {
-        let jobs = timeout(JOBS_TIMEOUT, jobs.ended());
-        let ((), ended) = tokio::join!(drain(drainer, raft, &mut report), jobs);
-        if ended.is_err() {
-            let warning =
-                "the job of a singleton has not ended in time; another node starts it after this one has";
-            report.warnings.push(warning.into());
+impl Drainer<'_> {
+    /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
+    /// of Raft. Then accepts no more writes, and waits for the results of the others.
+    pub async fn hand_over_all(
+        self,
+        jobs: &Running,
+        guards: &Guards,
+        plane: Option<&PlaneHost>,
+    ) -> ShutdownReport {
+        let mut report = ShutdownReport::default();
+        if let Some(raft) = self.raft.get() {
+            let jobs = timeout(JOBS_TIMEOUT, jobs.ended());
+            let ((), ended) = tokio::join!(drain(self, raft, &mut report), jobs);
+            if ended.is_err() {
+                let warning =
+                    "the job of a singleton has not ended in time; another node starts it after this one has";
+                report.warnings.push(warning.into());
+            }
+            if let Some(plane) = plane {
+                report.warnings.extend(plane.release().await);
+            }
+            if !guards.release_dropped().await {
+                let warning =
+                    "a lock or an election was not released in time; it is free after its time to live";
+                report.warnings.push(warning.into());
+            }
+            transfer(self.peers, raft, &mut report).await;
+            let closed = self.raft.close_writes();
+            if timeout(WRITES_TIMEOUT, closed).await.is_err() {
+                report
+                    .warnings
+                    .push("some writes have no result yet; their outcome is unknown".into());
+            }
         }
-        if let Some(plane) = plane {
-            report.warnings.extend(plane.release().await);
-        }
-        if !guards.release_dropped().await {
-            let warning = "a lock or an election was not released in time; it is free after its time to live";
-            report.warnings.push(warning.into());
-        }
-        transfer(drainer.peers, raft, &mut report).await;
-        let closed = drainer.raft.close_writes();
-        if timeout(WRITES_TIMEOUT, closed).await.is_err() {
-            report
-                .warnings
-                .push("some writes have no result yet; their outcome is unknown".into());
-        }
+        report
     }
-    report
 }
 
 fn led(drainer: Drainer<'_>) -> u64 {

@@ -23,8 +23,6 @@ use tokio::sync::SetOnce;
 use self::writes::RunningWrites;
 use crate::{context::Context, status::Stage};
 
-pub use self::kv::DEFAULT_TIMEOUT;
-
 /// Longest wait of this node for a change that it has made itself.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 

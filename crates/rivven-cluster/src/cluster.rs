@@ -12,9 +12,7 @@ use rivven_cluster_client::{Election, Kv, Lock};
 use rivven_cluster_controller::{PartitionManager, ShutdownReport};
 use rivven_cluster_health::{ClusterWatch, Measurements, node_health};
 use rivven_cluster_runtime::{
-    AuditLog, Check, ClusterStatus, Members, RotateError, TransferError,
-    quotas::memory,
-    raft_handle::{DEFAULT_TIMEOUT, RaftHandle},
+    AuditLog, Check, ClusterStatus, Members, RotateError, TransferError, raft_handle::RaftHandle,
 };
 use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
@@ -259,7 +257,7 @@ impl Cluster {
     /// Topics and partitions.
     #[must_use]
     pub fn partitions(&self) -> PartitionManager {
-        self.0.duties.manager(DEFAULT_TIMEOUT)
+        self.0.duties.manager(RaftHandle::DEFAULT_TIMEOUT)
     }
 
     /// Cluster members as seen by gossip.
@@ -320,7 +318,7 @@ impl Cluster {
     /// glibc, without which the process grows instead, and nothing for one that does so by itself, like that of musl.
     pub fn return_memory(&self, trim: fn()) {
         let LocalNode { raft, tasks, .. } = &*self.0;
-        drop(tasks.spawn(memory::release(Arc::clone(raft), tasks.clone(), trim)));
+        drop(tasks.spawn(Arc::clone(raft).return_memory(tasks.clone(), trim)));
     }
 
     /// Waits until every check of [`Self::readiness`] passes.

@@ -22,7 +22,6 @@ use rivven_cluster_controller::{
     drain,
     duty::DutySource,
     registration::{self, DataPlaneKind},
-    shutdown::hand_over,
 };
 use rivven_cluster_health::{
     cluster_health::{self, Reporter},
@@ -288,7 +287,10 @@ impl LocalNode {
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = hand_over(self.drainer(), &self.jobs, &self.guards, plane.as_deref()).await;
+            let mut report = self
+                .drainer()
+                .hand_over_all(&self.jobs, &self.guards, plane.as_deref())
+                .await;
             report.warnings.extend(context.services.hand_over().await);
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();

@@ -73,12 +73,14 @@ impl MembershipError {
     }
 }
 
-/// Members, voters and pending membership changes, as seen by the Raft leader.
-///
-/// # Errors
-/// The node is not ready, or no leader has answered.
-pub async fn membership(raft: &RaftHandle) -> Result<MembershipView, MembershipError> {
-    Ok(founded(raft)?.membership().await?)
+impl RaftHandle {
+    /// Members, voters and pending membership changes, as seen by the Raft leader.
+    ///
+    /// # Errors
+    /// The node is not ready, or no leader has answered.
+    pub async fn membership(&self) -> Result<MembershipView, MembershipError> {
+        Ok(founded(self)?.membership().await?)
+    }
 }
 
 /// Plans a membership change.

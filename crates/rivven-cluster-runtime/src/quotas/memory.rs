@@ -20,8 +20,6 @@ use self::probe::{Memory, Source};
 use super::NEARLY_FULL_PERCENT;
 use crate::{ProblemKind, context::Context, raft_handle::RaftHandle};
 
-pub use self::release::release;
-
 /// Interval at which the limit is read again, since a container can be resized while it runs. No message is sent
 /// unless it has changed.
 const INTERVAL: Duration = Duration::from_secs(10);

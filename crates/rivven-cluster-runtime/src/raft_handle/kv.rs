@@ -18,13 +18,13 @@ use rivven_raft::{
 
 use super::RaftHandle;
 
-/// Time limit of a request to this node, unless the caller sets another.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-
 impl RaftHandle {
+    /// Time limit of a request to this node, unless the caller sets another.
+    pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
     /// Handle to the keys, which does not keep the node alive.
     pub fn kv(self: &Arc<Self>, guards: &Guards) -> Kv {
-        guards.kv(Arc::<Self>::downgrade(self), DEFAULT_TIMEOUT)
+        guards.kv(Arc::<Self>::downgrade(self), Self::DEFAULT_TIMEOUT)
     }
 }
 

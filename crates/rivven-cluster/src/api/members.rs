@@ -19,7 +19,7 @@ impl Cluster {
     /// # Errors
     /// [`MembershipError`]: there is no leader, or the cluster is not founded.
     pub async fn membership(&self) -> Result<MembershipView, MembershipError> {
-        members::membership(self.raft()).await
+        self.raft().membership().await
     }
 
     /// Plans a membership change: every step, with the quorum before and after. Without a change, returns the steps

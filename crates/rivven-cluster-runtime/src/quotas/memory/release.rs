@@ -18,26 +18,28 @@ const TRIMS: usize = 6;
 /// Share of the memory limit, in percent, at which the defragmentation stops copying.
 const MAX_USED_PERCENT: u64 = 80;
 
-/// Defragments the keys after each large delete, and calls `trim` on a blocking thread of `tasks`. Never returns.
-pub async fn release(raft: Arc<RaftHandle>, tasks: TaskGroup, trim: fn()) {
-    let node = raft.started().await;
-    let root = Path::new("/");
-    let frees_more = async || timeout(PAUSE, node.memory_freed()).await.is_ok();
-    node.memory_freed().await;
-    'freed: loop {
-        while frees_more().await {}
-        let began = Instant::now();
-        let memory = probe::read(root);
-        let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
-        node.defragment(has_room).await;
-        tracing::debug!(node_id = node.status().node_id, took = ?began.elapsed(), "defragmented the keys");
-        for _ in 0..TRIMS {
-            // A panic of `trim` has been printed, and harms no state.
-            let _ = tasks.blocking(trim).await;
-            if frees_more().await {
-                continue 'freed;
-            }
-        }
+impl RaftHandle {
+    /// Defragments the keys after each large delete, and calls `trim` on a blocking thread of `tasks`. Never returns.
+    pub async fn return_memory(self: Arc<Self>, tasks: TaskGroup, trim: fn()) {
+        let node = self.started().await;
+        let root = Path::new("/");
+        let frees_more = async || timeout(PAUSE, node.memory_freed()).await.is_ok();
         node.memory_freed().await;
+        'freed: loop {
+            while frees_more().await {}
+            let began = Instant::now();
+            let memory = probe::read(root);
+            let has_room = move || memory.is_none_or(|memory| !memory.measured(root).uses(MAX_USED_PERCENT));
+            node.defragment(has_room).await;
+            tracing::debug!(node_id = node.status().node_id, took = ?began.elapsed(), "defragmented the keys");
+            for _ in 0..TRIMS {
+                // A panic of `trim` has been printed, and harms no state.
+                let _ = tasks.blocking(trim).await;
+                if frees_more().await {
+                    continue 'freed;
+                }
+            }
+            node.memory_freed().await;
+        }
     }
 }
