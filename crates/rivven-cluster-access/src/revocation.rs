@@ -8,7 +8,7 @@ use rivven_cluster_client::WriteError;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::{
     Revocation, Revoke, RevokeRefusal,
-    certificates::{CertificateCommand, CertificateRegistry, MAX_REVOCATIONS, checked},
+    certificates::{CertificateCommand, CertificateRegistry, checked},
     published::Published,
 };
 use rivven_raft::{RIVVEN_FEATURE, Refusal};
@@ -161,7 +161,7 @@ pub async fn check_revoke_removed(
             || !book.revocations.values().any(|known| known.revoked == *revoke)
     };
     let new = of_node(node).iter().filter(|revoke| is_new(revoke)).count();
-    if book.revocations.len() + new > MAX_REVOCATIONS {
+    if book.revocations.len() + new > CertificateRegistry::MAX_REVOCATIONS {
         return Err(RevokeRefusal::Full.into());
     }
     Ok(())

@@ -8,10 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of known certificates, expired ones not counted.
 pub(crate) const MAX_CERTIFICATES: usize = 10_000;
 
-/// Maximum number of revocations. Further ones are refused, because forgetting an earlier one would admit its
-/// certificates again.
-pub const MAX_REVOCATIONS: usize = 10_000;
-
 /// Maximum length of a reason in bytes.
 pub(crate) const MAX_REASON: usize = 256;
 
@@ -55,8 +51,9 @@ pub struct Revocation {
 pub enum RevokeRefusal {
     /// The list is full. Delete revocations whose certificates are no longer valid.
     #[error(
-        "{MAX_REVOCATIONS} revocations are in force, a fixed limit; delete those that no certificate needs any more \
-         with `rivven-node cert unrevoke --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones"
+        "{} revocations are in force, a fixed limit; delete those that no certificate needs any more \
+         with `rivven-node cert unrevoke --ended`; if there are none, `rivven-node cert rotate-ca` ends all earlier ones",
+        CertificateRegistry::MAX_REVOCATIONS
     )]
     Full,
     /// There is no such revocation.
@@ -131,6 +128,10 @@ pub struct CertificateRegistry {
 }
 
 impl CertificateRegistry {
+    /// Maximum number of revocations. Further ones are refused, because forgetting an earlier one would admit its
+    /// certificates again.
+    pub const MAX_REVOCATIONS: usize = 10_000;
+
     /// Holder whose latest key `revoke` would revoke.
     pub fn holder_losing<'a>(&'a self, revoke: &'a Revoke) -> Option<&'a Holder> {
         Some(match revoke {
@@ -183,7 +184,7 @@ impl CertificateRegistry {
                     self.renew(id, revocation);
                     return Ok(id);
                 }
-                if self.revocations.len() >= MAX_REVOCATIONS {
+                if self.revocations.len() >= Self::MAX_REVOCATIONS {
                     return Err(RevokeRefusal::Full);
                 }
                 self.revocations.insert(log_index, revocation);

@@ -79,6 +79,19 @@ pub struct ClusterResponse {
     pub results: Vec<OpResponse>,
 }
 
+impl Op {
+    /// Operations of an encoded [`ClusterCommand`], each with its result if the encoded `response` has one. Empty if the
+    /// command cannot be decoded.
+    pub fn decode_all(command: &[u8], response: Option<&[u8]>) -> Vec<(Self, Option<OpResponse>)> {
+        let Ok(ClusterCommand { ops }) = postcard::from_bytes(command) else {
+            return Vec::new();
+        };
+        let response = response.and_then(|response| postcard::from_bytes::<ClusterResponse>(response).ok());
+        let mut results = response.into_iter().flat_map(|response| response.results);
+        ops.into_iter().map(|op| (op, results.next())).collect()
+    }
+}
+
 /// Replicated state, and the channel that publishes its partition changes.
 ///
 /// All modules share unchanged data with their clones, so a snapshot costs a few reference counts.

@@ -3,7 +3,7 @@
 //! The limits are replicated, and the need is computed from replicated counts, so all replicas refuse the same commands.
 //! A change of that computation needs a feature level.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_kv::{KeyRange, KvCommand, KvResponse, KvStore, KvUse, Refusal};
 use rivven_partition::PartitionMap;
@@ -75,9 +75,25 @@ impl MemoryLimits {
         };
     }
 
-    /// Limits by node.
-    pub const fn all(&self) -> &BTreeMap<NodeId, MemoryLimit> {
-        &self.0
+    /// Changes that `node`, whose limit is `own`, must propose. Each voter records its own limit, and the leader removes
+    /// those of nodes that no longer vote.
+    pub fn changes(
+        &self,
+        node: NodeId,
+        own: Option<&MemoryLimit>,
+        voters: &BTreeSet<NodeId>,
+        leader: Option<NodeId>,
+    ) -> Vec<MemoryCommand> {
+        let is_outdated = voters.contains(&node) && self.0.get(&node) != own;
+        let own = is_outdated.then(|| match own.cloned() {
+            Some(limit) => MemoryCommand::Record { node, limit },
+            None => MemoryCommand::Remove { node },
+        });
+        let is_gone = |other: &NodeId| leader == Some(node) && !voters.contains(other);
+        let gone = self.0.keys().copied().filter(is_gone);
+        gone.map(|node| MemoryCommand::Remove { node })
+            .chain(own)
+            .collect()
     }
 
     /// Voter that can hold the least; of several, the one with the lowest id.

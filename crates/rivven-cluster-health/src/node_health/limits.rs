@@ -1,7 +1,7 @@
 //! Limits of the whole cluster that are nearly or wholly reached.
 
 use rivven_cluster_runtime::{Problem, ProblemKind, TotalUse, quotas, raft_handle::RaftHandle};
-use rivven_cluster_state::{MAX_API_TOKENS, certificates::MAX_REVOCATIONS, published::Published};
+use rivven_cluster_state::{MAX_API_TOKENS, certificates::CertificateRegistry, published::Published};
 use rivven_partition::{MAX_PARTITIONS, MAX_TOPICS};
 use rivven_raft::{MAX_MEMBERS, RaftNode, internal::ClusterHooks as _};
 use rivven_transport::join::MAX_TOKENS;
@@ -83,7 +83,7 @@ impl LimitUse {
             kind: ProblemKind::RevocationsNearlyFull,
             name: "revocations of certificates",
             used: count as u64,
-            limit: MAX_REVOCATIONS as u64,
+            limit: CertificateRegistry::MAX_REVOCATIONS as u64,
             remedy: "delete those that no certificate needs any more with `rivven-node cert unrevoke --ended`. If there \
                      are none, `rivven-node cert rotate-ca` ends all earlier ones",
         }

@@ -1,9 +1,6 @@
 //! Entries for the commands that clients and operators propose over QUIC.
 
-use rivven_cluster_state::{
-    machine::{ClusterCommand, ClusterResponse, OpResponse},
-    op::Op,
-};
+use rivven_cluster_state::{machine::OpResponse, op::Op};
 use rivven_raft::{
     CommandObserver, KeyRange, KvCommand, KvOp, KvQuery, KvResponse, ObservedCommand, ObservedResult,
     OwnChange,
@@ -22,7 +19,7 @@ impl CommandObserver for AuditLog {
         let actions = match command {
             ObservedCommand::Command(command) => {
                 let response = match result {
-                    ObservedResult::Applied(Some(response)) => postcard::from_bytes(response).ok(),
+                    ObservedResult::Applied(response) => response,
                     _ => None,
                 };
                 return self.observe_command(command, response, &outcome);
@@ -45,15 +42,9 @@ impl CommandObserver for AuditLog {
 
 impl AuditLog {
     /// Records the changes of an encoded command of the state machine.
-    fn observe_command(&self, command: &[u8], response: Option<ClusterResponse>, outcome: &AuditOutcome) {
-        let Ok(ClusterCommand { ops }) = postcard::from_bytes(command) else {
-            return;
-        };
-        let mut results = response
-            .map_or_else(Vec::new, |response| response.results)
-            .into_iter();
-        for op in ops {
-            let result = match results.next() {
+    fn observe_command(&self, command: &[u8], response: Option<&[u8]>, outcome: &AuditOutcome) {
+        for (op, result) in Op::decode_all(command, response) {
+            let result = match result {
                 Some(OpResponse::Kv(result)) => Some(result),
                 _ => None,
             };

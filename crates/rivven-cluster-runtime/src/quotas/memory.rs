@@ -7,11 +7,11 @@ use std::{path::Path, sync::Mutex, time::Duration};
 
 use rivven_cluster_state::{
     machine::ClusterState,
-    memory::{MemoryCommand, MemoryLimit, MemoryLimits},
+    memory::{MemoryCommand, MemoryLimit},
     op::Op,
     published::Published,
 };
-use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode, RaftStatus};
+use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode};
 use rivven_transport_rpc::{admission::Admission, internal::lock};
 use rivven_types::NodeId;
 use tokio::time::sleep;
@@ -101,7 +101,9 @@ async fn record(
     own: Option<MemoryLimit>,
 ) -> bool {
     let status = node.status();
-    let commands = changes(&published.memory(), &status, own.as_ref());
+    let commands = published
+        .memory()
+        .changes(status.node_id, own.as_ref(), &status.voters, status.leader);
     if commands.is_empty() {
         // A node that joins becomes a voter soon, or never.
         return own.is_none() || status.voters.contains(&status.node_id);
@@ -117,22 +119,6 @@ async fn record(
         }
     }
     true
-}
-
-/// Each voter records its own limit, and the leader removes those of nodes that no longer vote.
-fn changes(recorded: &MemoryLimits, status: &RaftStatus, own: Option<&MemoryLimit>) -> Vec<MemoryCommand> {
-    let node = status.node_id;
-    let recorded = recorded.all();
-    let is_outdated = status.voters.contains(&node) && recorded.get(&node) != own;
-    let own = is_outdated.then(|| match own.cloned() {
-        Some(limit) => MemoryCommand::Record { node, limit },
-        None => MemoryCommand::Remove { node },
-    });
-    let is_gone = |other: &NodeId| status.leader == Some(node) && !status.voters.contains(other);
-    let gone = recorded.keys().copied().filter(is_gone);
-    gone.map(|node| MemoryCommand::Remove { node })
-        .chain(own)
-        .collect()
 }
 
 /// Message if a state of `state` bytes, or the whole process, nearly fills the memory. Its figure is coarse,

@@ -166,14 +166,14 @@ fn a_serial_number_is_accepted_as_tools_print_it() {
 #[test]
 fn a_full_list_of_revocations_forgets_none() {
     let mut book = CertificateRegistry::default();
-    for index in 0..MAX_REVOCATIONS as u64 {
+    for index in 0..CertificateRegistry::MAX_REVOCATIONS as u64 {
         revoke(&mut book, index + 1, Revoke::Serial(format!("{index:X}"))).unwrap();
     }
     assert_eq!(
         revoke(&mut book, 1 << 40, Revoke::Serial("FFFFFF".into())),
         Err(RevokeRefusal::Full)
     );
-    assert_eq!(book.revocations.len(), MAX_REVOCATIONS);
+    assert_eq!(book.revocations.len(), CertificateRegistry::MAX_REVOCATIONS);
 }
 
 #[test]
