@@ -98,6 +98,11 @@ const COMPONENT_TESTS: &[Row] = &[
     ("test-store", "test --workspace --test store"),
     ("test-raft", "unit rivven-raft"),
     ("test-raft-groups", "test --workspace --test group --test backup_memory --test snapshot_memory"),
+    ("test-swim", "unit rivven-swim"),
+    ("test-partition", "unit rivven-partition"),
+    ("test-log", "unit rivven-log"),
+    ("test-group", "unit rivven-group"),
+    ("test-state", "unit rivven-state"),
     ("test-released", "test --workspace --test released"),
     ("test-xtask", "test --workspace --bin xtask"),
 ];
