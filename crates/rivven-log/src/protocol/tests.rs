@@ -15,7 +15,7 @@ use super::{
     model::{disk::Disk, start},
     producers::MAX_PRODUCERS,
 };
-use crate::{Sequence, StoredLog as _, batch::put_record};
+use crate::{Batch, Sequence, StoredLog as _, batch::put_record};
 
 const LAG_LIMIT: Duration = Duration::from_secs(1);
 const ME: Start = start(1, 1);
@@ -252,6 +252,38 @@ fn a_silent_or_full_follower_is_not_admitted_for_its_earlier_answers() {
 }
 
 #[test]
+fn only_an_idle_follower_is_probed_for_a_new_watermark_and_only_once() {
+    let mut pair = Pair::new(&[1, 1], &[1, 1]);
+    pair.replicate();
+    assert_eq!(pair.advance(Duration::ZERO, &[ME, FOLLOWER]), (2, true));
+    pair.append();
+    pair.core.announce_watermark();
+    assert!(
+        pair.exchange().unwrap().content.size() > 0,
+        "the batch carries the watermark"
+    );
+    assert_eq!(pair.advance(Duration::ZERO, &[ME, FOLLOWER]), (3, true));
+    assert_eq!(pair.exchange(), None);
+
+    pair.core.announce_watermark();
+    pair.exchange().unwrap();
+    assert_eq!(pair.theirs.summary().watermark, 3);
+    pair.core.announce_watermark();
+    assert_eq!(pair.exchange(), None);
+}
+
+#[test]
+fn the_lag_counts_the_records_that_a_follower_has_not_confirmed() {
+    let mut pair = Pair::new(&[1, 1, 1], &[1]);
+    assert_eq!(pair.core.lag(), 3);
+    pair.exchange();
+    pair.exchange();
+    assert_eq!(pair.core.lag(), 1);
+    pair.replicate();
+    assert_eq!(pair.core.lag(), 0);
+}
+
+#[test]
 fn a_follower_refuses_earlier_leaders_and_overtaken_pieces() {
     let mut pair = Pair::new(&[1, 1], &[]);
     pair.ours.committed(2);
@@ -290,6 +322,36 @@ fn a_full_disk_uses_up_neither_offsets_nor_numbers() {
         Accepted::OutOfSequence { expected: 1 }
     );
     assert_eq!(accept(&mut storage, 1, 1), Accepted::At(1));
+}
+
+#[test]
+fn a_replica_stays_usable_after_a_failed_write_unless_its_log_has_unknown_batches() {
+    let (mut storage, disk) = replica(&[1]);
+    disk.contents().fails_after = Some(0);
+    storage.accept(&[proposal(1, 1)], 0).unwrap_err();
+    assert!(storage.forget_failed_write());
+    assert_eq!(storage.last().offset, 1);
+    disk.contents().fails_after = None;
+    assert_eq!(accept(&mut storage, 1, 1), Accepted::At(1));
+    assert_eq!(disk.offsets(), 0..2);
+
+    let unknown = Batch::placeholder(LeaderEpoch(1), 2..3);
+    disk.contents().batches.push(unknown);
+    assert!(!storage.forget_failed_write());
+}
+
+#[test]
+fn a_placeholder_has_the_epoch_of_the_first_lost_record_and_ends_with_that_epoch() {
+    let (storage, _) = replica(&[1, 3, 3, 5]);
+    for (lost, epoch, covered) in [(0..4, 1, 0..1), (1..4, 3, 1..3), (1..2, 3, 1..2), (3..9, 5, 3..4)] {
+        let batch = storage.placeholder(lost).unwrap();
+        assert!(batch.is_placeholder());
+        assert_eq!(batch.epoch(), LeaderEpoch(epoch));
+        assert_eq!(batch.offset()..batch.end(), covered);
+    }
+    assert_eq!(storage.placeholder(2..2), None);
+    assert_eq!(storage.placeholder(4..5), None);
+    assert!(!storage.read(0, 0).unwrap()[0].is_placeholder());
 }
 
 #[test]
@@ -336,6 +398,24 @@ fn the_checkpoint_keeps_its_format() {
         io::ErrorKind::Unsupported,
         "a later format is no damage, and is not deleted"
     );
+}
+
+#[test]
+fn a_checkpoint_with_impossible_epochs_is_derived_from_the_records_again() {
+    for (damage, at, byte) in [
+        ("the start is after the end", 1, 4),
+        ("an epoch repeats", 6, 1),
+        ("two epochs begin at one offset", 7, 0),
+        ("an epoch begins at the end", 7, 3),
+    ] {
+        let (intact, disk) = replica(&[1, 1, 3]);
+        let mut checkpoint = CHECKPOINT.to_vec();
+        checkpoint[at] = byte;
+        disk.contents().checkpoint = checkpoint;
+        let storage = Storage::open(Box::new(disk)).unwrap();
+        assert_eq!(storage.epochs(), intact.epochs(), "{damage}");
+        assert_eq!(storage.summary().watermark, 0, "{damage}");
+    }
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Producers that are forgotten.
 
 use super::*;
-use crate::{batch::handle_id, protocol::Expiry};
+use crate::{
+    batch::handle_id,
+    protocol::{Expiry, producers::TimeBounds},
+};
 
 const DAY: u64 = 86_400_000;
 const HANDLE: u64 = handle_id(1 << 8);
@@ -21,14 +24,17 @@ fn repeat(producer: u64) -> Proposal {
     }
 }
 
+const fn expiry_on(day: u64) -> Expiry {
+    Expiry {
+        now_ms: day * DAY,
+        keep_from_ms: (day - 2) * DAY,
+    }
+}
+
 /// Opens a replica, lets its producers expire on `day`, and opens it again.
 fn on_day(disk: &Disk, day: u64) -> Storage {
     let open = || Storage::open(Box::new(disk.clone())).unwrap();
-    let expiry = Expiry {
-        now_ms: day * DAY,
-        keep_from_ms: (day - 2) * DAY,
-    };
-    open().expire_producers(expiry).unwrap();
+    open().expire_producers(expiry_on(day)).unwrap();
     open()
 }
 
@@ -92,4 +98,36 @@ fn a_producer_from_the_future_or_without_a_time_gets_the_whole_expiry_once() {
         }
         assert_eq!(accept(&mut on_day(&disk, 43), HANDLE, 1), UNKNOWN);
     }
+}
+
+#[test]
+fn a_reopened_replica_reports_the_oldest_and_newest_time_of_its_remaining_producers() {
+    let (mut storage, disk) = replica(&[]);
+    storage.enter(LeaderEpoch(1));
+    for (producer, day) in [(1, 3), (HANDLE, 1), (2, 2)] {
+        accept_at(&mut storage, proposal(producer, 0), day * DAY);
+    }
+    for (day, oldest) in [(3, DAY), (4, 2 * DAY)] {
+        let newest = 3 * DAY;
+        assert_eq!(
+            on_day(&disk, day).summary().producer_times_ms,
+            Some(TimeBounds { oldest, newest })
+        );
+    }
+}
+
+#[test]
+fn a_review_that_expires_no_producer_writes_only_if_the_clocks_went_back() {
+    let (mut storage, disk) = replica(&[1]);
+    accept_at(&mut storage, proposal(HANDLE, 0), DAY);
+    let mut storage = on_day(&disk, 40);
+    disk.contents().fails_after = Some(0);
+    for day in [40, 41] {
+        storage.expire_producers(expiry_on(day)).unwrap();
+    }
+    disk.contents().fails_after = None;
+    assert_eq!(
+        accept_at(&mut on_day(&disk, 10), repeat(3), 11 * DAY),
+        Accepted::At(2)
+    );
 }

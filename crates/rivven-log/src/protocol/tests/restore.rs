@@ -65,6 +65,17 @@ fn no_record_is_replaced_and_no_gap_is_left() {
 }
 
 #[test]
+fn a_different_later_record_is_a_conflict_until_it_has_expired() {
+    let (mut storage, _) = replica(&[1]);
+    accept(&mut storage, 7, 0);
+    let other = saved(&[1, 1], 0, false);
+    assert_eq!(storage.restore(&other).unwrap(), Restored::Conflict);
+    storage.committed(2);
+    storage.tidy(0, 0).unwrap();
+    assert_eq!(count_new(&mut storage, &other), Some(0));
+}
+
+#[test]
 fn a_store_at_its_limit_takes_nothing() {
     let (mut storage, _) = replica(&[]);
     storage.enter(LeaderEpoch(1));
