@@ -293,6 +293,19 @@ mod tests {
     use super::*;
     use crate::{batch::Header, conformance::operation::batch};
 
+    #[test]
+    fn zeroes_after_the_last_entry_are_a_clean_end_and_other_bytes_a_torn_write() {
+        let name = Name { number: 1, salt: 2 };
+        let mut bytes = name.encode(0, &[((TopicId(7), 3), None)]);
+        bytes.resize(100, 0);
+        let scan = Scan::of(name.salt, &bytes);
+        assert!(matches!(scan.ending(), Ending::Clean));
+        assert_eq!(scan.end, PREFIX_BYTES);
+        bytes.push(1);
+        let ending = Scan::of(name.salt, &bytes).ending();
+        assert!(matches!(ending, Ending::TornWrite { at: PREFIX_BYTES }));
+    }
+
     /// A batch, a reset, and in a second commit a batch with a key.
     #[test]
     fn version_2_is_written() {

@@ -215,3 +215,35 @@ impl Tails {
         wanted.map(|(key, _)| *key).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rivven_cluster::TopicId;
+
+    use super::*;
+    use crate::conformance::operation::batch;
+
+    const KEY: Key = (TopicId(7), 3);
+
+    fn commit(tails: &mut Tails) {
+        let entries = tails.begin_commit();
+        tails.committed(entries.len());
+    }
+
+    #[test]
+    fn a_replica_is_forgotten_only_after_its_reset_is_durable_and_that_file_is_removed() {
+        let mut tails = Tails::default();
+        tails.stage((KEY, Some(batch(0, 0, &[vec![1]]))));
+        commit(&mut tails);
+        tails.file = 1;
+        tails.stage((KEY, None));
+        tails.forget(0);
+        assert!(!tails.is_durable(Some(KEY)));
+
+        commit(&mut tails);
+        tails.forget(0);
+        assert!(tails.is_durable(Some(KEY)) && tails.has_entries(KEY));
+        tails.forget(1);
+        assert!(!tails.has_entries(KEY));
+    }
+}

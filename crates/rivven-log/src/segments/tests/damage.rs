@@ -193,6 +193,36 @@ fn retention_removes_a_hole_with_the_next_intact_batch() {
 }
 
 #[test]
+fn a_salvage_skips_a_frame_that_was_written_to_the_wrong_place() {
+    let disk = SimulatedFiles::mount(0);
+    fill(&mut *open(disk.path(), u64::MAX).unwrap(), 0..4, 100);
+    let mut files = files(disk.path());
+    files[0].1.copy_within(300..400, 100);
+    let disk = disk_with(&files);
+    let damaged = SegmentStore::open(disk.path()).unwrap();
+    let salvaged = SegmentStore::open(disk.path().join("salvage")).unwrap();
+    salvaged.salvage(REPLICA, &damaged).unwrap();
+    let log = salvaged.open(REPLICA).unwrap();
+    for offset in 0..4 {
+        let expected = (offset != 1).then(|| vec![sized(offset, 100)]);
+        assert_eq!(log.read(offset, 0).ok(), expected);
+    }
+}
+
+#[test]
+fn a_salvage_recovers_a_checkpoint_of_the_largest_size() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let checkpoint = vec![1; 4 << 20];
+    let mut log = store.open(REPLICA).unwrap();
+    fill(&mut *log, 0..1, 100);
+    log.save_checkpoint(&checkpoint).unwrap();
+    drop(log);
+    let salvaged = SegmentStore::open(disk.path().join("salvage")).unwrap();
+    assert!(salvaged.salvage(REPLICA, &store).unwrap() == checkpoint);
+}
+
+#[test]
 fn segment_of_another_replica_is_damage() {
     let mut files = sample();
     files[1] = sample().swap_remove(1);

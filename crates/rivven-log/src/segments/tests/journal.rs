@@ -4,7 +4,7 @@ use std::{io::ErrorKind, ops::Range, path::PathBuf};
 
 use rivven_cluster::{
     TopicId,
-    disk::{self, SimulatedFiles},
+    disk::{self, SimulatedFiles, SimulatedVolume},
 };
 
 use super::{REPLICA, content, fill, sized, with_journal_files};
@@ -79,6 +79,7 @@ fn sixty_replicas_share_one_sync_that_survives_a_power_cut() {
     disk.cut_power();
     drop(logs);
     let store = SegmentStore::open(disk.path()).unwrap();
+    assert!(store.shares_syncs(), "the node would sync each replica alone");
     assert_eq!(store.list().unwrap().len(), 60);
     assert_all_have(&store, 60, 0..11);
 }
@@ -109,6 +110,123 @@ fn the_journal_stays_short_also_beside_a_closed_replica_and_is_empty_after_check
         content(&*store.open((TopicId(7), 2)).unwrap()).unwrap().1,
         batches(0..2)
     );
+}
+
+#[test]
+fn a_read_from_the_journal_returns_one_batch_and_as_many_more_as_fit() {
+    let disk = SimulatedFiles::mount(0);
+    let mut logs = open_all(&SegmentStore::open(disk.path()).unwrap(), 1);
+    write_rounds(&mut logs, 0..4);
+    let size = sized(0, 100).bytes().len();
+    for (max_bytes, end) in [(0, 2), (2 * size - 1, 2), (2 * size, 3), (usize::MAX, 4)] {
+        assert_eq!(logs[0].read(1, max_bytes).unwrap(), batches(1..end));
+    }
+}
+
+#[test]
+fn a_journal_with_more_than_four_files_is_flushed() {
+    for (written, left) in [(4, 4), (5, 0), (7, 0)] {
+        let disk = SimulatedFiles::mount(0);
+        let store = with_journal_files(SegmentStore::open(disk.path()).unwrap(), 1);
+        let mut logs = open_all(&store, 2);
+        write_rounds(&mut logs, 0..written);
+        flush(&store);
+        assert_eq!(journal_files(&disk).len(), left, "{written} files");
+    }
+}
+
+#[test]
+fn a_short_journal_flushes_only_the_replicas_that_have_a_mebibyte() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let mut logs = open_all(&store, 2);
+    for (log, size) in logs.iter_mut().zip([100, 1 << 20]) {
+        log.append_shared(&[sized(0, size)]).unwrap();
+        log.sync().unwrap();
+    }
+    flush(&store);
+    let is_in_memory = |partition| store.journal.has_batches((TopicId(7), partition));
+    assert_eq!([0, 1].map(is_in_memory), [true, false]);
+}
+
+#[test]
+fn the_batches_of_a_closed_replica_move_to_a_new_file_only_if_a_largest_batch_fits_too() {
+    for (free, moves) in [(Batch::MAX_BYTES, false), (Batch::MAX_BYTES + 1_000, true)] {
+        let disk = SimulatedFiles::mount(0);
+        let volume = SimulatedVolume::of(&[disk.path()]);
+        volume.set_size(64 << 20);
+        let store = SegmentStore::open(disk.path()).unwrap();
+        write_rounds(&mut open_all(&store, 1), 0..1);
+        let first = journal_files(&disk).remove(0);
+        volume.fill(free as u64);
+        flush(&store);
+        assert_eq!(
+            journal_files(&disk).contains(&first),
+            !moves,
+            "{free} bytes are free"
+        );
+        disk.cut_power();
+        drop(store);
+        assert_all_have(&SegmentStore::open(disk.path()).unwrap(), 1, 0..1);
+    }
+}
+
+#[test]
+fn only_commits_below_64_kib_are_followed_by_zeroes() {
+    for (commit, zeroes) in [((64 << 10) - 1, 256 << 10), (64 << 10, 0)] {
+        let disk = SimulatedFiles::mount(0);
+        let mut log = SegmentStore::open(disk.path()).unwrap().open(REPLICA).unwrap();
+        log.append_shared(&[sized(0, commit + 100 - ENTRY_BYTES)])
+            .unwrap();
+        log.sync().unwrap();
+        let bytes = disk::read(&journal_files(&disk)[0], u64::MAX).unwrap();
+        assert_eq!(bytes.len(), commit + zeroes);
+    }
+}
+
+#[test]
+fn files_with_a_name_that_no_journal_gives_are_left_alone() {
+    let numbered = |number: u64| format!("{number:020}-{:016x}.journal", 1);
+    for name in [
+        "1-1.journal".to_owned(),
+        numbered(u64::MAX / 2),
+        numbered(u64::MAX),
+    ] {
+        let disk = SimulatedFiles::mount(0);
+        write_rounds(&mut open_all(&SegmentStore::open(disk.path()).unwrap(), 1), 0..1);
+        let foreign = disk.path().join("journal").join(name);
+        disk::replace(&foreign, b"foreign", 0o600).unwrap();
+        let store = SegmentStore::open(disk.path()).unwrap();
+        flush(&store);
+        assert_eq!(disk::read(&foreign, 100).unwrap(), b"foreign");
+        assert_all_have(&store, 1, 0..1);
+    }
+}
+
+/// Two named pipes pose as empty older files. Opening a pipe waits for its other end, so the batches move after the
+/// reader has listed the files, and before it opens theirs.
+#[cfg(unix)]
+#[test]
+fn a_reader_of_a_running_store_finds_batches_that_move_to_a_newer_file() {
+    let store = tempfile::tempdir().unwrap();
+    write_rounds(&mut open_all(&SegmentStore::open(store.path()).unwrap(), 1), 0..3);
+    let dir = store.path().join("journal");
+    let name = disk::names(&dir).unwrap().remove(0);
+    let pipes = [1, 2].map(|salt| dir.join(format!("{:020}-{salt:016x}.journal", 0)));
+    let made = std::process::Command::new("mkfifo")
+        .args(&pipes)
+        .status()
+        .unwrap();
+    assert!(made.success());
+    let connect = |pipe: &PathBuf| std::fs::File::options().write(true).open(pipe).unwrap();
+    let found = std::thread::scope(|scope| {
+        let reader = scope.spawn(|| crate::segments::journaled(store.path(), (TopicId(7), 0)));
+        let _first = connect(&pipes[0]);
+        std::fs::rename(dir.join(&name), dir.join(name.replace("1-", "2-"))).unwrap();
+        let _second = connect(&pipes[1]);
+        reader.join().unwrap()
+    });
+    assert_eq!(found.unwrap(), batches(0..3));
 }
 
 #[test]

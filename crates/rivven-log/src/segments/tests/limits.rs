@@ -68,6 +68,24 @@ fn large_appends_write_no_zeroes() {
     assert_eq!(files(disk.path())[0].1.len(), 60_000);
 }
 
+#[test]
+fn appends_of_up_to_16_kib_are_followed_by_zeroes_whenever_they_extend_the_file() {
+    for (count, size, file_bytes) in [
+        (40, 100, 4 << 10),
+        (41, 100, 8 << 10),
+        (1, 16 << 10, 20 << 10),
+        (1, (16 << 10) + 1, (16 << 10) + 1),
+    ] {
+        let disk = SimulatedFiles::mount(0);
+        fill(&mut *open(disk.path(), u64::MAX).unwrap(), 0..count, size);
+        assert_eq!(
+            files(disk.path())[0].1.len(),
+            file_bytes,
+            "{count} of {size} bytes"
+        );
+    }
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn active_replicas_share_a_bounded_number_of_descriptors() {
