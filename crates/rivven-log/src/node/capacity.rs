@@ -164,6 +164,30 @@ fn margin(bytes: u64) -> u64 {
 mod tests {
     use super::*;
 
+    const MIB: u64 = 1 << 20;
+
+    fn empty_store(size: u64, free: u64) -> Capacity {
+        Capacity::new(0, None, Some(Space { free, size }), 0)
+    }
+
+    #[test]
+    fn a_store_counts_as_full_before_its_appends_reach_the_reserve() {
+        for (size, needed) in [(1 << 40, 80 * MIB), (64 * MIB, 20 * MIB)] {
+            assert!(!empty_store(size, needed).is_full());
+            let full = empty_store(size, needed - 1);
+            assert!(full.is_full() && !full.would_refuse());
+        }
+    }
+
+    #[test]
+    fn a_disk_is_low_on_space_below_both_a_gibibyte_and_a_tenth_of_its_size() {
+        for (size, low) in [(1 << 40, 1_024 * MIB), (5_000 * MIB, 500 * MIB)] {
+            assert!(empty_store(size, low - 1).is_nearly_full());
+            assert!(!empty_store(size, low).is_nearly_full());
+            assert_eq!(empty_store(size, low + MIB).comfortable_bytes(), MIB);
+        }
+    }
+
     #[test]
     fn the_default_limit_grows_with_the_volume_before_the_next_count() {
         let volume = |size| Some(Space { free: size, size });

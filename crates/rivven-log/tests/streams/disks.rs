@@ -219,6 +219,36 @@ async fn the_cluster_is_unhealthy_while_its_only_disk_refuses_appends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_by_a_quota_is_reported_for_three_upkeeps_although_the_disk_has_room() {
+    let rig = LogNodes::start(1).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..1).await;
+    rig.stores[&1].disk.exceeds_quota.store(true, SeqCst);
+    let began = tokio::time::Instant::now();
+    assert_eq!(
+        log.append("refused").await.unwrap_err().code(),
+        "replica-disk-full"
+    );
+    until("the problem is over", || fault(&rig).is_none().then_some(())).await;
+    assert!(began.elapsed() >= 3 * rig.options.upkeep_interval);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_follower_keeps_its_replica_if_no_other_node_can_take_it() {
+    let rig = LogNodes::start(3).await;
+    rig.wait_for_level(7).await;
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    let [_, _, full] = rig.whole(10).await;
+    rig.stores[&full].disk.is_full.store(true, SeqCst);
+    append(&log, 10..20).await;
+    // Longer than a node waits before it gives up a replica.
+    tokio::time::sleep(5 * rig.options.upkeep_interval).await;
+    let map = rig.any().partitions().assignments();
+    assert!(map.partition("log", 0).unwrap().failed().all(|node| node != full));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn damage_that_nobody_reads_is_found_and_repaired_on_one_replica_after_the_other() {
     let rig = LogNodes::start_with(3, |options| {
         options.scrub_interval = Some(Duration::from_millis(300))

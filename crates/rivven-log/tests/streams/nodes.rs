@@ -42,6 +42,8 @@ pub(crate) struct Store {
 pub(crate) struct Disk {
     pub(crate) hangs: AtomicBool,
     pub(crate) is_full: AtomicBool,
+    /// Whether appends are refused although the disk reports free space.
+    pub(crate) exceeds_quota: AtomicBool,
     pub(crate) fails_next_deletion: AtomicBool,
     /// Bytes appended since the node has started.
     pub(crate) written: AtomicU64,
@@ -350,7 +352,7 @@ impl LogStore for Faulty<SegmentStore> {
 
 impl StoredLog for Faulty<Box<dyn StoredLog>> {
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
-        if self.1.is_full.load(Ordering::SeqCst) {
+        if self.1.is_full.load(Ordering::SeqCst) || self.1.exceeds_quota.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let bytes = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
