@@ -239,3 +239,35 @@ fn a_large_file_is_synced_in_steps() {
         "a failed sync must not be ignored"
     );
 }
+
+#[test]
+fn a_released_ballast_returns_its_space_except_the_part_that_is_kept() {
+    let disk = SimulatedFiles::mount(1);
+    SimulatedVolume::of(&[disk.path()]).set_size(10_000);
+    let free = || space(disk.path()).unwrap().free;
+    let ballast = Ballast::of(disk.path());
+    ballast.hold(5_001).unwrap();
+    assert_eq!(free(), 10_000, "a ballast leaves at least its own size free");
+    ballast.hold(5_000).unwrap();
+    assert_eq!(free(), 5_000);
+    assert!(ballast.release(1_000));
+    assert_eq!((ballast.held(), free()), (1_000, 9_000));
+    assert!(!ballast.release(1_000));
+    assert!(ballast.release(0));
+    assert!(names(disk.path()).unwrap().is_empty());
+}
+
+#[test]
+fn only_a_bad_sector_counts_as_lost_bytes() {
+    let disk = SimulatedFiles::mount(1);
+    let path = disk.path().join("file");
+    let is_lost = || is_unreadable(&read(&path, 9).unwrap_err());
+    assert!(!is_lost(), "the file is missing");
+    replace(&path, b"text", 0o600).unwrap();
+    let volume = SimulatedVolume::of(&[disk.path()]);
+    volume.exhaust_descriptors(true);
+    assert!(!is_lost(), "the process has no file descriptor left");
+    volume.exhaust_descriptors(false);
+    disk.make_unreadable(&path, 0).unwrap();
+    assert!(is_lost());
+}

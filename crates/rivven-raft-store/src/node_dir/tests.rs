@@ -2,6 +2,8 @@
 
 use std::{fs, process::Command};
 
+use rivven_disk::{Ballast, SimulatedFiles, SimulatedVolume};
+
 use super::*;
 
 const OURS: ClusterId = ClusterId::from_random([1; 16]);
@@ -194,6 +196,68 @@ fn an_identity_of_a_newer_release_is_refused_by_its_version() {
 }
 
 #[test]
+fn a_much_larger_identity_of_a_newer_release_is_not_taken_for_damage() {
+    let parent = tempfile::tempdir().unwrap();
+    let text = format!(r#"{{"version": 3, "shape": "{}"}}"#, "x".repeat(60_000));
+    fs::write(parent.path().join("identity.json"), text).unwrap();
+    assert_eq!(refused(open(parent.path())).0, "data-dir-newer-format");
+}
+
+#[test]
+fn the_copy_replaces_an_identity_on_a_bad_sector_but_hides_no_other_read_error() {
+    let disk = SimulatedFiles::mount(1);
+    let path = disk.path().join("identity.json");
+    let instance = open(disk.path()).unwrap().instance();
+    disk.make_unreadable(&path, 0).unwrap();
+    let restored = NodeDir::open(disk.path(), OURS, 1, [3; 16]).unwrap();
+    assert_eq!(restored.instance(), instance);
+    drop(restored);
+    rivven_disk::remove(&path).unwrap();
+    rivven_disk::create_dir(&path).unwrap();
+    assert_eq!(refused(open(disk.path())).0, "data-dir-not-readable");
+}
+
+#[test]
+fn a_start_releases_the_ballast_only_if_less_than_its_size_is_free() {
+    let disk = SimulatedFiles::mount(1);
+    let volume = SimulatedVolume::of(&[disk.path()]);
+    volume.set_size(16 << 20);
+    drop(open(disk.path()).unwrap());
+    ballast::hold(disk.path()).unwrap();
+    let held_after_start = |free: u64| {
+        volume.fill(free);
+        drop(open(disk.path()).unwrap());
+        Ballast::of(disk.path()).held()
+    };
+    assert_eq!(held_after_start(8 << 20), 2 << 20);
+    assert_eq!(held_after_start(2 << 20), 2 << 20);
+    // An eighth stays for the next start, unless that is too little to be of use.
+    assert_eq!(held_after_start(1 << 20), 256 << 10);
+    assert_eq!(held_after_start(0), 0);
+}
+
+#[test]
+fn a_directory_has_room_for_the_free_bytes_and_for_a_part_of_its_ballast() {
+    let disk = SimulatedFiles::mount(1);
+    let volume = SimulatedVolume::of(&[disk.path()]);
+    volume.set_size(64 << 20);
+    let dir = open(disk.path()).unwrap();
+    volume.fill(100_000);
+    assert!(dir.has_room(100_000).unwrap());
+    assert!(!dir.has_room(100_001).unwrap());
+    assert_eq!(rivven_disk::space(disk.path()).unwrap().free, 100_000);
+
+    volume.make_room();
+    let ballast = Ballast::of(disk.path());
+    ballast.hold(17 << 20).unwrap();
+    volume.fill(0);
+    assert!(dir.has_room(100_000).unwrap());
+    // The size of two journals stays for a restart.
+    assert!(!dir.has_room(2 << 20).unwrap());
+    assert_eq!(ballast.held(), 16 << 20);
+}
+
+#[test]
 fn a_log_without_an_identity_file_is_refused() {
     let parent = tempfile::tempdir().unwrap();
     fs::write(parent.path().join("log.redb"), "").unwrap();
@@ -255,16 +319,38 @@ mod log {
     async fn a_log_that_was_there_once_is_never_created_again() {
         let parent = tempfile::tempdir().unwrap();
         let dir = open(parent.path()).unwrap();
+        assert!(!dir.has_log());
         for _ in 0..2 {
             let mut log = open_log(&dir).unwrap();
+            assert!(dir.has_log());
             assert_eq!(log.get_log_state().await.unwrap(), openraft::LogState::default());
         }
         drop(dir);
         fs::remove_file(parent.path().join("log.redb")).unwrap();
         let dir = open(parent.path()).unwrap();
+        assert!(dir.has_log());
         let error = open_log(&dir).unwrap_err();
         assert_eq!(error.code(), "log-missing");
         assert!(!dir.log_path().exists());
+    }
+
+    #[tokio::test]
+    async fn a_simulated_disk_is_wiped_only_before_its_first_log() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = open(parent.path()).unwrap();
+        let disk = SimulatedDisk::new(1);
+        let start = || {
+            dir.open_simulated_log::<Types, Empty>(&disk, LogOptions::default())
+                .map(drop)
+        };
+        rivven_disk::replace(&disk.path().join(LOG_FILE), b"unfinished", 0o600).unwrap();
+        start().unwrap();
+        let notes = disk.path().join("notes");
+        rivven_disk::replace(&notes, b"text", 0o600).unwrap();
+        start().unwrap();
+        assert!(rivven_disk::exists(&notes).unwrap());
+        disk.wipe();
+        assert_eq!(start().unwrap_err().code(), "log-missing");
     }
 
     #[test]
