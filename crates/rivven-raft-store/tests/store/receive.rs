@@ -2,6 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
+use rivven_disk::{File, SimulatedFiles};
 use rivven_raft_store::SnapshotTransfer;
 
 use crate::snapshots::{LEN, content, files, meta, open, read, write};
@@ -93,6 +94,30 @@ fn what_a_power_cut_damaged_of_a_transfer_is_received_again() {
             .unwrap();
         assert_eq!(read(&receiver.finish().unwrap()), content(50, LEN));
     }
+}
+
+#[test]
+fn a_transfer_that_is_resumed_after_a_failed_sync_survives_a_power_cut() {
+    let (transfer, bytes) = peer(50, 20_000);
+    let disk = SimulatedFiles::mount(1);
+    open(disk.path())
+        .receive(transfer)
+        .unwrap()
+        .write(&bytes)
+        .unwrap();
+    // The process ends after its sync has failed, before it removes the data.
+    let [name] = rivven_disk::names(disk.path()).unwrap().try_into().unwrap();
+    disk.fail_syncs(1);
+    File::change(&disk.path().join(name)).unwrap().sync().unwrap_err();
+    disk.fail_syncs(0);
+
+    let store = open(disk.path());
+    let receiver = store.receive(transfer).unwrap();
+    assert_eq!(receiver.offset(), transfer.len);
+    store.keep(&meta(50), &receiver.finish().unwrap()).unwrap();
+    drop(store);
+    disk.cut_power();
+    assert_eq!(read(&open(disk.path()).latest().unwrap()), content(50, 20_000));
 }
 
 #[test]

@@ -13,7 +13,8 @@ use openraft::{
     type_config::alias::{SnapshotMetaOf, StoredMembershipOf},
 };
 use rivven_raft_store::{
-    CodecError, EntryCodec, SnapshotError, SnapshotFile, SnapshotStore, SnapshotTransfer,
+    CodecError, EntryCodec, SNAPSHOT_END_BYTES, SnapshotError, SnapshotFile, SnapshotStore, SnapshotTransfer,
+    Trailer,
 };
 use rivven_types::ClusterId;
 
@@ -445,4 +446,45 @@ fn what_was_never_finished_is_removed_and_other_files_are_not() {
     fs::write(&other, "mine").unwrap();
     open(dir.path());
     assert!(!unfinished.exists() && other.exists());
+}
+
+#[test]
+fn a_trailer_is_found_behind_the_unchanged_state() {
+    for len in [0, 1_000, (256 << 10) + 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let plain = write(&open(dir.path()), 7, len);
+        assert_eq!(plain.trailer().unwrap(), None);
+        let bytes = fs::read(plain.path()).unwrap();
+        let (before, end) = bytes.split_at(bytes.len() - SNAPSHOT_END_BYTES);
+        let new_end = Trailer::append(end, b"signature").unwrap();
+        let path = dir.path().join("copy");
+        fs::write(&path, [before, new_end.as_slice()].concat()).unwrap();
+
+        let copy = SnapshotFile::<Types>::open::<Codec>(&path).unwrap();
+        let expected = Trailer {
+            before: before.len() as u64,
+            content: len as u64,
+            record: b"signature".to_vec(),
+        };
+        assert_eq!(copy.trailer().unwrap(), Some(expected));
+        assert!(read(&copy).starts_with(&content(7, len)));
+    }
+}
+
+#[test]
+fn a_trailer_is_one_whole_chunk_at_the_end_of_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = b"a state that ends like a trailer\x04\0\0\0RVNTRAIL";
+    let snapshot = open(dir.path())
+        .write(&meta(7), |out| out.write_all(state))
+        .unwrap();
+    assert_eq!(snapshot.trailer().unwrap(), None);
+
+    let bytes = fs::read(snapshot.path()).unwrap();
+    let end = &bytes[bytes.len() - SNAPSHOT_END_BYTES..];
+    assert_eq!(Trailer::append(&end[1..], b"signature"), None);
+    // The length of the record and the mark of a trailer take 12 bytes of the chunk.
+    let record = vec![7; (256 << 10) - 11];
+    assert!(Trailer::append(end, &record).is_none());
+    assert!(Trailer::append(end, &record[1..]).is_some());
 }
