@@ -152,3 +152,25 @@ impl StorageBackend for LogFile {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rivven_disk::SimulatedFiles;
+
+    use super::*;
+
+    #[test]
+    fn a_file_whose_lock_fails_is_not_used_without_it() {
+        let disk = SimulatedFiles::mount(1);
+        let path = disk.path().join("log.redb");
+        for mode in [LockMode::Shared, LockMode::Exclusive] {
+            let opened = LogFile::open(&path, mode, |path| {
+                let file = File::update(path, 0o600);
+                // Every later call on the file fails.
+                disk.close_files();
+                file
+            });
+            assert_eq!(opened.unwrap_err().code(), "log-not-opened", "{mode:?}");
+        }
+    }
+}

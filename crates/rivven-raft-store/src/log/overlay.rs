@@ -174,3 +174,42 @@ impl StorageBackend for Overlay {
         self.file.try_lock_range(start, end)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rivven_disk::SimulatedFiles;
+
+    use super::*;
+
+    #[test]
+    fn changes_at_any_offset_are_read_back_and_never_reach_the_file() {
+        let disk = SimulatedFiles::mount(1);
+        let path = disk.path().join("log.redb");
+        let original: Vec<u8> = (1..=251).cycle().take(14_000).collect();
+        rivven_disk::replace(&path, &original, 0o600).unwrap();
+        let (overlay, _) = Overlay::open(&path).unwrap();
+        let check = |expected: &[u8]| {
+            for start in [0_usize, 1, 4_095, 4_096, 8_500] {
+                let mut found = vec![255; expected.len() - start];
+                overlay.read(start as u64, &mut found).unwrap();
+                assert!(found == expected[start..], "from {start}");
+            }
+            assert!(overlay.read(expected.len() as u64, &mut [0]).is_err());
+        };
+        let mut expected = original.clone();
+        check(&expected);
+
+        // The write covers the end of a block, a whole block, and the start of a third.
+        overlay.write(4_000, &original[..5_000]).unwrap();
+        expected[4_000..9_000].copy_from_slice(&original[..5_000]);
+        check(&expected);
+
+        // Bytes that were cut off return as zeroes.
+        for len in [8_700_usize, 20_000] {
+            overlay.set_len(len as u64).unwrap();
+            expected.resize(len, 0);
+            check(&expected);
+        }
+        assert_eq!(rivven_disk::read(&path, u64::MAX).unwrap(), original);
+    }
+}

@@ -1,12 +1,15 @@
 //! The file of a log shrinks after a purge that leaves it nearly empty.
 
-use std::time::Duration;
+use std::{
+    sync::{Mutex, mpsc},
+    time::Duration,
+};
 
 use openraft::{EntryPayload, RaftLogReader as _, entry::RaftEntry, storage::RaftLogStorage};
 use rivven_disk::SimulatedFiles;
 use rivven_raft_store::{LogOptions, WriterMode};
 
-use crate::support::{Command, Entry, Store, append, copy_log, entries, log_id, read_all, vote};
+use crate::support::{Command, Entry, Store, append, copy_log, entries, log_id, read_all, submit, vote};
 
 #[tokio::test]
 async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
@@ -148,6 +151,36 @@ async fn the_journal_of_an_idle_log_shrinks_after_a_purge() {
     copy_log(&path, &copy);
     let mut store = Store::open(&copy, LogOptions::default()).unwrap();
     assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 3..9));
+}
+
+#[tokio::test]
+async fn the_journal_keeps_its_size_if_the_log_grows_again_during_the_purge() {
+    let disk = SimulatedFiles::mount(1);
+    let mut store = Store::open(disk.path().join("log.redb"), LogOptions::default()).unwrap();
+    fill_journal(&mut store).await;
+    let journal = rivven_disk::File::open(&disk.path().join("log.journal")).unwrap();
+    let size = journal.size().unwrap();
+
+    // Blocks the checkpoint of the purge until `release` is dropped.
+    let (begin, begun) = mpsc::channel();
+    let (release, released) = mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    disk.guard_writes(move |_| {
+        if std::thread::current().name() == Some("rivven-raft-checkpoint") {
+            let _ = begin.send(());
+            let _ = released.lock().unwrap().recv();
+        }
+        Ok(())
+    });
+    store.purge(log_id(1, 2)).await.unwrap();
+    begun.recv_timeout(Duration::from_secs(60)).unwrap();
+    // This entry is too large for the journal, so its append waits for the end of the checkpoint.
+    let large = Entry::new(log_id(1, 6), EntryPayload::Normal(Command(vec![7; 4 << 20])));
+    let outcome = submit(&mut store, vec![large]).await.unwrap();
+    drop(release);
+    outcome.await.unwrap();
+    append(&mut store, entries(1, 7..8)).await.unwrap();
+    assert_eq!(journal.size().unwrap(), size);
 }
 
 /// Cuts the power after `steps` of a purge that shrinks the journal. Returns `false` if the purge needs fewer.

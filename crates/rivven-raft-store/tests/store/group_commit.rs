@@ -103,6 +103,28 @@ async fn a_quiet_log_writes_its_committed_id_after_a_while() {
 }
 
 #[tokio::test]
+async fn a_committed_id_that_does_not_wake_the_writer_is_written_after_a_while() {
+    let disk = Disk::default();
+    let options = LogOptions {
+        committed_flush: Duration::from_millis(50),
+        ..threaded()
+    };
+    let mut store = Store::open_with_backend(disk.clone(), "disk", options).unwrap();
+    // The writer begins to poll for committed ids between these appends.
+    append(&mut store, entries(1, 0..3)).await.unwrap();
+    append(&mut store, entries(1, 3..5)).await.unwrap();
+    let syncs = disk.syncs();
+    store.save_committed(Some(log_id(1, 4))).await.unwrap();
+    let mut waits = 0..1_000;
+    while disk.syncs() == syncs {
+        assert!(waits.next().is_some(), "the committed id is not written");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let mut left = Store::open_with_backend(Disk::with(disk.durable()), "disk", inline()).unwrap();
+    assert_eq!(left.read_committed().await.unwrap(), Some(log_id(1, 4)));
+}
+
+#[tokio::test]
 async fn a_committed_id_rides_with_whatever_is_written_next() {
     let disk = Disk::default();
     let options = LogOptions {

@@ -32,6 +32,7 @@ async fn a_whole_log_is_reported_and_left_as_it_is() {
     assert_eq!(report.committed, Some(log_id(2, 40)));
     assert_eq!(report.entries, 50);
     assert_eq!(report.file_bytes, before.len() as u64);
+    assert_eq!(format!("{report:?}"), report.to_string());
 
     let mut dump = Vec::new();
     inspect::<Types, Codec>(&path, 58.., &mut dump).unwrap();

@@ -4,7 +4,8 @@ use std::{fs, path::Path, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt};
 use openraft::{LogState, RaftLogReader, storage::RaftLogStorage};
-use rivven_raft_store::{LogOptions, LogOwner, MemLogStore, WriterMode};
+use rivven_disk::{File, SimulatedFiles};
+use rivven_raft_store::{LogOptions, LogOwner, MemLogStore, StoreError, WriterMode};
 use rivven_types::{ClusterId, InstanceId};
 
 use crate::{
@@ -155,6 +156,41 @@ async fn an_entry_beyond_the_limit_is_refused_and_the_store_goes_on() {
     let error = submit(&mut store, entries(1, 20..21)).await.err().unwrap();
     assert_eq!(store_error(&error).code(), "entry-too-large");
     append(&mut store, entries(1, 0..5)).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_entry_of_exactly_the_limit_is_accepted() {
+    let open = |max_entry_bytes| {
+        let options = LogOptions {
+            max_entry_bytes,
+            ..inline()
+        };
+        Store::open_with_backend(Disk::default(), "disk", options).unwrap()
+    };
+    let error = submit(&mut open(1), entries(1, 0..1)).await.err().unwrap();
+    let StoreError::TooLarge { bytes, .. } = store_error(&error) else {
+        panic!("{error}");
+    };
+    assert!(submit(&mut open(*bytes - 1), entries(1, 0..1)).await.is_err());
+    append(&mut open(*bytes), entries(1, 0..1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_log_is_rewritten_at_the_start_only_if_it_was_not_closed() {
+    for is_killed in [false, true] {
+        let disk = SimulatedFiles::mount(1);
+        let path = disk.path().join("log.redb");
+        let mut store = Store::open(&path, inline()).unwrap();
+        append(&mut store, entries(1, 0..5)).await.unwrap();
+        if is_killed {
+            disk.kill();
+        }
+        drop(store);
+        let before = File::open(&path).unwrap();
+        let mut store = Store::open(&path, inline()).unwrap();
+        assert_eq!(before.is_replaced_at(&path), is_killed);
+        assert_eq!(read_all(&mut store).await.unwrap(), entries(1, 0..5));
+    }
 }
 
 /// Each batch is one transaction with one sync.

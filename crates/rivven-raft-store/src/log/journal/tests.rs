@@ -88,6 +88,44 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
     assert!(full > 20 && wrapped > 100, "{full} {wrapped}");
 }
 
+/// Writes frames of one block until the journal refuses one. Returns their number.
+fn fill(journal: &mut Journal) -> usize {
+    (0..1_000)
+        .take_while(|number| journal.write(&mut batch(*number, 400), None).unwrap())
+        .count()
+}
+
+#[test]
+fn a_checkpoint_begins_when_a_small_journal_is_half_full_and_moves_a_quarter() {
+    let disk = SimulatedFiles::mount(1);
+    let mut journal = Journal::new(create(&disk.path().join("log.journal")), 128 * BLOCK);
+    for number in 0..64 {
+        assert!(!journal.should_move(), "after {number} frames");
+        assert!(journal.write(&mut batch(number, 400), None).unwrap());
+    }
+    assert!(journal.should_move());
+    for end in [32, 64] {
+        let part = journal.frames(Share::OldestPart);
+        assert_eq!(part.to.position.sequence, end);
+        journal.free(part);
+        assert!(!journal.should_move());
+    }
+    assert!(journal.is_empty());
+}
+
+#[test]
+fn a_journal_that_is_full_to_the_last_block_overwrites_no_frame() {
+    let disk = SimulatedFiles::mount(1);
+    let mut journal = Journal::new(create(&disk.path().join("log.journal")), 128 * BLOCK);
+    // The first block identifies the file.
+    assert_eq!(fill(&mut journal), 127);
+    let moved = journal.frames(Share::OldestPart);
+    journal.free(moved);
+    // The newest frame then ends where the oldest begins.
+    assert_eq!(fill(&mut journal), 32);
+    assert_eq!(read_from(&journal.file, moved.to.position).0.len(), 127);
+}
+
 #[test]
 fn an_interrupted_frame_is_no_damage_but_a_damaged_one_before_another_is() {
     let disk = SimulatedFiles::mount(1);
