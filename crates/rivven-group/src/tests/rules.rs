@@ -106,6 +106,24 @@ impl Rig {
         Record::decode("", &self.store.get(&member_key("g", name)).unwrap().value).unwrap()
     }
 
+    /// Replaces the coordinator, whose token is 1, after a long stall. The new one loads the members `names`, and finds
+    /// a head that was written with `token`.
+    fn restart(&mut self, names: &[&str], token: u64) {
+        let timers = self.core.timers(self.now, 1);
+        self.now += SESSION * 10;
+        self.core = Coordinator::new(self.store.revision(), SESSION);
+        for name in names {
+            let record = self.record(name);
+            self.core.load(self.now, "g", name, Some(record));
+        }
+        let replaced = Head {
+            node: 1,
+            token,
+            after: 0,
+        };
+        self.core.resume(self.now, &timers, replaced);
+    }
+
     /// `a` owns two partitions and was told to give up the second for `b`. Returns `a`'s two epochs, and that of `b`.
     fn revoking() -> (Self, [u32; 3]) {
         let mut rig = Self::new(2);
@@ -247,6 +265,62 @@ fn heartbeats_write_nothing() {
         rig.sees("a", renew(epoch, &all));
     }
     assert_eq!(rig.store.revision(), revision);
+}
+
+#[test]
+fn a_waiting_heartbeat_is_answered_early_only_with_news() {
+    let mut rig = Rig::new(1);
+    let (epoch, _) = rig.sees("a", join(None));
+    let step = Step::Renew {
+        epoch,
+        owned: None,
+        sources: None,
+        wants_assignment: false,
+    };
+    let mut heartbeat = Request::new("g", &member("a"), step);
+    heartbeat.wait = SECOND;
+    assert_eq!(rig.send(&heartbeat), Answer::Unchanged);
+    assert_eq!(rig.core.answer(&heartbeat, false), None);
+
+    rig.partitions = 2;
+    rig.pass(Duration::ZERO);
+    let answer = rig.core.answer(&heartbeat, false);
+    assert!(matches!(answer, Some(Answer::Assigned(seen)) if seen.partitions.len() == 2));
+}
+
+#[test]
+fn a_restarted_coordinator_continues_a_session() {
+    // At least a quarter of a session remains. After another coordinator, the whole session remains.
+    for (seconds_before, token, seconds_left) in [(3, 1, 5), (7, 1, 2), (3, 2, 8)] {
+        let mut rig = Rig::new(1);
+        rig.sees("a", join(None));
+        rig.pass(Duration::from_secs(seconds_before));
+        rig.restart(&["a"], token);
+        for _ in 0..seconds_left {
+            assert_eq!(rig.core.members(), 1);
+            rig.pass(SECOND);
+        }
+        assert_eq!(rig.core.members(), 0);
+    }
+}
+
+#[test]
+fn a_restarted_coordinator_continues_the_deadline_of_a_revocation() {
+    // A revocation has 9 seconds. At least a quarter of a session remains, and after another coordinator all 9 seconds.
+    for (seconds_before, token, seconds_left) in [(3, 1, 6), (8, 1, 2), (3, 2, 9)] {
+        let (mut rig, [_, second, b]) = Rig::revoking();
+        let stay_stuck = |rig: &mut Rig, seconds: u32| {
+            for _ in 0..seconds {
+                rig.sees("a", renew(second, &[0, 1]));
+                rig.sees("b", renew(b, &[]));
+                rig.pass(SECOND);
+            }
+        };
+        stay_stuck(&mut rig, seconds_before);
+        rig.restart(&["a", "b"], token);
+        stay_stuck(&mut rig, seconds_left);
+        assert_eq!(rig.ask("a", renew(second, &[0, 1])), Answer::Fenced);
+    }
 }
 
 #[test]
