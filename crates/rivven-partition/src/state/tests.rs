@@ -78,6 +78,24 @@ fn partition(state: &PartitionState) -> Partition<'_> {
     state.map().partition("orders", 0).unwrap()
 }
 
+/// Batch with one step for partition 0 at its current epochs. Node 1 keeps leading.
+fn batch_of_step(state: &PartitionState, step: Step, in_sync: &[NodeId]) -> PartitionCommand {
+    let current = partition(state);
+    let epochs = (current.leader_epoch().0, current.partition_epoch().0);
+    let stepped = PartitionChange {
+        step,
+        ..change(0, epochs, in_sync, Some(1))
+    };
+    batch_with(&[1, 2, 3, 4], &[stepped])
+}
+
+/// Applies a command, and returns whether plans that were made before it are outdated.
+fn outdates_plans(state: &mut PartitionState, command: PartitionCommand) -> bool {
+    let before = state.map().placement_generation();
+    apply(state, command);
+    state.map().placement_generation() != before
+}
+
 #[test]
 fn a_created_topic_is_led_by_its_first_replicas() {
     let mut state = one_partition();
@@ -224,6 +242,45 @@ fn a_change_bumps_the_epochs_that_it_should() {
     check(change(0, (2, 3), &[3], None), (3, 4));
     check(change(0, (3, 4), &[1, 2, 3], Some(3)), (4, 5));
     assert!(partition(&state).in_sync().eq([1, 2, 3]));
+}
+
+#[test]
+fn a_change_outdates_plans_only_if_it_moves_replicas() {
+    let mut state = one_partition();
+    let mut outdates = |step: Step, in_sync: &[NodeId]| {
+        let command = batch_of_step(&state, step, in_sync);
+        outdates_plans(&mut state, command)
+    };
+    assert!(!outdates(Step::Stay, &[1, 2]));
+    assert!(outdates(Step::Begin(vec![1, 2, 4]), &[1, 2]));
+    assert!(outdates(Step::Revert, &[1, 2, 3]));
+    assert!(outdates(Step::Begin(vec![1, 2, 4]), &[1, 2, 3]));
+    assert!(outdates(Step::Finish, &[1, 2, 4]));
+    assert!(!outdates(Step::HandOver { to: 2, at_ms: 0 }, &[1, 2, 4]));
+}
+
+#[test]
+fn the_steps_of_a_move_are_refused_out_of_order() {
+    let check = |state: &mut PartitionState, step: Step, rule: Rule| {
+        let command = batch_of_step(state, step, &[1, 2, 3]);
+        let expected = PartitionError::IllegalChange {
+            topic: TopicId(0),
+            partition: 0,
+            rule,
+        };
+        assert_eq!(refused(state, command), expected);
+    };
+    let mut state = one_partition();
+    for step in [Step::Finish, Step::Revert, Step::Forget] {
+        check(&mut state, step, Rule::StepInOrder);
+    }
+
+    let begin = batch_of_step(&state, Step::Begin(vec![1, 2, 4]), &[1, 2, 3]);
+    apply(&mut state, begin);
+    // Either step would lose the record of the replicas that the partition had before the move.
+    check(&mut state, Step::Forget, Rule::StepInOrder);
+    check(&mut state, Step::Begin(vec![1, 3, 4]), Rule::StepInOrder);
+    check(&mut state, Step::Finish, Rule::SuccessorsInSync);
 }
 
 #[test]

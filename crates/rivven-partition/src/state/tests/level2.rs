@@ -1,7 +1,10 @@
 //! Effects that begin with level 2 of the feature `rivven`, and the snapshot format that stores them.
 
 use super::*;
-use crate::{InSyncReport, LEADER_LEASE_MS, SettingError, Start, node::level2::LeaderLease};
+use crate::{
+    InSyncReport, LEADER_LEASE_MS, MAX_LEADER_LEASE_MS, SettingError, Start,
+    node::level2::{LeaderLease, Level2},
+};
 
 fn begin(state: &mut PartitionState) {
     let minimum_ms = 375;
@@ -124,4 +127,33 @@ fn a_snapshot_contains_the_lease_and_eligible_replicas() {
             "cut at {len}"
         );
     }
+}
+
+#[test]
+fn a_snapshot_with_a_damaged_lease_is_refused() {
+    let mut state = two_required();
+    begin(&mut state);
+    let claim = PartitionCommand::KeepsMinimum(start(&state, 1));
+    apply(&mut state, claim);
+    let is_read = |edit: fn(&mut Level2)| {
+        let mut edited = state.clone();
+        edit(Arc::make_mut(edited.map.level2.as_mut().unwrap()));
+        let bytes = postcard::to_allocvec(&edited).unwrap();
+        postcard::from_bytes::<PartitionState>(&bytes).is_ok()
+    };
+    assert!(is_read(|level2| level2.lease.longest_ms = level2.lease.minimum_ms));
+    // A successor would not wait for the end of the current lease.
+    assert!(!is_read(
+        |level2| level2.lease.longest_ms = level2.lease.minimum_ms - 1
+    ));
+    assert!(!is_read(
+        |level2| level2.lease.longest_ms = MAX_LEADER_LEASE_MS + 1
+    ));
+    assert!(!is_read(|level2| level2.lease.minimum_ms = 0));
+    assert!(!is_read(|level2| level2.lease.changed = u64::MAX));
+    assert!(!is_read(|level2| level2
+        .keeps_minimum
+        .get_mut(&1)
+        .unwrap()
+        .node = 2));
 }

@@ -3,7 +3,9 @@
 use rivven_types::InstanceId;
 
 use super::*;
-use crate::{MAX_BOOT_EPOCH, MAX_ENDPOINTS, MAX_WEIGHT, TopicSpec, grow, testing::create};
+use crate::{
+    MAX_BOOT_EPOCH, MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_WEIGHT, TopicSpec, grow, testing::create,
+};
 
 #[test]
 fn a_registration_said_again_changes_nothing() {
@@ -15,6 +17,27 @@ fn a_registration_said_again_changes_nothing() {
         PartitionCommand::RegisterNode(registration(1, 2, Some("b"))),
     );
     assert_eq!(state.map().node(1).unwrap().zone(), Some("b"));
+}
+
+#[test]
+fn a_registration_outdates_plans_only_with_another_zone_weight_or_disk() {
+    let outdates = |state: &mut PartitionState, edit: fn(&mut crate::Registration)| {
+        let mut new = state.map().node(1).unwrap().registration.clone();
+        edit(&mut new);
+        outdates_plans(state, PartitionCommand::RegisterNode(new))
+    };
+    let (mut state, _) = cluster(&["a"]);
+    assert!(!outdates(&mut state, |new| new.boot_epoch = BootEpoch(2)));
+    assert!(outdates(&mut state, |new| new.zone = Some("b".into())));
+    assert!(outdates(&mut state, |new| new.weight = 50));
+
+    // The operator's weight overrides the registered one.
+    let weight = Some(70);
+    apply(&mut state, PartitionCommand::SetNodeWeight { node: 1, weight });
+    assert!(!outdates(&mut state, |new| new.weight = 60));
+
+    set_status(&mut state, 1, NodeStatus::Removed);
+    assert!(outdates(&mut state, |new| new.instance = InstanceId::from_bytes([9; 16])));
 }
 
 #[test]
@@ -188,6 +211,32 @@ fn an_unfit_registration_is_refused() {
         },
         "invalid-endpoints",
     );
+}
+
+#[test]
+fn endpoints_with_plain_names_are_registered_up_to_the_limits() {
+    let register = |names: &[String]| {
+        let mut new = registration(1, 1, None);
+        for name in names {
+            new.endpoints.insert(name.clone(), "host:1".parse().unwrap());
+        }
+        PartitionCommand::RegisterNode(new)
+    };
+    let (mut state, _) = cluster(&[]);
+    let mut names = vec!["Kafka_2.tls-in".to_owned(), "x".repeat(MAX_ENDPOINT_NAME_LEN)];
+    names.extend((2..MAX_ENDPOINTS).map(|number| number.to_string()));
+    apply(&mut state, register(&names));
+    let registered = &state.map().node(1).unwrap().registration;
+    assert_eq!(registered.endpoints.len(), MAX_ENDPOINTS);
+
+    for name in [
+        String::new(),
+        "a/b".to_owned(),
+        "x".repeat(MAX_ENDPOINT_NAME_LEN + 1),
+    ] {
+        let error = refused(&mut state, register(&[name]));
+        assert_eq!(error, PartitionError::InvalidEndpoints { node: 1 });
+    }
 }
 
 #[test]
