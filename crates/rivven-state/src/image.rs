@@ -264,4 +264,20 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_reader_reports_an_error_only_after_its_input_has_failed() {
+        let mut bytes = image(b"bank");
+        *bytes.last_mut().unwrap() ^= 1;
+        let mut input = bytes.as_slice();
+        let mut reader = ImageReader::new(&mut input).unwrap();
+        assert_eq!(read_array::<4>(&mut reader).unwrap(), *b"bank");
+        assert_eq!(reader.error(), None);
+
+        // The second read must not look like the end of the image.
+        for _ in 0..2 {
+            assert!(reader.read_to_end(&mut Vec::new()).is_err());
+            assert_eq!(reader.error(), Some("a checksum is wrong"));
+        }
+    }
 }

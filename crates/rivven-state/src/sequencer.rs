@@ -354,6 +354,20 @@ mod tests {
         assert!(2 * encode(&numbering).unwrap().len() < 1 << 20);
     }
 
+    /// All nodes must forget the same handles at the same entry, whichever release they run.
+    #[test]
+    fn the_older_half_of_the_handles_is_forgotten_exactly_when_the_table_is_full() {
+        let mut numbering = Numbering::default();
+        let mut send = |proposer: usize| numbering.number(&batch(proposer, 1, 2 * proposer as u64), 0);
+        for proposer in 0..16_383 {
+            send(proposer);
+        }
+        assert_eq!(send(0), At(1));
+        assert_eq!(send(16_383), At(32_767));
+        assert_eq!(send(8_191), Expired(32_768));
+        assert_eq!(send(8_192), At(16_385));
+    }
+
     fn keyed(keys: &[u8], time_ms: u64) -> Entry {
         let commands = keys.iter().map(|key| ([*key; 16], Bytes::from("a"))).collect();
         let submission = Submission {

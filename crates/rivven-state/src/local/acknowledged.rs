@@ -160,7 +160,63 @@ fn decode(bytes: &[u8], header: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use rivven_types::{BootEpoch, ClusterId, InstanceId};
+
     use super::*;
+
+    fn start(dir: &Path, instance: u8, boot_epoch: u64) -> Acknowledged {
+        let node = LocalIdentity {
+            cluster: ClusterId::from_bytes([1; 16]),
+            node: 1,
+            instance: InstanceId::from_bytes([instance; 16]),
+            boot_epoch: BootEpoch(boot_epoch),
+        };
+        Acknowledged::new(dir.to_owned(), node)
+    }
+
+    #[test]
+    fn the_bound_covers_earlier_starts_and_this_one_within_one_generation() {
+        let acknowledged = start(Path::new("unused"), 1, 1);
+        acknowledged.raise(1, 5);
+        assert_eq!(acknowledged.highest(1), None);
+        for index in [9, 7, 8] {
+            acknowledged.limit_earlier(1, index);
+        }
+        assert_eq!(acknowledged.highest(1), Some(7));
+        acknowledged.raise(1, 12);
+        assert_eq!(acknowledged.highest(1), Some(12));
+        assert_eq!(acknowledged.highest(2), None);
+
+        acknowledged.limit_earlier(2, 3);
+        acknowledged.raise(1, 20);
+        assert_eq!(acknowledged.highest(1), None);
+        assert_eq!(acknowledged.highest(2), Some(3));
+    }
+
+    #[test]
+    fn a_stored_bound_counts_only_for_the_next_start_and_until_it_is_exceeded() {
+        let temp = tempfile::tempdir().unwrap();
+        let bound_at = |instance: u8, boot_epoch: u64, generation: u64| {
+            let restarted = start(temp.path(), instance, boot_epoch);
+            restarted.read_file(generation);
+            restarted.highest(generation)
+        };
+        let stopped = start(temp.path(), 1, 3);
+        stopped.limit_earlier(1, 57);
+        stopped.write_file();
+        assert_eq!(bound_at(1, 4, 1), Some(57));
+        assert_eq!(bound_at(1, 5, 1), None, "two starts later");
+        assert_eq!(bound_at(2, 4, 1), None, "another data directory");
+        assert_eq!(bound_at(1, 4, 2), None, "another generation");
+
+        assert!(!stopped.raise(1, 57));
+        assert!(stopped.raise(1, 58));
+        stopped.remove_file().unwrap();
+        assert_eq!(bound_at(1, 4, 1), None);
+        assert!(!stopped.raise(1, 59));
+    }
 
     #[test]
     fn only_an_intact_file_of_the_expected_start_counts() {

@@ -216,3 +216,61 @@ impl Write for ByteCount {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::Messages;
+
+    /// Read-only state that writes its image row by row.
+    struct Rows(Vec<&'static str>);
+
+    impl Messages for Rows {
+        type Command = ();
+        type Answer = ();
+        type Query = ();
+        type Reply = ();
+    }
+
+    impl DiskState for Rows {
+        type Image = Vec<&'static str>;
+
+        fn mark(&self) -> Result<Option<Vec<u8>>, BoxError> {
+            Ok(None)
+        }
+
+        fn apply(&mut self, _commands: Vec<()>, _mark: &[u8]) -> Result<Vec<()>, BoxError> {
+            Err("read-only".into())
+        }
+
+        fn sync(&self) -> Result<(), BoxError> {
+            Ok(())
+        }
+
+        fn query(&self, _query: ()) -> Result<(), BoxError> {
+            Ok(())
+        }
+
+        fn image(&self) -> Result<Self::Image, BoxError> {
+            Ok(self.0.clone())
+        }
+
+        fn write_image(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
+            for row in image {
+                out.write_all(row.as_bytes())?;
+            }
+            Ok(())
+        }
+
+        fn read_image(&mut self, _version: u32, _input: &mut dyn io::Read) -> Result<(), BoxError> {
+            Err("read-only".into())
+        }
+    }
+
+    #[test]
+    fn the_size_of_a_state_is_the_length_of_its_image() {
+        let state = Rows(vec!["alice", "bob"]);
+        let measure = Replica { state }.size().unwrap();
+        assert_eq!(measure(), Ok(8));
+    }
+}
