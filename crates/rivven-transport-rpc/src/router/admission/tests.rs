@@ -35,6 +35,9 @@ methods! {
         const DECLARATION: Option<Declaration<Request, String>> = Declaration::open(Cost::READ.building(MIB));
     };
     OfProgram = 0x8004, "of-program", Client, 64 => 2 << 20, Request => String, Roles::ANY;
+    Append = 0x8005, "append", Client, 64 => 64, Request => String, Roles::ANY, {
+        const DECLARATION: Option<Declaration<Request, String>> = Declaration::open(Cost::APPEND);
+    };
     Undeclared = 0x07ff, "undeclared", Client, 64 => 64, Request => String, Roles::ANY;
 }
 
@@ -56,6 +59,7 @@ impl Node {
         node.serve::<Change>();
         node.serve::<Renew>();
         node.serve::<OfProgram>();
+        node.serve::<Append>();
         node.serve::<Undeclared>();
         node
     }
@@ -219,6 +223,26 @@ async fn answers_count_against_the_rate_and_never_slow_the_core() {
     node.call::<Renew>("a", 1).await.unwrap();
     node.call::<Fetch>("b", 1).await.unwrap();
     assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_beyond_the_quota_of_their_client_are_refused_before_the_handler() {
+    let node = Node::new();
+    // Each request has 5 bytes.
+    node.router
+        .admission()
+        .set_quotas(|quota| (quota == Quota::AppendBytes).then_some(10));
+    for _ in 0..2 {
+        node.call::<Append>("a", 1).await.unwrap();
+    }
+    let rejection = node.call::<Append>("a", 1).await.unwrap_err();
+    assert_eq!(rejection.code, "append-quota");
+    assert_eq!(node.handled(), 2);
+
+    node.call::<Append>("b", 1).await.unwrap();
+    node.call_as_current::<Append>("own", 1).await.unwrap();
+    sleep(Duration::from_millis(500)).await;
+    node.call::<Append>("a", 1).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
