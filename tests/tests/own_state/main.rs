@@ -11,6 +11,7 @@ mod alarms;
 mod applications;
 mod bugs;
 mod faults;
+mod founding;
 mod migrations;
 mod old_copies;
 mod operations;
