@@ -10,6 +10,7 @@
 mod alarms;
 mod applications;
 mod bugs;
+mod earlier_release;
 mod faults;
 mod founding;
 mod migrations;
