@@ -1,9 +1,11 @@
 //! Bugs of the program stop only its state, and only as far as they must.
 
+use std::time::Duration;
+
 use rivven_cluster::{HealthState, Outcome, monitoring::StateCondition};
 use rivven_sim::Volume;
 use rivven_state::prelude::*;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     rig::{NAME, Program, Rig, secs, seeds},
@@ -199,5 +201,29 @@ fn a_damaged_image_is_kept_and_a_query_that_panics_fails_alone() {
         rig.host(1).boot().await;
         rig.finding("state-refilled", &[1], "data-1").await;
         rig.assert_all_have(7).await;
+    });
+}
+
+#[test]
+fn a_replica_that_fails_at_a_command_that_another_has_applied_says_so_at_once() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::Disk).await;
+        rig.assert_all_have(0).await;
+        let [leader, sick, _] = rig.roles();
+        rig.knobs(sick).lock().unwrap().broken = "apply";
+        rig.add(leader, 1).await;
+        // The replica is stopped only for a moment, because a refill takes it past the command.
+        let stopped = async {
+            while rig.status(sick).condition != StateCondition::Stopped {
+                sleep(Duration::from_millis(10)).await;
+            }
+            rig.status(sick)
+        };
+        let stopped = timeout(secs(10), stopped).await.unwrap();
+        assert_eq!(stopped.failed_index, Some(1));
+        assert!(!stopped.is_ready);
+        assert!(stopped.cause.unwrap().contains("mend the cause"));
+        rig.knobs(sick).lock().unwrap().broken = "";
+        rig.assert_all_have(1).await;
     });
 }

@@ -1,6 +1,9 @@
 //! Upgrades that derive data, programs with other types, and copies in a comparison.
 
-use rivven_cluster::{Cluster, HealthState, monitoring::StateStatus};
+use rivven_cluster::{
+    Cluster, HealthState,
+    monitoring::{StateCondition, StateStatus},
+};
 use rivven_sim::{Image, Volume};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
@@ -217,5 +220,32 @@ fn a_wrong_replica_and_its_copy_do_not_outvote_the_right_one() {
         }
         rig.verdict(|health| health.state == HealthState::Healthy).await;
         rig.assert_all_have(6).await;
+    });
+}
+
+#[test]
+fn a_copy_that_a_comparison_has_confirmed_helps_to_outvote_a_wrong_replica() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        rig.add(1, 5).await;
+        // Node 2 has only node 1 to copy.
+        rig.host(3).stop().await;
+        rig.host(2).stop().await;
+        rig.remove(2, "data").await;
+        rig.host(2).boot().await;
+        rig.verdict(|_| rig.status(2).condition == StateCondition::Serving)
+            .await;
+        let dir = rig.host(2).config().data_dir.unwrap();
+        let is_copy = || rivven_disk::exists(&dir.join("states/sum/data-1.source")).unwrap();
+        assert!(is_copy());
+
+        rig.host(3).boot().await;
+        rig.assert_all_have(5).await;
+        rig.add(1, 1).await;
+        rig.verdict(|_| !is_copy()).await;
+
+        rig.deploy(3, Program::Odd).await;
+        rig.add(1, 1).await;
+        rig.finding("state-refilled", &[3], "data-1").await;
     });
 }

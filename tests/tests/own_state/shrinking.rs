@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rivven_cluster::Cluster;
+use rivven_cluster::{Cluster, monitoring::StateCondition};
 use rivven_sim::{Host, Node, Volume};
 use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -70,5 +70,38 @@ fn one_small_command_that_empties_a_state_frees_its_image() {
         text().propose(Some("kept".into())).await.unwrap();
         assert!(bytes_at_rest(&host).await < 1_000);
         assert_eq!(text().query(Linearizable, ()).await.unwrap(), 4);
+    });
+}
+
+#[test]
+fn a_state_whose_image_cannot_be_written_serves_on_and_tries_again() {
+    rivven_sim::run(0, |world| async move {
+        let start = |node: Node| {
+            Cluster::builder(node.config())
+                .state(NAME, Text("x".repeat(1_100_000)))
+                .start()
+        };
+        world.cluster(1, start).await;
+        let host: Host<Cluster> = world.hosts().remove(0);
+        let cluster = host.cluster().unwrap();
+        let text = cluster.state::<Text>(NAME).unwrap();
+        let status = || cluster.status().states.remove(0);
+        // A directory has the name that the next image needs.
+        let obstacle = host
+            .config()
+            .data_dir
+            .unwrap()
+            .join("states/sum/data-1/image.new");
+        rivven_disk::create_dir(&obstacle).unwrap();
+        text.propose(None).await.unwrap();
+        sleep(secs(33)).await;
+        let failed = status();
+        assert_eq!(failed.condition, StateCondition::Serving, "{failed:?}");
+        assert!(failed.image_failure.unwrap().contains("data-1/image"));
+        assert_eq!(text.query(Linearizable, ()).await.unwrap(), 0);
+
+        rivven_disk::remove_dir(&obstacle).unwrap();
+        sleep(secs(33)).await;
+        assert_eq!(status().image_failure, None);
     });
 }

@@ -116,3 +116,24 @@ fn a_client_finds_a_state_although_the_leader_of_the_cluster_runs_none() {
         assert_eq!(sum.propose(Command::Add(1)).await.unwrap().answer, 1);
     });
 }
+
+#[test]
+fn a_replica_that_cannot_read_the_images_of_the_others_asks_for_their_program() {
+    rivven_sim::run(0, |world| async move {
+        let rig = Rig::start(&world, 3, Program::First).await;
+        rig.add(1, 5).await;
+        for node in [1, 2] {
+            rig.deploy(node, Program::Second).await;
+            rig.node(node).wait_ready(secs(20)).await.unwrap();
+        }
+        rig.host(3).stop().await;
+        rig.remove(3, "data").await;
+        rig.host(3).boot().await;
+        let advice = "the other replicas write images of version 2; deploy that program here";
+        rig.verdict(|_| rig.status(3).cause.is_some_and(|cause| cause.contains(advice)))
+            .await;
+        rig.deploy(3, Program::Second).await;
+        rig.await_version(2).await;
+        rig.assert_all_have(5).await;
+    });
+}
