@@ -219,7 +219,7 @@ fn a_replica_that_fails_at_a_command_that_another_has_applied_says_so_at_once() 
             }
             rig.status(sick)
         };
-        let stopped = timeout(secs(10), stopped).await.unwrap();
+        let stopped = timeout(secs(2), stopped).await.unwrap();
         assert_eq!(stopped.failed_index, Some(1));
         assert!(!stopped.is_ready);
         assert!(stopped.cause.unwrap().contains("mend the cause"));
