@@ -34,7 +34,8 @@ pub(crate) struct InMemory<S>(pub(crate) S);
 struct Replica<S> {
     state: S,
     file: PathBuf,
-    /// Size of the last image.
+    /// Size of the last image. After a failed write, it is the larger of the old and the new size: the old file stays
+    /// on disk and must still be replaced, and the next attempt needs room for the new one.
     bytes: AtomicU64,
 }
 
@@ -158,8 +159,11 @@ impl<S: State> Machine for Replica<S> {
 
     fn sync(&self, mark: Mark) -> Result<(), Failure> {
         let bytes = self.encode()?;
-        self.bytes.store(bytes.len() as u64, Ordering::Relaxed);
-        store(&self.file, S::VERSION, mark, &bytes)
+        let len = bytes.len() as u64;
+        self.bytes.fetch_max(len, Ordering::Relaxed);
+        store(&self.file, S::VERSION, mark, &bytes)?;
+        self.bytes.store(len, Ordering::Relaxed);
+        Ok(())
     }
 
     fn sync_bytes(&self) -> u64 {
