@@ -150,6 +150,19 @@ fn a_short_journal_flushes_only_the_replicas_that_have_a_mebibyte() {
 }
 
 #[test]
+fn only_a_large_append_flushes_the_journaled_batches_of_its_replica() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let mut logs = open_all(&store, 1);
+    write_rounds(&mut logs, 0..1);
+    for (offset, size, stays_in_journal) in [(1, 200 << 10, true), (2, 256 << 10, false)] {
+        logs[0].append(&[sized(offset, size)]).unwrap();
+        logs[0].sync().unwrap();
+        assert_eq!(store.journal.has_batches((TopicId(7), 0)), stays_in_journal);
+    }
+}
+
+#[test]
 fn the_batches_of_a_closed_replica_move_to_a_new_file_only_if_a_largest_batch_fits_too() {
     for (free, moves) in [(Batch::MAX_BYTES, false), (Batch::MAX_BYTES + 1_000, true)] {
         let disk = SimulatedFiles::mount(0);
