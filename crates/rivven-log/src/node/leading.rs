@@ -30,7 +30,12 @@ impl Leading {
 
     /// Acts on the inputs that the core has got: commits, queues pieces, and wakes the supervisor if it has work.
     pub(super) fn settle(&mut self, node: &Arc<Node>, replica: &Arc<Replica>) {
-        let needed = self.advance(node, replica);
+        self.settle_with(node, replica, &mut |due| (node.send)(node, due));
+    }
+
+    /// Like [`Self::settle`], but passes the followers that need a piece to `send`.
+    pub(super) fn settle_with(&mut self, node: &Node, replica: &Arc<Replica>, send: &mut dyn FnMut(Due)) {
+        let needed = self.advance_with(node, replica, send);
         let is_earlier = |timeout| self.watched.timeout.is_none_or(|watched| timeout < watched);
         if needed.timeout.is_some_and(is_earlier)
             || (needed.lease && !self.watched.lease)
@@ -42,6 +47,10 @@ impl Leading {
 
     /// Commits and queues pieces. Returns the events that the supervisor has to wait for.
     pub(super) fn advance(&mut self, node: &Arc<Node>, replica: &Arc<Replica>) -> Watched {
+        self.advance_with(node, replica, &mut |due| (node.send)(node, due))
+    }
+
+    fn advance_with(&mut self, node: &Node, replica: &Arc<Replica>, send: &mut dyn FnMut(Due)) -> Watched {
         let in_sync = self.lead.in_sync();
         let refusal = self.lead.acknowledge(&in_sync).err();
         let now = Instant::now();
@@ -66,7 +75,7 @@ impl Leading {
         while let Some(to) = self.core.poll_due() {
             let replica = Arc::clone(replica);
             let epoch = self.lead.epoch();
-            (node.send)(node, Due { replica, epoch, to });
+            send(Due { replica, epoch, to });
         }
         Watched {
             timeout: self.core.poll_timeout(),

@@ -45,8 +45,23 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Queues a follower for its next piece.
 pub(super) fn send(node: &Arc<Node>, due: Due) {
-    let peer = due.to.node;
-    if enqueue(&node.live, peer, MAX_LIVE_CALLS, |queue| queue.push_back(due)) {
+    queue_live(node, due.to.node, |queue| queue.push_back(due));
+}
+
+/// Queues the followers of one write round, so that their pieces share one call to each node.
+///
+/// If they were queued one by one, the first few would each start a call of their own. The others would then wait for
+/// those calls, and the followers would sync more often.
+pub(super) fn send_together(node: &Arc<Node>, mut due: Vec<Due>) {
+    while let Some(peer) = due.first().map(|due| due.to.node) {
+        let of_peer = due.extract_if(.., |due| due.to.node == peer);
+        queue_live(node, peer, |queue| queue.extend(of_peer));
+    }
+}
+
+/// Lets `push` add to the queue of `peer`, and starts one further task for that queue if the limit allows it.
+fn queue_live(node: &Arc<Node>, peer: NodeId, push: impl FnOnce(&mut VecDeque<Due>)) {
+    if enqueue(&node.live, peer, MAX_LIVE_CALLS, push) {
         node.tasks.spawn(send_live(Arc::clone(node), peer));
     }
 }
@@ -68,6 +83,10 @@ async fn send_live(node: Arc<Node>, peer: NodeId) {
         }
         if pieces.is_empty() {
             return;
+        }
+        if !has_room {
+            // The rest of a large round must not wait for the answer to this call.
+            queue_live(&node, peer, |_| ());
         }
         let answers = call::<Replicate>(&node, peer, (&pieces, bytes), LIVE_TIMEOUT).await;
         let mut answers = answers.unwrap_or_default().into_iter();

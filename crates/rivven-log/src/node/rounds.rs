@@ -4,6 +4,9 @@
 //! If the store [shares syncs](crate::LogStore::shares_syncs), all replicas with small writes take part in one *shared
 //! round*. Every other replica has rounds of its own. If a write arrives while its replica is in a round, it waits for
 //! the next round.
+//!
+//! A round has three steps. It stores the writes of all its replicas. It then gives the new batches to the followers,
+//! in one call for each node. While they are on their way, it syncs.
 
 use std::{
     io,
@@ -23,9 +26,13 @@ use tokio::{
 use super::{
     disk::Slot,
     metrics::{APPENDED_BYTES, APPENDED_RECORDS},
-    state::{Arrived, Node, Replica, State, lock},
+    peers,
+    state::{Arrived, Due, Node, Permits, Replica, State, lock},
 };
-use crate::protocol::{Answer, Storage};
+use crate::{
+    Batch,
+    protocol::{Answer, Storage},
+};
 
 /// If a replica has at least this many bytes of queued writes, they are written and synced separately from those of
 /// other replicas. The records then bypass the shared journal, so they are written to disk only once.
@@ -200,43 +207,58 @@ fn write(
     steps: &AtomicU64,
 ) {
     let step = || steps.fetch_add(1, Ordering::Relaxed);
-    let stored = locked
+    let written = locked
         .into_iter()
-        .filter_map(|(slot, place)| Stored::write(slot, place, time_ms, is_shared));
-    let stored: Vec<_> = stored.inspect(|_| _ = step()).collect();
-    let led = stored.iter().filter_map(|stored| stored.appended);
-    let (records, bytes) = led.fold((0, 0), |(records, bytes), of| {
-        (records + of.records, bytes + of.bytes)
-    });
-    if records > 0 {
-        metrics::counter!(APPENDED_RECORDS).increment(records);
-        metrics::counter!(APPENDED_BYTES).increment(bytes);
-    }
+        .filter_map(|(slot, place)| Written::write(slot, place, time_ms, is_shared));
+    let written: Vec<_> = written.inspect(|_| _ = step()).collect();
+    count_appends(&written);
+    // The leaders learn of their batches only now. A follower has to fetch a batch within the lag limit from then on,
+    // so a slow write of another replica must not come between that moment and the call.
+    let mut due = Vec::new();
+    let stored: Vec<_> = written
+        .into_iter()
+        .map(|written| written.publish(&mut due))
+        .collect();
+    peers::send_together(node, due);
     for stored in stored {
         stored.sync(node);
         step();
     }
 }
 
-/// Writes of one replica that are stored but not synced yet. The replica can be read during the sync.
-struct Stored {
+fn count_appends(written: &[Written]) {
+    let appended = written.iter().filter_map(|written| written.appended.as_ref());
+    let mut records = 0;
+    let mut bytes = 0;
+    for batch in appended.flat_map(|appended| &appended.batches) {
+        records += batch.end() - batch.offset();
+        bytes += batch.bytes().len() as u64;
+    }
+    if records > 0 {
+        metrics::counter!(APPENDED_RECORDS).increment(records);
+        metrics::counter!(APPENDED_BYTES).increment(bytes);
+    }
+}
+
+/// Writes of one replica that only its storage knows so far. The replica stays locked until its leader knows them too.
+struct Written {
     // Declared before `place`, so that the lock is released before the next round is scheduled.
-    slot: OwnedRwLockReadGuard<Option<Storage>>,
+    slot: Slot,
     place: RoundPlace,
     has_changed: bool,
     answers: Vec<(oneshot::Sender<Answer>, Answer)>,
     appended: Option<Appended>,
 }
 
-#[derive(Clone, Copy)]
+/// Batches that a leader has added to its log in one round.
 struct Appended {
     epoch: LeaderEpoch,
     end: u64,
-    records: u64,
-    bytes: u64,
+    batches: Vec<Batch>,
+    permits: Vec<Permits>,
 }
 
-impl Stored {
+impl Written {
     /// Stores the queued writes of one replica, without a sync. If the replica is closed or has failed, refuses all
     /// queued writes and returns `None`.
     fn write(mut slot: Slot, place: RoundPlace, time_ms: Option<u64>, is_shared: bool) -> Option<Self> {
@@ -256,19 +278,57 @@ impl Stored {
             storage.is_at_limit = node.usage.refuses_pieces();
             let answers = copy(node, replica, storage, pieces)?;
             storage.is_at_limit = node.usage.refuses_appends();
-            let appended = time_ms.map(|time_ms| accept(node, replica, storage, time_ms));
+            let appended = time_ms.map(|time_ms| accept(replica, storage, time_ms));
             io::Result::Ok((answers, appended.transpose()?.flatten()))
         });
         let (answers, appended) = written.map_err(|error| node.fail(replica, &error)).ok()?;
         Some(Self {
             has_changed: storage.last() != before,
-            slot: slot.downgrade(),
+            slot,
             place,
             answers,
             appended,
         })
     }
 
+    /// Tells the leader of its new batches, and adds the followers that need them to `due`.
+    fn publish(self, due: &mut Vec<Due>) -> Stored {
+        let RoundPlace { node, replica } = &self.place;
+        let led_to = self
+            .appended
+            .as_ref()
+            .map(|appended| (appended.epoch, appended.end));
+        if let Some(appended) = self.appended {
+            replica.leading(appended.epoch, |leading| {
+                leading.core.handle_written(appended.end);
+                leading.tail.extend(appended.batches);
+                leading.permits.push_back((appended.end, appended.permits));
+                leading.written.send_replace(());
+                leading.settle_with(node, replica, &mut |follower| due.push(follower));
+            });
+        }
+        Stored {
+            slot: self.slot.downgrade(),
+            place: self.place,
+            has_changed: self.has_changed,
+            answers: self.answers,
+            led_to,
+        }
+    }
+}
+
+/// Writes of one replica that are stored but not synced yet. The replica can be read during the sync.
+struct Stored {
+    // Declared before `place`, as in `Written`.
+    slot: OwnedRwLockReadGuard<Option<Storage>>,
+    place: RoundPlace,
+    has_changed: bool,
+    answers: Vec<(oneshot::Sender<Answer>, Answer)>,
+    /// Epoch of the leader, and the end of its log, if it has added batches.
+    led_to: Option<(LeaderEpoch, u64)>,
+}
+
+impl Stored {
     fn sync(self, node: &Arc<Node>) {
         let (Some(storage), replica) = (self.slot.as_ref(), &self.place.replica) else {
             return;
@@ -284,10 +344,10 @@ impl Stored {
         if is_full || self.has_changed {
             state.full_since = is_full.then(|| state.full_since.unwrap_or_else(Instant::now));
         }
-        if let Some((leading, appended)) = state.leading.as_mut().zip(self.appended)
-            && leading.lead.epoch() == appended.epoch
+        if let Some((leading, (epoch, end))) = state.leading.as_mut().zip(self.led_to)
+            && leading.lead.epoch() == epoch
         {
-            leading.core.handle_synced(appended.end);
+            leading.core.handle_synced(end);
             leading.settle(node, replica);
         }
         drop(state);
@@ -325,13 +385,8 @@ fn copy(
     Ok(answers)
 }
 
-/// On a leader, writes the queued appends to the log, and makes the new batches available for replication.
-fn accept(
-    node: &Arc<Node>,
-    replica: &Arc<Replica>,
-    storage: &mut Storage,
-    time_ms: u64,
-) -> io::Result<Option<Appended>> {
+/// On a leader, writes the queued appends to the log. Returns the new batches, if there are any.
+fn accept(replica: &Replica, storage: &mut Storage, time_ms: u64) -> io::Result<Option<Appended>> {
     let taken =
         (lock(&replica.state).leading.as_mut()).map(|of| (of.lead.epoch(), std::mem::take(&mut of.queue)));
     let Some((epoch, mut queue)) = taken.filter(|(epoch, _)| storage.is_in(*epoch)) else {
@@ -345,26 +400,17 @@ fn accept(
         .map(|append| (append.proposal, append.permits, append.answer));
     let (proposals, permits, answers): (Vec<_>, Vec<_>, Vec<_>) = parts.collect();
     let (results, batches) = storage.accept(&proposals, time_ms)?;
-    let appended = batches.first().zip(batches.last()).map(|(first, last)| Appended {
-        epoch,
-        end: last.end(),
-        records: last.end() - first.offset(),
-        bytes: batches.iter().map(|batch| batch.bytes().len() as u64).sum(),
-    });
-    if let Some(Appended { end, .. }) = appended {
-        replica.leading(epoch, |leading| {
-            leading.core.handle_written(end);
-            leading.tail.extend(batches);
-            leading.permits.push_back((end, permits));
-            leading.written.send_replace(());
-            leading.settle(node, replica);
-        });
-    }
     for (answer, result) in answers.into_iter().zip(results) {
         // The caller may have stopped waiting.
         let _ = answer.send(result);
     }
-    Ok(appended)
+    let end = batches.last().map(Batch::end);
+    Ok(end.map(|end| Appended {
+        epoch,
+        end,
+        batches,
+        permits,
+    }))
 }
 
 /// Flushes the store each time `node.flush` is notified. Runs until the node stops.
