@@ -182,16 +182,20 @@ async fn open_streams(
                 let ended = connection.close_reason();
                 return Err(ended.unwrap_or(ConnectionError::LocallyClosed));
             }
+            streams.push((*class, (send, recv)));
+        }
+        // Start tasks only once all streams are open. Nothing would end the tasks of a connection that is not adopted.
+        let start = |(class, halves)| {
             let stream = CallStream::start(
                 tasks,
                 (shared.ticks, shared.pace),
-                (*class, node),
+                (class, node),
                 connection,
-                (send, recv),
+                halves,
             );
-            streams.push((*class, stream));
-        }
-        Ok(streams)
+            (class, stream)
+        };
+        Ok(streams.into_iter().map(start).collect())
     };
     // The handshake contains the number of allowed streams, so this only waits for a peer that allows too few.
     let opened = timeout(HELLO_TIMEOUT, opening).await;

@@ -105,17 +105,17 @@ async fn accept(identity: NodeIdentity, endpoint: &Endpoint) -> (Raw, control::S
 }
 
 #[tokio::test]
-async fn a_peer_that_allows_too_few_streams_for_calls_loses_the_connection() {
+async fn a_peer_that_allows_too_few_streams_for_calls_loses_the_connection_and_leaves_no_task() {
     let ca = authority();
-    let one = start(identity(&ca, 1));
+    let one = Node::start(identity(&ca, 1));
     let two = identity(&ca, 2);
-    let (endpoint, _) = endpoint(&two, 1);
+    let (endpoint, _) = endpoint(&two, 2);
     one.set_address(2, endpoint.local_addr().unwrap().into());
     let answering = async {
         let (raw, (mut send, mut recv)) = accept(two, &endpoint).await;
         read_hello(&mut recv).await.unwrap();
         write_hello(&mut send, &raw.hello()).await.unwrap();
-        // The stream of the hello stays open, so there is none for calls.
+        // The stream of the hello stays open, so there is only one for all classes of calls.
         raw.closed(limits::HELLO_TIMEOUT * 5).await
     };
     let called = echo(&one, 2, ctx(60_000));
@@ -124,6 +124,7 @@ async fn a_peer_that_allows_too_few_streams_for_calls_loses_the_connection() {
         code = answering => assert_eq!(code, u64::from(PROTOCOL)),
         result = called => panic!("{result:?}"),
     }
+    assert!(one.shared.streams.join(Duration::from_secs(10)).await);
 }
 
 #[tokio::test]
