@@ -235,13 +235,15 @@ impl DataPlane for Log {
             leading.is_releasing = true;
             leading.status.subscribe()
         });
-        let is_busy = || {
+        let is_busy = async || {
+            // While a write round has locked the storage, its batches are in neither the queue nor the tail.
+            let _storage = replica.storage.read().await;
             let state = lock(&replica.state);
             let leading = state.leading.as_ref();
             leading.is_some_and(|leading| !leading.queue.is_empty() || !leading.tail.is_empty())
         };
         if let Some(mut status) = status {
-            let drained = async { while is_busy() && status.changed().await.is_ok() {} };
+            let drained = async { while is_busy().await && status.changed().await.is_ok() {} };
             let _ = timeout(self.options.lag_limit, drained).await;
         }
         let mut state = lock(&replica.state);
