@@ -232,14 +232,15 @@ fn a_reader_of_a_running_store_finds_batches_that_move_to_a_newer_file() {
         .unwrap();
     assert!(made.success());
     let connect = |pipe: &PathBuf| std::fs::File::options().write(true).open(pipe).unwrap();
-    let found = std::thread::scope(|scope| {
-        let reader = scope.spawn(|| crate::segments::journaled(store.path(), (TopicId(7), 0)));
-        let _first = connect(&pipes[0]);
+    // Not joined before the assertion: it waits for ever if the reader does not open the pipes.
+    let mover = std::thread::Builder::new().spawn(move || {
+        let first = connect(&pipes[0]);
         std::fs::rename(dir.join(&name), dir.join(name.replace("1-", "2-"))).unwrap();
-        let _second = connect(&pipes[1]);
-        reader.join().unwrap()
+        [first, connect(&pipes[1])]
     });
+    let found = crate::segments::journaled(store.path(), (TopicId(7), 0));
     assert_eq!(found.unwrap(), batches(0..3));
+    mover.unwrap().join().unwrap();
 }
 
 #[test]
