@@ -100,7 +100,7 @@ catalogue! {
     }
     /// This node or another founder has `raft.found: never`, and no cluster was found.
     FoundingOff("founding-off", Degraded, "it finds no cluster, and may found none") {
-        remedy: "make a member reachable, or start the node with its own data directory; if all members lost their data, restore a backup, or remove the setting",
+        remedy: "make a member reachable, or start the node with its own data directory. If all members have lost their data, restore a backup, or remove `raft.found: never` to begin with an empty cluster",
         command: OnNode(CHECK_CONFIG),
         actions: &[UseOwnDataDir],
         last_resorts: &[RestoreBackup],
@@ -129,7 +129,7 @@ catalogue! {
 
     /// Another process uses this node id.
     DuplicateNodeId("duplicate-node-id", Degraded, "another data directory uses its id") {
-        remedy: "give each process its own id and certificate; if the disk was emptied, put it back, or run `rivven-node member replace ID`",
+        remedy: "give each process its own id and certificate. If the node's disk was emptied, put its data directory back, or run `rivven-node member replace ID`",
         command: OnAuthority("rivven-node cert issue --ca DIR --node NEW_ID"),
         actions: &[StopDuplicate, UseOwnDataDir, ReplaceMember],
     }
@@ -143,15 +143,16 @@ catalogue! {
     }
     /// The node runs with a data directory that was replaced.
     InstanceFenced("instance-fenced", Degraded, "its data directory was replaced") {
-        remedy: "stop it, and start it with the directory that replaced this one, or after `rivven-node reset --data-dir DIR`",
+        remedy: "stop the node. Then start it with the directory that replaced this one, or run `rivven-node reset --data-dir DIR` and start it",
         command: OnNode(RESET),
         actions: &[UseOwnDataDir, ResetDataDir],
         impairs: Both,
         explains: &[DuplicateNodeId, Superseded, GossipBlocked, NotFounded],
     }
-    /// The members know a later start of this data directory: it is an old copy, or in use twice.
+    /// The members have seen a later start of the node than this data directory records. The directory is an old copy,
+    /// or two processes use it.
     Superseded("superseded", Degraded, "its data directory is an old copy, or in use twice") {
-        remedy: "stop the other process; start the node with the newest copy, or after `rivven-node reset --data-dir DIR`, and then replace the member",
+        remedy: "if another process uses the directory, stop that process. Then start the node with the newest copy of the directory. Alternatively, run `rivven-node reset --data-dir DIR`, start the node, and replace the member",
         command: OnNode("rivven-node status --node"),
         actions: &[StopDuplicate, UseOwnDataDir, ResetDataDir],
         impairs: Both,
@@ -159,7 +160,7 @@ catalogue! {
     }
     /// The node was removed from the cluster, and still runs.
     MemberRemoved("member-removed", Degraded, "it was removed from the cluster") {
-        remedy: "stop it; or add its id again, and start it after `rivven-node reset --data-dir DIR`",
+        remedy: "stop the node. If it should be a member again, add its id again, run `rivven-node reset --data-dir DIR`, and start the node",
         command: Anywhere("rivven-node member add {node}"),
         actions: &[AddMember, ResetDataDir],
         impairs: Both,
@@ -219,14 +220,16 @@ catalogue! {
         impairs: Voting,
         explains: &[NoQuorum, Election, LeaseNotRenewed],
     }
-    /// A node was unreachable for a moment four times within 12 s, or every 7 s for longer. It leads nothing that others can lead.
+    /// A node was briefly unreachable four times within 12 s, or once every 7 s over a longer period. The node now
+    /// leads only what no other node can lead.
     LinkFlapping("link-flapping", Degraded, "its link fails again and again") {
         remedy: "check its cable, switch port and firewall, and whether its machine is paused",
         command: OnNode("ip -s link"),
         impairs: Voting,
         explains: &[MemberUnreachable, LeaseNotRenewed, GossipBlocked],
     }
-    /// The link of a node was full, and most voters have at least four times its bandwidth. It leads nothing that others can lead.
+    /// The link of a node was full, and most voters have at least four times its bandwidth. The node now leads only
+    /// what no other node can lead.
     BandwidthLow("bandwidth-low", Degraded, "its link is much slower than the others") {
         remedy: "check the speed of its network card, limits on its traffic, and other users of its link",
         command: OnNode("ip -s link && tc -s qdisc"),
@@ -273,13 +276,15 @@ catalogue! {
         command: Anywhere("rivven-node doctor"),
         explains: &[WritesSlow],
     }
-    /// A process wakes up 40 ms late on average, and the others are much faster, or requests are slow.
+    /// The timers of a node's process fire at least 40 ms late on average. This is reported if the other nodes are
+    /// much faster, or if requests are slow.
     ProcessStarved("process-starved", Degraded, "its process gets too little CPU time") {
         remedy: "raise its CPU quota, move other load off its machine, or stop blocking the threads of its runtime",
         command: OnNode("cat /proc/pressure/cpu"),
         explains: &[DiskSlow, BandwidthLow, LinkFull, LinkFlapping, LinkTooSlow, LeaseNotRenewed, FollowerBehind, LeaderStalled, WritesSlow, RequestsFailing],
     }
-    /// A member hears no leader, or has lacked committed entries for 3 s and has stored or applied none.
+    /// A member hears no leader, or makes no progress: committed entries have waited for 3 s, and the member has stored
+    /// or applied none of them.
     FollowerStalled("follower-stalled", Degraded, "it makes no progress") {
         remedy: "repair its disk, or its link to the leader; wait if it receives a snapshot",
         command: Anywhere("rivven-node doctor"),
@@ -291,9 +296,10 @@ catalogue! {
         command: Anywhere(WATCH),
         impairs: Voting,
     }
-    /// The digest of this node's state differs from that of others. If a majority agrees against it, the node stops.
+    /// The digest of this node's state differs from that of other nodes. If a majority of the voters agrees on another
+    /// digest, this node stops.
     ReplicasDiffer("replicas-differ", Degraded, "its state differs from that of others") {
-        remedy: "reset and replace the member that differs; without a majority, back up every node, and look for faulty memory",
+        remedy: "if a majority agrees, reset and replace the member that differs. If no majority agrees, back up every node, and look for faulty memory",
         command: Anywhere(REPLACE),
         actions: &[ResetDataDir],
         explains: &[RaftStopped, FollowerStalled],
@@ -316,7 +322,8 @@ catalogue! {
         impairs: Both,
         explains: &[LeaseNotRenewed, DutyHung, DiskSlow],
     }
-    /// Most syncs of the last 3 s took at least 250 ms, and a quarter of `raft.election_timeout_max_ms` of the node or leader.
+    /// Most syncs of the last 3 s were slow. A sync is slow if it takes at least 250 ms and at least a quarter of
+    /// `raft.election_timeout_max_ms`. The node's setting or the leader's setting can trigger this problem.
     DiskSlow("disk-slow", Degraded, "its disk is slow") {
         remedy: "move other load off the disk, raise its limits, or replace it",
         command: Anywhere("rivven-node doctor"),
@@ -324,16 +331,17 @@ catalogue! {
     }
     /// The log was damaged. The node takes no part in elections until the leader has refilled it.
     LogRefilling("log-refilling", Degraded, "its damaged log is being refilled") {
-        remedy: "keep the other voters running until it has ended, and check the disk; only if they are lost or damaged too, recover or restore",
+        remedy: "keep the other voters running until the refill has ended, and check the disk. Only if the other voters are lost or damaged too, recover the cluster or restore a backup",
         command: Anywhere(WATCH),
         last_resorts: &[Recover, RestoreBackup],
         impairs: Voting,
         // Without its log a node does not know which addresses belong to members.
         explains: &[LeaseNotRenewed, PeerUnreachable],
     }
-    /// A file of the data directory was deleted or replaced while the node runs, so its next start lacks what it writes now.
+    /// A file of the data directory was deleted or replaced while the node was running. What the node writes now will
+    /// be missing at its next start.
     FilesMissing("files-missing", Degraded, "files of its data directory are gone") {
-        remedy: "before any restart, stop the clients and save a backup with `rivven-node snapshot save FILE`, or with `--stale` if there is no quorum: its memory may hold the last copy. Then wait while another finding says to keep a node running. If the other voters have their files, restart the node, which restores single files, or replace it; otherwise restore the backup",
+        remedy: "do not restart the node yet, because its memory may hold the last copy of the data. First stop the clients, and save a backup with `rivven-node snapshot save FILE`. Add `--stale` if there is no quorum. Then wait as long as another finding says to keep a node running. After that, if the other voters have their files, restart this node or replace it. A restart restores single missing files. If the other voters have lost their files too, restore the backup",
         command: OnNode("ls -la {data_dir}"),
         actions: &[SaveBackup, Restart],
         last_resorts: &[RestoreBackup],
@@ -434,7 +442,8 @@ catalogue! {
         remedy: "set `retention-time` or `retention-size` instead",
         command: Anywhere("rivven-node topic list"),
     }
-    /// A worker does not take its claims, or a group with members has not committed the waiting records of a partition for five minutes.
+    /// A worker does not take the partitions that are assigned to it. Or a group has members and records wait in a
+    /// partition, but the group has committed none of these records for five minutes.
     GroupStalled("group-stalled", Healthy, "a consumer group makes no progress") {
         remedy: "restart the worker that hangs",
         command: Anywhere("rivven-node group list"),
@@ -552,9 +561,11 @@ catalogue! {
         remedy: "resolve the problems of its replicas",
         command: Anywhere(WATCH),
     }
-    /// The program's own code for a state has failed or panicked, or is too old for it; or the state's files are old copies. The rest of the node works.
+    /// The node's replica of a state has stopped. Possible causes: the program's code for the state has failed
+    /// or panicked, the program is too old for the state, or the state's files are old copies. The rest of the node
+    /// works.
     StateStopped("state-stopped", Degraded, "its replica of a state has stopped") {
-        remedy: "deploy a program that can apply the command, or skip it as the message says",
+        remedy: "deploy a program that can apply the command, or skip the command as the message says",
         command: Anywhere(WATCH),
         impairs: Voting,
         explains: &[StateUnavailable],
@@ -572,14 +583,16 @@ catalogue! {
         impairs: Voting,
         explains: &[StateUnavailable],
     }
-    /// The node's replica of a state differs from others. If a majority agrees, it is refilled.
+    /// The node's replica of a state differs from other replicas. If a majority of the voters agrees, the replica that
+    /// differs is replaced by a copy from that majority.
     StateDiffers("state-differs", Degraded, "its replica of a state differs from others") {
-        remedy: "make `apply` and the image depend on the commands alone; without a majority, move the wrong data away",
+        remedy: "make `apply` and the state's image (its snapshot) depend only on the commands. If no majority agrees, move the data of the wrong replica away",
         command: Anywhere(WATCH),
     }
-    /// The node cannot write an image of a state. Its replica goes on; backups, refills and comparisons need the image.
+    /// The node cannot write an image (a snapshot) of a state. Its replica keeps serving, but backups, refills and
+    /// comparisons of replicas need the image.
     StateImageFailed("state-image-failed", Degraded, "it cannot write an image of a state") {
-        remedy: "mend the method or the disk that the message names; the log of a state in memory grows until then",
+        remedy: "repair the method or the disk that the message names. If the state is kept in memory, its log grows until then",
         command: Anywhere(WATCH),
     }
     /// A timer or an effect of a state fails again and again on the node that leads the state. Commands and queries go on.
@@ -587,9 +600,10 @@ catalogue! {
         remedy: "mend the method, or the system that it calls; the node tries again",
         command: Anywhere(WATCH),
     }
-    /// The node's replica of a state was damaged, had failed, differed or was another state's, and was replaced. Its earlier data is kept.
+    /// The node's replica of a state was replaced by a copy. The earlier replica was damaged, had failed, differed from
+    /// the others, or belonged to another state. Its data is kept in a directory that the message names.
     StateRefilled("state-refilled", Healthy, "its replica of a state was refilled") {
-        remedy: "once you are sure that the state lacks nothing of the earlier data, delete that directory",
+        remedy: "make sure that the state lacks nothing of the earlier data. Then delete the directory with the earlier data",
         command: Anywhere(WATCH),
     }
     /// The program of this node has a newer version of a state than another member can read.
@@ -608,7 +622,8 @@ catalogue! {
 
     // Resources of the process
 
-    /// The volume of the data directory has less than an eighth and less than 256 MiB free. The node may have released its ballast.
+    /// The free space on the volume of the data directory is below both 256 MiB and an eighth of the volume. The node
+    /// may already have released its ballast, the file in which it reserves space.
     DiskNearlyFull("disk-nearly-full", Degraded, "its disk is nearly full") {
         remedy: "free some space, or enlarge the volume",
         command: OnNode("df -h {data_dir}"),
