@@ -156,3 +156,28 @@ fn run(command: &mut Command) -> Result<()> {
     ensure!(status.success(), "{command:?} failed");
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An optimised build would take half an hour, so this asks Cargo for the settings that it would use.
+    #[test]
+    fn the_installed_program_is_stripped_of_its_symbols() {
+        for profile in ["release", "dist"] {
+            let output = Command::new("cargo")
+                .args(["build", "-Zunstable-options", "--unit-graph"])
+                .args(["--bin", "rivven-node", "--profile", profile])
+                .env("RUSTC_BOOTSTRAP", "1")
+                .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap())
+                .output()
+                .unwrap();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success(), "{stderr}");
+            let graph: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+            let program = graph.pointer("/roots/0").unwrap();
+            let strip = graph.pointer(&format!("/units/{program}/profile/strip")).unwrap();
+            assert!(strip.to_string().contains("symbols"), "{profile}: {strip}");
+        }
+    }
+}
