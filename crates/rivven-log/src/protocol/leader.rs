@@ -162,7 +162,9 @@ impl Leader {
                 follower.matched = follower
                     .matched
                     .filter(|matched| theirs.is_some_and(|theirs| theirs.offset >= *matched));
-                follower.answered(match theirs.and_then(|theirs| self.epochs.last_shared(theirs)) {
+                let shared = theirs.and_then(|theirs| self.epochs.last_shared(theirs));
+                follower.probed = shared.map(|shared| shared.offset);
+                follower.answered(match shared {
                     Some(ours) if Some(ours) == theirs && ours.offset < self.epochs.end() => {
                         Next::Batches(ours.offset)
                     }
@@ -342,7 +344,9 @@ impl Leader {
     /// Number of records that the slowest follower lacks. A follower that has not answered yet counts as lacking all
     /// records.
     pub(crate) fn lag(&self) -> u64 {
-        let reached = |follower: &Progress| follower.matched.unwrap_or(self.epochs.start());
+        let start = self.epochs.start();
+        // A follower with a full disk confirms no batch, so only a probe shows which records it has.
+        let reached = |follower: &Progress| follower.matched.or(follower.probed).unwrap_or(start);
         let slowest = self.followers.values().map(reached).min();
         slowest.map_or(0, |offset| self.epochs.end() - offset)
     }

@@ -31,6 +31,9 @@ const MAX_STREAMED: usize = 4;
 pub(super) struct Progress {
     /// Offset up to which the follower has synced the leader's log, if that is known.
     pub(super) matched: Option<u64>,
+    /// Offset up to which the follower had the leader's log at the last probe that it could not match. These records may
+    /// not be synced, so they count only for the reported lag.
+    pub(super) probed: Option<u64>,
     pub(super) next: Next,
     pub(super) link: Link,
     /// Pieces that were sent and are not answered yet. The leader sends the next piece without waiting for them.
@@ -113,6 +116,7 @@ impl Progress {
     pub(super) const fn new() -> Self {
         Self {
             matched: None,
+            probed: None,
             next: Next::PROBE_END,
             link: Link::Idle,
             streamed: VecDeque::new(),
@@ -234,10 +238,12 @@ impl Progress {
 
 #[cfg(test)]
 impl Progress {
-    /// Resets all timers. If `missed` is given, the follower has failed to reach that offset within the lag limit.
+    /// Resets all timers, and `probed`, on which no decision depends. If `missed` is given, the follower has failed to
+    /// reach that offset within the lag limit.
     pub(super) fn set_timers(&mut self, now: Instant, missed: Option<u64>) {
         self.pause = MIN_PAUSE;
         self.evicted = None;
+        self.probed = None;
         self.lag = missed.map(|target| Lag {
             target,
             periods: LAG_PERIODS,

@@ -283,6 +283,17 @@ fn the_lag_counts_the_records_that_a_follower_has_not_confirmed() {
     assert_eq!(pair.core.lag(), 0);
 }
 
+/// Such a follower confirms nothing, because it refuses every batch.
+#[test]
+fn the_lag_of_a_follower_with_a_full_disk_leaves_out_the_records_that_it_has() {
+    let mut pair = Pair::new(&[1, 1, 1], &[1]);
+    pair.theirs.is_at_limit = true;
+    pair.replicate();
+    assert_eq!(pair.core.full_follower(), Some(FOLLOWER.node));
+    assert_eq!(pair.core.lag(), 2);
+    assert_eq!(pair.advance(Duration::ZERO, &[ME, FOLLOWER]), (0, false));
+}
+
 #[test]
 fn a_follower_refuses_earlier_leaders_and_overtaken_pieces() {
     let mut pair = Pair::new(&[1, 1], &[]);
