@@ -31,12 +31,18 @@ pub(crate) const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AskArgs {
-    /// Admin address of the node to ask over HTTP, or https://ADDR with the certificate chosen below. Behind a
-    /// proxy: ADDR/PATH. Default: 127.0.0.1:9640, unless a cluster is chosen below or by `rivven-node context`.
+    /// Address of the node's HTTP API. Default: 127.0.0.1:9640, unless a cluster is chosen in another way.
+    ///
+    /// The other ways are --server and --tls-dir, their environment variables, and a saved context (see
+    /// `rivven-node context`).
+    ///
+    /// For HTTPS, write `https://ADDR`, and choose a certificate with --tls-dir or --context. If a proxy serves the API
+    /// below a path, write `ADDR/PATH`.
     #[arg(long, value_name = "ADDR", conflicts_with = "server")]
     admin: Option<AdminAddress>,
-    /// File with a token for --admin: a copy of the node's admin.token, or what `token create` printed. Default: the
-    /// file that the node names, if it runs on this machine.
+    /// File with a token for the HTTP API. Default: the node's own admin.token, if it runs on this machine.
+    ///
+    /// The file can be a copy of the node's admin.token, or hold a token that `token create` has printed.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "tls_dir", "context"])]
     admin_token: Option<PathBuf>,
     #[command(flatten)]
@@ -237,13 +243,13 @@ pub(crate) struct RunArgs {
     /// is deleted when the process ends.
     #[arg(long)]
     pub(crate) dev: bool,
-    /// Store the records of all topics, and serve consumer groups: the setting `records.enabled`.
+    /// Store the records of all topics, and serve consumer groups. Same as the setting `records.enabled`.
     #[arg(long)]
     pub(crate) records: bool,
     /// Print the effective configuration, and exit.
     #[arg(long)]
     pub(crate) print_config: bool,
-    /// Format of log lines. RIVVEN_LOG selects which lines are written, such as `info,rivven_raft=debug`.
+    /// Format of log lines. To select which lines are written, set RIVVEN_LOG, for example to `info,rivven_raft=debug`.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) log_format: LogFormat,
     /// Stop when standard input is closed, which happens when the parent process ends.

@@ -40,62 +40,73 @@ pub(crate) enum CertCommand {
         /// Output directory. Existing files are not overwritten.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// URI template that names the holder of a certificate; the same as `cluster.tls.name_template` of every
-        /// node.
+        /// Template of the URI that identifies the holder in a certificate. It must equal the setting
+        /// `cluster.tls.name_template` of every node.
         #[arg(long, value_name = "URI", default_value_t)]
         name_template: SanTemplate,
         /// Kind of the private keys of the certificate authority and of the nodes.
         #[arg(long, value_enum, default_value_t = Key::Ed25519)]
         key: Key,
     },
-    /// Renew the certificate of one holder, or create certificate and key for a new holder.
+    /// Issue a certificate for a node, client or operator, or renew an existing one.
+    ///
+    /// A new holder also gets a private key. A renewal keeps the holder's private key.
     Issue {
         /// Directory that `cert init` wrote, with ca.pem and ca.key.
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
         #[command(flatten)]
         holder: HolderArgs,
-        /// Role of an operator or client: client, viewer, manager or admin, see `token create`. Default: that of its
-        /// earlier certificate, or admin for an operator and client for a client.
+        /// Role of an operator or client: client, viewer, manager or admin. `token create --help` explains the roles.
+        ///
+        /// By default, a renewal keeps the earlier role. A new operator gets the role admin, and a new client the role
+        /// client.
         #[arg(long, value_name = "ROLE", conflicts_with = "node")]
         role: Option<AccessRole>,
-        /// Let the holder read only keys with this prefix, or all with `*`. Can be repeated. Default: a client may use
-        /// all keys, a viewer or manager none.
+        /// Let the holder read keys with this prefix, or all keys with `*`. Can be repeated.
+        ///
+        /// With --read or --write, the holder may use only the keys that these options name. Without them, the role
+        /// client may use all keys, and the roles viewer and manager may use none. A renewal without --read, --write
+        /// and --role keeps the earlier prefixes.
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         read: Vec<String>,
-        /// Let the holder read and change only keys with this prefix, or all with `*`. Can be repeated.
-        /// End it with its separator: `jobs/`, or `rivven/locks/NAME@` for one lock.
+        /// Let the holder read and change keys with this prefix, or all keys with `*`. Can be repeated.
+        ///
+        /// End the prefix with its separator, as in `jobs/`, because `jobs` also covers `jobs-archive/1`. To grant one
+        /// lock, write `rivven/locks/NAME@`.
         #[arg(long, value_name = "PREFIX", value_parser = key_prefix, conflicts_with = "node")]
         write: Vec<String>,
-        /// URI template that names the holder of a certificate, as given to `cert init`.
+        /// Template of the URI that identifies the holder in a certificate. Use the same one as for `cert init`.
         #[arg(long, value_name = "URI", default_value_t)]
         name_template: SanTemplate,
     },
-    /// Replace the certificate authority of a running cluster, one step per run, without an interruption.
+    /// Replace the certificate authority of a running cluster without an interruption. Each run does one of three
+    /// steps.
     #[command(name = "rotate-ca")]
     RotateCa(RotateArgs),
-    /// List the certificates that members of a running cluster have seen, and revocations.
+    /// List the certificates that the members of a running cluster have seen, the join tokens, and the revocations.
     List(AskArgs),
-    /// Revoke certificates: every member closes their connections at once, and refuses them from then on.
+    /// Revoke certificates. Every member at once closes the connections that use them, and refuses new ones.
     Revoke(RevokeArgs),
     /// Delete a revocation, so that its certificates are accepted again.
     Unrevoke {
         /// Number of the revocation, as `cert list` prints it.
         #[arg(required_unless_present = "ended")]
         id: Option<u64>,
-        /// Delete all revocations whose certificates can no longer be valid or renewed.
+        /// Delete all revocations that are no longer needed, because their certificates can no longer be valid or be
+        /// renewed.
         #[arg(long, conflicts_with = "id")]
         ended: bool,
         #[command(flatten)]
         ask: ChangeArgs,
     },
-    /// Request a join token from a running node. One node can get its certificate with it, once.
+    /// Request a join token from a running node. With that token, one new node can get its certificate, once.
     JoinToken(JoinTokenArgs),
-    /// Get this node's certificate and the other files of its TLS directory with a join token.
+    /// Use a join token to get this node's certificate and the other files of its TLS directory.
     Join {
         /// Join token, or `-` to read it from standard input.
         token: String,
-        /// Output directory. One that already has a certificate is refused.
+        /// Output directory. It must not contain a certificate yet.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },

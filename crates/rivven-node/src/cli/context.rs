@@ -23,21 +23,21 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// List saved clusters. Commands use the one with an asterisk by default.
+    /// List saved clusters. An asterisk marks the one that commands use by default.
     List,
     /// Use a saved cluster by default.
     Use {
         /// Name of the context.
         name: String,
     },
-    /// Save how to reach a cluster. Checks the certificate, and does not connect.
+    /// Save the addresses of a cluster and your certificate under a name. Checks the certificate, but does not connect.
     Set(SetArgs),
-    /// Remove a saved cluster. The certificate stays.
+    /// Remove a saved cluster. The files of its certificate are not deleted.
     Remove {
         /// Name of the context.
         name: String,
     },
-    /// Show a saved cluster, who its certificate names, and what it allows.
+    /// Show a saved cluster, with the holder and the permissions of its certificate.
     Show {
         /// Name of the context. Default: the current one.
         name: Option<String>,
@@ -54,10 +54,11 @@ pub(crate) struct SetArgs {
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. Default: unchanged.
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<std::path::PathBuf>,
-    /// URI template that names the holder of a certificate, as given to `cert init`. Default: unchanged.
+    /// Template of the URI that identifies the holder in a certificate. Use the same one as for `cert init`. Default:
+    /// unchanged.
     #[arg(long, value_name = "URI")]
     name_template: Option<SanTemplate>,
-    /// quic, or tcp, as through a load balancer or a tunnel. Default: unchanged.
+    /// Protocol: quic or tcp. Use tcp through a load balancer or a tunnel. Default: unchanged.
     #[arg(long, value_name = "NAME")]
     carrier: Option<Carrier>,
 }

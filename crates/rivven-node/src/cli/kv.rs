@@ -42,11 +42,11 @@ pub(crate) enum KvCommand {
     Watch(WatchArgs),
     /// Execute several operations as one transaction: together, or not at all.
     Txn(TxnArgs),
-    /// Print keys with their values at one moment, as JSON lines. Keys with a lease are left out.
+    /// Print a consistent snapshot of keys and their values, as JSON lines. Keys with a lease are left out.
     Export(ExportArgs),
-    /// Write the keys that `kv export`, etcd or Consul has printed.
+    /// Import keys from the output of `kv export`, or from an export of etcd or Consul.
     Import(ImportArgs),
-    /// Create, renew and end leases, which delete their keys when nobody renews them.
+    /// Create, renew and end leases. If a lease is not renewed in time, it ends and its keys are deleted.
     #[command(subcommand)]
     Lease(LeaseCommand),
 }

@@ -115,29 +115,37 @@ enum Command {
     #[command(subcommand)]
     Context(ContextCommand),
     /// Show whether the cluster is healthy, how many failures it survives, and what to do.
+    ///
+    /// Exit codes: 0 if the cluster is healthy; 1 if it is degraded or unhealthy, or if no node answers; 2 for wrong
+    /// usage. With --node, the health of the cluster does not affect the exit code.
     Status(StatusArgs),
     /// Measure disks, network, clocks and settings of all nodes, and say what to correct.
+    ///
+    /// Exit codes: 0 if no check fails; 1 if something must be corrected, or if no node answers; 2 for wrong usage.
     Doctor(DoctorArgs),
     /// Write the state, versions and settings of all nodes to one archive for a bug report.
     ///
-    /// The archive contains no secrets, and no keys or values. Needs no quorum: parts that cannot be collected are
-    /// listed with the cause, and the exit code is still 0.
+    /// The archive contains no secrets, and no keys or values. The command needs no quorum. If it cannot collect a
+    /// part, it lists that part with the cause.
+    ///
+    /// Exit codes: 0 if an archive was written, even with parts missing; 1 if no node answers, or if the file cannot be
+    /// written; 2 for wrong usage.
     Debug(DebugArgs),
     /// Read, write and watch keys as a client of the cluster.
     #[command(subcommand)]
     Kv(KvCommand),
-    /// Append the lines of standard input to a topic, one record for each.
+    /// Append each line of standard input to a topic as one record.
     Produce(ProduceArgs),
-    /// Print the records of topics, one line for each, alone or as a member of a group.
+    /// Print the records of topics, one per line, optionally as a member of a consumer group.
     Consume(ConsumeArgs),
     /// List consumer groups with their lag, and reset or delete their offsets.
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Hold a lock while a command runs, so that it runs once at a time in the cluster.
+    /// Run a command under a cluster-wide lock, so that only one instance runs at a time.
     Lock(LockArgs),
-    /// Run a command while this candidate leads an election, or show the leader.
+    /// Join an election and run a command while leading it, or show the current leader.
     Election(ElectionArgs),
-    /// Print the completions of a shell.
+    /// Print a script that completes these commands in a shell.
     Completions {
         /// Shell to complete commands in.
         shell: Shell,
@@ -154,19 +162,22 @@ enum Command {
     /// List and change settings of the whole cluster.
     #[command(subcommand)]
     Settings(SettingsCommand),
-    /// List what clients use of the cluster, and their quotas.
+    /// List the resources that each client uses, and its quotas.
     #[command(subcommand)]
     Quota(QuotaCommand),
     /// List and finalise feature levels, which define what the cluster may write to its log.
     #[command(subcommand)]
     Feature(FeatureCommand),
-    /// Skip a failed command of a state of rivven-state, or delete the state. `status` lists the states.
+    /// Query, change, repair or delete your program's replicated states.
+    ///
+    /// A state is a replicated state machine that a program runs with the library `rivven-state`. `status` lists the
+    /// states.
     #[command(subcommand)]
     State(StateCommand),
     /// Save, verify and restore backups of keys and states.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Save, verify and restore backups of topics, with their records and the offsets of their groups.
+    /// Save, verify and restore backups of topics: their records and consumer offsets.
     #[command(subcommand)]
     Records(RecordsCommand),
     Recover(RecoverArgs),
@@ -177,12 +188,15 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
-    /// Check, trim and salvage a store of records, and bring back records that were set aside.
+    /// Check, trim and repair a node's record files, and replay records that were set aside.
     #[command(subcommand)]
     Store(StoreCommand),
-    /// Wait for SIGTERM without a node, so that a container can restore, recover or check its volume.
+    /// Keep a container alive without running a node, so that you can repair its volume.
+    ///
+    /// The command only waits for SIGTERM. Meanwhile you can run `snapshot restore`, `recover` or `check` in the
+    /// container.
     Idle,
-    /// List, create, change and delete topics, and elect leaders that were lost.
+    /// List, create, change and delete topics, and elect leaders for leaderless partitions.
     #[command(subcommand)]
     Topic(TopicCommand),
     /// Rebalance partitions across nodes.
@@ -203,7 +217,7 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check a file with the environment applied, and print the effective configuration.
+    /// Check a configuration file together with the environment variables, and print the effective configuration.
     Check {
         /// Configuration file (YAML).
         file: PathBuf,

@@ -31,7 +31,7 @@ pub(crate) struct GoalArgs {
     /// Also move partitions away from nodes that are down.
     #[arg(long)]
     replace_down: bool,
-    /// Topics, or partitions such as `orders/3`, that are not moved, separated by commas.
+    /// Do not move these topics or partitions, separated by commas. Write a partition as in `orders/3`.
     #[arg(long, value_delimiter = ',', value_name = "TOPIC[/N],…", value_parser = trimmed::<String>)]
     pin: Vec<String>,
 }
@@ -45,36 +45,38 @@ pub(crate) enum RebalanceCommand {
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Plan a rebalance and start it. The controller completes it without this command.
+    /// Plan a rebalance and start it. The cluster carries out the moves, and this command does not wait for them.
     Start {
         #[command(flatten)]
         goal: GoalArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Move the replica of one partition to another node, as a rebalance of its own.
+    /// Move one replica of a partition to another node. This starts a rebalance with only that move.
     Move(MoveArgs),
-    /// Set the rate at which each node sends data to replicas that move or catch up. Applies at once.
+    /// Limit the rate at which each node sends data to replicas that move or catch up. Applies at once.
     ///
-    /// This is the setting `copy-bytes-per-second`. It stays after the rebalance. A replica catches up only if the rate
-    /// exceeds that of its appends.
+    /// The command changes the setting `copy-bytes-per-second`, which stays in force after the rebalance. A lagging
+    /// replica catches up only if this rate is higher than the rate of appends to its partition.
     Rate {
-        /// Size per second, such as 20MiB or 1500kB; `unlimited`; or `auto` for the default of 100MiB.
+        /// Bytes per second, such as 20MiB or 1500kB. `unlimited` removes the limit, and `auto` restores the default of
+        /// 100MiB.
         #[arg(value_parser = whole_size)]
         size: String,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Show the progress of the running rebalance, and the bytes, rate and time left of all copies.
+    /// Show the progress of the running rebalance, and the size, rate and remaining time of the data that is being
+    /// copied.
     Status {
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Start no further moves; moves that have started are completed.
+    /// Pause a rebalance. No further move starts, but the moves that have started are completed.
     Pause(ControlArgs),
     /// Resume a paused rebalance.
     Resume(ControlArgs),
-    /// Return every partition to the replicas that it had before the rebalance.
+    /// Cancel a rebalance, and return every partition to the replicas that it had before.
     Cancel(ControlArgs),
 }
 
@@ -87,10 +89,10 @@ pub(crate) struct MoveArgs {
     /// Node that has the replica.
     #[arg(long, value_name = "ID", value_parser = trimmed::<NodeId>)]
     from: NodeId,
-    /// Node that is to get it.
+    /// Node to move the replica to.
     #[arg(long, value_name = "ID", value_parser = trimmed::<NodeId>)]
     to: NodeId,
-    /// Show the bytes and the time, and change nothing.
+    /// Show how much data the move would copy, and how long it would take. Changes nothing.
     #[arg(long)]
     plan: bool,
     #[command(flatten)]
@@ -115,15 +117,19 @@ pub(crate) enum NodeCommand {
     },
     /// Move leaders away from a node, so that it can be stopped without an interruption.
     ///
-    /// Partition leaders, singleton jobs and Raft leadership move to other nodes, and stay away until the node restarts
-    /// or is resumed. The node keeps its replicas; weight 0 moves those too. A node that is stopped with SIGTERM drains
-    /// itself, so this command shows in advance whether that is safe. Other nodes that are drained, sick or absent count as
-    /// stopped.
+    /// Partition leaders, singleton jobs and the Raft leadership move to other nodes. They stay away until the node
+    /// restarts, or until you run `node resume`. The node keeps its replicas. To move the replicas too, set the node's
+    /// weight to 0.
+    ///
+    /// SIGTERM drains a node too. The advantage of this command is that it tells you before the stop whether the stop
+    /// is safe. For that judgement, all other nodes that are drained, failing or absent count as already stopped.
     Drain(DrainArgs),
     /// Let a drained node lead again.
     Resume(ResumeArgs),
-    /// Set the weight of a node, or reset it to the one in its configuration. Weight 0 moves all partitions away over
-    /// time.
+    /// Set the weight of a node, which determines its share of the partitions.
+    ///
+    /// Without PERCENT, the node returns to the weight in its configuration. With weight 0, all partitions move away
+    /// from the node over time.
     Weight {
         /// Id of the node.
         node: NodeId,

@@ -35,10 +35,10 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save all replicated data of a running cluster to a file, and verify the file.
+    /// Save the keys, states and metadata of a running cluster to a file, and verify the file.
     ///
-    /// The file contains all values unencrypted, also recently deleted ones, and no TLS files. The cluster keeps
-    /// running.
+    /// The file contains all values unencrypted, including recently deleted ones. It contains no TLS files. It also
+    /// lacks the records of topics, which `records save` backs up. The cluster keeps running.
     Save {
         /// File to write, or - for standard output.
         file: PathBuf,
@@ -55,20 +55,22 @@ pub(crate) enum SnapshotCommand {
         #[command(flatten)]
         origin: OriginArgs,
     },
-    /// Create a NEW cluster of one node from a backup. It has another cluster id, and so needs certificates of its
-    /// own.
+    /// Create a NEW cluster of one node from a backup. The new cluster has a different id, so it needs new
+    /// certificates.
     ///
-    /// Create the certificates first (`rivven-node cert init`). Then start the node: it leads alone, and others join
-    /// it with empty data directories and the new certificates. Nodes of the old cluster cannot join.
+    /// Create the certificates with `rivven-node cert init` before you restore. After the restore, start the node,
+    /// which leads alone. Then start the other nodes with empty data directories and the new certificates, so that they
+    /// join. Nodes of the old cluster cannot join.
     ///
-    /// Run as root, it gives the files to the owner of the data directory, or else of the certificates.
+    /// If you run the command as root, the restored files get the same owner as the data directory. If that directory
+    /// is missing or belongs to root, they get the same owner as the directory of the certificates.
     Restore(RestoreArgs),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OriginArgs {
-    /// Accept only a backup that a node of its cluster has signed. Names the ca.pem of that cluster, or a directory
-    /// that contains it.
+    /// Accept the backup only if it was signed by a node of the cluster that it comes from. PATH is the ca.pem of that
+    /// cluster, or a directory that contains the file.
     #[arg(long, value_name = "PATH")]
     ca: Option<PathBuf>,
 }
@@ -80,11 +82,12 @@ pub(crate) struct RestoreArgs {
     /// Configuration file (YAML) of the first node of the new cluster.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Directory with ca.pem of the new cluster, and node.pem and node.key of this node. Default: `tls` in the data
-    /// directory.
+    /// Directory with the new cluster's ca.pem, and this node's node.pem and node.key. It must be outside the data
+    /// directory. Default: the directory that the configuration names.
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Directory for all data of the node; it must be empty or not exist, and may be a mount point. Default: ./rivven-data/ID.
+    /// Directory for all data of the node. It must be empty or not exist, and may be a mount point. Default:
+    /// ./rivven-data/ID.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]

@@ -28,13 +28,14 @@ use crate::client::ClientError;
 /// Interval at which `--watch` asks again.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Exit codes: 0 for a healthy cluster, 1 for a degraded or unhealthy one or if no node answers, 2 for wrong usage.
+/// Arguments of `status`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StatusArgs {
     /// Show only the asked node: its identity, Raft state and problems, and the members that it knows.
     #[arg(long)]
     node: bool,
-    /// Ask again every second until Ctrl-C. A terminal shows the latest state, a pipe gets each change.
+    /// Ask again every second until Ctrl-C. On a terminal, the status is redrawn. Otherwise it is printed again
+    /// whenever it changes.
     #[arg(long, conflicts_with = "node")]
     watch: bool,
     #[command(flatten)]

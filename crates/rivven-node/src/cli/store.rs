@@ -27,28 +27,34 @@ use super::{
 pub(crate) enum StoreCommand {
     /// Read all records of a stopped node, and list those that are damaged.
     Check {
-        /// Directory of the store.
+        /// Directory in which the node stores its records, usually `records` in its data directory.
         dir: PathBuf,
     },
-    /// Build a replica that cannot be opened anew from its intact records. The others stay damaged.
+    /// Rebuild a replica that cannot be opened, from its intact records. Damaged records stay damaged.
     ///
-    /// Only for a copy that a running node does not replace by itself. The former files are kept.
+    /// A running node usually replaces such a replica by itself. Use this command only if the node does not, and stop
+    /// the node first. The replica's former files are kept.
     Salvage {
-        /// Directory of the store.
+        /// Directory in which the node stores its records, usually `records` in its data directory.
         dir: PathBuf,
-        /// Replica, as `store check` names it: topic id and partition.
+        /// Replica to rebuild, as `store check` names it: the topic id and the partition number, such as 7-3.
         #[arg(value_name = "ID-PARTITION", value_parser = replica)]
         replica: (TopicId, u32),
     },
     Trim(TrimArgs),
-    /// Append records that were set aside to the end of their partition. Can be repeated.
+    /// Append records that a node has set aside to the end of their partition. Safe to repeat.
+    ///
+    /// A node sets records aside if the leader has given their offsets to other records. The node moves them to a file
+    /// in the directory `set-aside` of its store.
     Replay {
-        /// File in `set-aside` of a store, or with --topic the directory of a replica. It is kept.
+        /// File in the directory `set-aside` of a store. With --topic, it can also be the directory of a replica. The
+        /// command does not delete it.
         path: PathBuf,
-        /// Topic that takes the records, if the cluster lacks their own or they come from another cluster.
+        /// Topic to append the records to. Use this if the cluster lacks their original topic, or if they come from
+        /// another cluster.
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
-        /// Skip the records that are damaged in that directory.
+        /// If PATH is the directory of a replica, skip its damaged records instead of stopping at the first one.
         #[arg(long, requires = "topic")]
         accept_loss: bool,
         #[command(flatten)]
@@ -58,13 +64,15 @@ pub(crate) enum StoreCommand {
 
 /// Delete the oldest records of a stopped node, to free its disk. Needs neither free space nor a quorum.
 ///
-/// The last resort: while the cluster has a quorum, use `topic trim` or `retention-size`. Other nodes keep their copies,
-/// but readers cannot get these records while this node leads.
+/// This is a last resort. While the cluster has a quorum, use `topic trim` or the setting `retention-size` instead.
+///
+/// Other nodes keep their copies of the deleted records. But while this node leads a partition, consumers cannot read
+/// the records that were deleted from it here.
 #[derive(Debug, Args)]
 pub(crate) struct TrimArgs {
-    /// Directory of the store.
+    /// Directory in which the node stores its records, usually `records` in its data directory.
     dir: PathBuf,
-    /// MiB of the newest records that each partition keeps.
+    /// Amount of the newest records to keep in each partition, in MiB.
     #[arg(long, value_name = "MIB", required_unless_present = "plan")]
     keep_mib: Option<u64>,
     /// Trim only this topic, by the id that --plan shows.
@@ -73,7 +81,7 @@ pub(crate) struct TrimArgs {
     /// Show the size of each topic, and how much it would keep. Deletes nothing.
     #[arg(long, required_unless_present = "yes_data_may_be_lost")]
     plan: bool,
-    /// Delete the records.
+    /// Delete the records, and accept that data may be lost.
     #[arg(long, conflicts_with = "plan")]
     yes_data_may_be_lost: bool,
 }

@@ -36,25 +36,31 @@ pub(crate) enum TokenCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Name of the token: 1 to 64 of a-z, 0-9, `.`, `_` and `-`.
+    /// Name of the token: 1 to 64 characters from a-z, 0-9, `.`, `_` and `-`.
     #[arg(value_parser = label)]
     name: Label,
-    /// Role of the holder. client: use keys. viewer: see the cluster, but no keys. manager: also change members,
-    /// nodes, topics and settings. admin: everything.
+    /// Role of the holder: client, viewer, manager or admin.
+    ///
+    /// A client may use keys. A viewer may see the cluster's status and settings, but by default no keys. A manager may
+    /// do what a viewer may, and also change members, nodes, topics and settings. An admin may do everything.
     #[arg(long, value_name = "ROLE")]
     role: AccessRole,
     /// Time until the token expires: 1m to 3650d.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = duration)]
     expires: Duration,
-    /// Let the holder read keys with this prefix, or all with `*`. Can be repeated. Default: a client may use all keys,
-    /// a viewer or manager none.
+    /// Let the holder read keys with this prefix, or all keys with `*`. Can be repeated.
+    ///
+    /// With --read or --write, the holder may use only the keys that these options name. Without them, the role client
+    /// may use all keys, and the roles viewer and manager may use none.
     #[arg(long, value_name = "PREFIX", value_parser = key_prefix)]
     read: Vec<String>,
-    /// Let the holder read and change keys with this prefix, or all with `*`. Can be repeated.
-    /// End it with its separator: `jobs/`, or `rivven/locks/NAME@` for one lock.
+    /// Let the holder read and change keys with this prefix, or all keys with `*`. Can be repeated.
+    ///
+    /// End the prefix with its separator, as in `jobs/`, because `jobs` also covers `jobs-archive/1`. To grant one
+    /// lock, write `rivven/locks/NAME@`.
     #[arg(long, value_name = "PREFIX", value_parser = key_prefix)]
     write: Vec<String>,
-    /// Write the token to this new file, which only you can read, instead of standard output.
+    /// Write the token to this new file instead of standard output. Only you can read the file.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]

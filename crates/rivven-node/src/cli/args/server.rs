@@ -34,22 +34,23 @@ const CONTEXT_VARIABLE: &str = "RIVVEN_CONTEXT";
 /// Cluster to ask over QUIC, from any machine, and the certificate to use.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ServerArgs {
-    /// Addresses of nodes, separated by commas. The first one that is ready is asked. [env: RIVVEN_SERVER]
+    /// Addresses of nodes, separated by commas. The command asks the first node that is ready. [env: RIVVEN_SERVER]
     #[arg(long, help_heading = HEADING, value_name = "ADDR,…", value_delimiter = ',', value_parser = trimmed::<PeerAddr>)]
     pub(crate) server: Vec<PeerAddr>,
     /// Directory with ca.pem, node.pem and node.key, as `cert issue --operator` writes it. [env: RIVVEN_TLS_DIR]
     #[arg(long, help_heading = HEADING, value_name = "DIR")]
     pub(crate) tls_dir: Option<PathBuf>,
-    /// Saved cluster, see `rivven-node context`. Default: the current one, if any. [env: RIVVEN_CONTEXT]
+    /// Saved cluster to use; see `rivven-node context`. Default: the current context, if any. [env: RIVVEN_CONTEXT]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// quic, the default, or tcp, as through a load balancer or a tunnel. [env: RIVVEN_CARRIER]
+    /// Protocol: quic (the default) or tcp. Use tcp through a load balancer or a tunnel. [env: RIVVEN_CARRIER]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     pub(crate) carrier: Option<Carrier>,
-    /// URI template that names the holder of a certificate, as given to `cert init`.
+    /// Template of the URI that identifies the holder in a certificate. Use the same one as for `cert init`.
     #[arg(long, help_heading = HEADING, value_name = "URI", hide_short_help = true)]
     pub(crate) name_template: Option<SanTemplate>,
-    /// Cryptography provider: rust-crypto, or ring or aws-lc-rs if the program was built with them.
+    /// Cryptography provider: rust-crypto, ring or aws-lc-rs. The last two work only if the program was built with
+    /// them.
     #[arg(long, help_heading = HEADING, value_name = "NAME", hide_short_help = true)]
     pub(crate) tls_provider: Option<String>,
 }

@@ -11,10 +11,10 @@ pub(crate) struct HolderArgs {
     /// Id of a node.
     #[arg(long, value_name = "ID")]
     node: Option<NodeId>,
-    /// Name of a client program: 1 to 64 of a-z, 0-9, `.`, `_` and `-`.
+    /// Name of a client program: 1 to 64 characters from a-z, 0-9, `.`, `_` and `-`.
     #[arg(long, value_name = "NAME", value_parser = label)]
     client: Option<Label>,
-    /// Name of an operator, which is a person or program that administers the cluster; same characters.
+    /// Name of an operator, a person or program that administers the cluster. Allows the same characters as --client.
     #[arg(long, value_name = "NAME", value_parser = label)]
     operator: Option<Label>,
 }

@@ -32,14 +32,15 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Directory that `cert init` wrote, with ca.pem, ca.key and the directories of the holders. Always use the same
-    /// copy.
+    /// Directory that `cert init` wrote, with ca.pem, ca.key and a directory for each certificate holder.
+    ///
+    /// Use the same copy of this directory for all steps, because it holds the key of the new authority.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
-    /// Show the steps and which holders still need something, and change nothing.
+    /// Show the steps, and which nodes, clients and operators still need new files. Changes nothing.
     #[arg(long, conflicts_with = "force")]
     plan: bool,
-    /// Do the next step although holders named by --plan will lose their connections, or the cluster does not answer.
+    /// Do the next step even if it disconnects the holders that --plan lists, or if the cluster does not answer.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -16,7 +16,8 @@ pub(crate) enum FeatureCommand {
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Finalise a feature level, once every member supports it. Afterwards no member can go back to an older release.
+    /// Finalise a feature level that every member supports. Afterwards, no member can go back to a release that lacks
+    /// this level.
     Finalize {
         /// Name of the feature, such as `rivven`.
         feature: String,

@@ -26,8 +26,9 @@ pub(crate) enum GossipKeysCommand {
 pub(crate) struct RotateArgs {
     #[command(flatten)]
     ask: ChangeArgs,
-    /// Time to wait until that node uses the new key; 0s does not wait. A member that does not answer delays the
-    /// change by a minute.
+    /// Longest time to wait until the asked node uses the new key. With 0s, the command does not wait.
+    ///
+    /// If a member does not answer, the change of the key is delayed by up to a minute.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     wait: Duration,
 }

@@ -7,7 +7,7 @@ use crate::cli::{args::ChangeArgs, failure::Failure, output::Output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
-    /// Transfer the leadership of the Raft group to another voter. Writes wait for a moment, and none is lost.
+    /// Transfer the leadership of the Raft group to another voter. Writes wait for a moment, but no write is lost.
     Transfer {
         /// Id of the next leader. Default: any other voter that is alive and not drained.
         #[arg(long, value_name = "ID")]

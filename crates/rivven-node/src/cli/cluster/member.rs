@@ -31,10 +31,10 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Readmit a removed node id, or give a new node another role than the one in its configuration.
+    /// Readmit a removed node id, or override the configured role of a new node.
     ///
-    /// A node whose id was never a member joins without this command: start it with a certificate, an empty data
-    /// directory, and the addresses of members as raft.peers.
+    /// A node whose id was never a member joins without this command. Start such a node with a certificate, an empty
+    /// data directory, and the addresses of members in the setting raft.peers.
     Add {
         /// Role of the node. Default: the role in its configuration.
         #[arg(long, value_enum)]
@@ -42,22 +42,23 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         change: MemberArgs,
     },
-    /// Remove a node permanently. A leader hands over leadership first. The id stays rejected until it is added
-    /// again.
+    /// Remove a node permanently. The cluster rejects its id until you run `member add`.
+    ///
+    /// If the node is the Raft leader, it first hands over its leadership.
     Remove {
-        /// Also revoke the certificates of the node with their keys, for example because its disk was stolen. It can
-        /// return only with a new key.
+        /// Also revoke the node's certificates and their keys, for example because its disk was stolen. The node can
+        /// then return only with a new key.
         #[arg(long)]
         revoke: bool,
         #[command(flatten)]
         change: MemberArgs,
     },
-    /// Give up the lost data directory of a node, so that the node can return with an empty one.
+    /// Let a node that has lost its data directory return with an empty one. The old directory becomes invalid.
     Replace {
         #[command(flatten)]
         change: MemberArgs,
     },
-    /// Make a node a voter once it has caught up, even beyond raft.voter_target.
+    /// Make a node a voter once it has caught up, even if the cluster already has raft.voter_target voters.
     Promote {
         #[command(flatten)]
         change: MemberArgs,
@@ -72,9 +73,9 @@ pub(crate) enum MemberCommand {
 /// Role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RoleArg {
-    /// Voter if raft.voter_target allows another one, and standby otherwise.
+    /// Votes if the cluster needs another voter to reach raft.voter_target. Otherwise only receives the log.
     Auto,
-    /// Voter, even beyond raft.voter_target.
+    /// Votes even if the cluster already has raft.voter_target voters.
     Voter,
     /// Never a voter; receives the log.
     Observer,
@@ -85,15 +86,20 @@ pub(crate) struct MemberArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
     node: NodeId,
-    /// Show every step, and how many failures the voters survive before and after. Changes nothing, and needs no admin
-    /// token.
+    /// Show every step, and how many failed voters the cluster survives before and after the change. Changes nothing.
+    ///
+    /// A plan needs no admin token, unless the node requires a token for reads.
     #[arg(long)]
     plan: bool,
-    /// Apply the change even if the cluster would survive no further failure, the node with the lost disk still
-    /// answers, or data is given up. REASON is logged and shown among the events.
+    /// Apply a change that would be refused as risky. REASON is logged, and shown among the cluster's events.
+    ///
+    /// You can force a change after which the cluster survives no further failure. You can force a change that may lose
+    /// data, such as the only in-sync replica of a partition. You can also force `member replace` for a node that still
+    /// answers.
     #[arg(long, value_name = "REASON")]
     force: Option<String>,
-    /// Time to wait until the change is complete, up to 1m. The change continues after that.
+    /// Longest time to wait until the change is complete, up to 1m. If the time runs out, the cluster still continues
+    /// the change.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     wait: Duration,
     #[command(flatten)]

@@ -28,7 +28,8 @@ pub(crate) enum SettingsCommand {
     },
     /// Change a setting, at once and on all nodes.
     Set {
-        /// Name of the setting, such as `moves-in-flight`. Names that begin with `x-` are yours.
+        /// Name of the setting, such as `moves-in-flight`. Names that begin with `x-` are reserved for your
+        /// application.
         name: String,
         /// New value.
         value: String,

@@ -19,47 +19,53 @@ const MAX_INPUT: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
-    /// Print the reply to a query, for a state that serves JSON.
+    /// Send a query to a state, and print the reply. The state must serve JSON.
     Query {
         /// Name of the state.
         name: String,
-        /// The query as JSON, such as '{"Balance":"ann"}'. With `-`, standard input.
+        /// The query as JSON, such as '{"Balance":"ann"}', or `-` to read it from standard input.
         #[arg(default_value = "null", allow_negative_numbers = true)]
         json: String,
-        /// Ask the replica of the node as it is, which needs no quorum and may be behind.
+        /// Query only the asked node's own replica. This needs no quorum, but the reply may be out of date.
         #[arg(long)]
         local: bool,
         #[command(flatten)]
         asked: AskArgs,
     },
-    /// Apply a command and print its answer, for a state that serves JSON.
+    /// Apply a command to a state, and print the answer. The state must serve JSON.
     Propose {
         /// Name of the state.
         name: String,
-        /// The command as JSON, such as '{"Put":"mail"}' or '"Take"'. With `-`, standard input.
+        /// The command as JSON, such as '{"Put":"mail"}' or '"Take"', or `-` to read it from standard input.
         #[arg(allow_negative_numbers = true)]
         json: String,
-        /// Within 5 minutes, a repeat with the same key is not applied again. Default: a random key, which the error
-        /// names if the outcome is unknown.
+        /// Idempotency key. A command that is repeated with the same key within 5 minutes is applied only once.
+        ///
+        /// By default, the key is random. If it is unknown whether the command was applied, the error message shows the
+        /// key, so that you can repeat the command safely.
         #[arg(long)]
         key: Option<String>,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Make all replicas leave out the command at which they have stopped, and go on. The command never takes effect.
+    /// Skip the failed command that has stopped the replicas of a state, so that they continue. The command never takes
+    /// effect.
     Skip {
         /// Name of the state.
         name: String,
         /// Index of the command, as `status` names it.
         index: u64,
-        /// Skip it even if it may have been acknowledged. Later commands may then have other effects than their callers
-        /// were told.
+        /// Skip the command even if its caller may have been told that it succeeded.
+        ///
+        /// Later commands may have been acknowledged too. Without the skipped command, their effects can differ from
+        /// the answers that their callers got.
         #[arg(long)]
         lose_acknowledged: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Forget a state that no node runs any more. Its files stay, and a later state of that name begins empty.
+    /// Delete a state that no node runs any more. Its files stay on disk, but a new state with the same name begins
+    /// empty.
     Delete {
         /// Name of the state.
         name: String,

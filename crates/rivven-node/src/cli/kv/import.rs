@@ -27,15 +27,16 @@ const AT_ONCE: usize = 32;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// Output of `kv export`, `etcdctl get -w json` or `consul kv export`; - for standard input.
+    /// File with the output of `kv export`, `etcdctl get -w json` or `consul kv export`, or - for standard input.
     file: PathBuf,
-    /// Rule for a key that exists with another value.
+    /// What to do if a key already exists with a different value.
     #[arg(long, value_enum, value_name = "RULE", default_value = "fail")]
     existing: Existing,
     /// Text to put before each key.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
-    /// Allow keys below rivven/. Wrong ones can move the offsets of groups, and delete records.
+    /// Allow importing the cluster's own keys, which begin with rivven/. Wrong values there can move the offsets of
+    /// consumer groups, and delete records.
     #[arg(long)]
     own_keys: bool,
     /// List the keys that are new or differ, and change nothing.
@@ -47,11 +48,11 @@ pub(crate) struct ImportArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Existing {
-    /// Import nothing.
+    /// Fail, and import no key at all.
     Fail,
-    /// Keep its value.
+    /// Keep the existing value.
     Skip,
-    /// Replace its value.
+    /// Replace the existing value.
     Overwrite,
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct ListArgs {
     /// List the keys as they were at this revision. Default: the current revision.
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
-    /// Print one JSON object per key and line, with the value in base64.
+    /// Print one line of JSON for each key, with the value in base64.
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -27,18 +27,22 @@ const REQUEUE_PAUSE: Duration = Duration::from_millis(200);
 /// Command to run, and its time limits.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HoldArgs {
-    /// Time until others take over after this machine dies or is cut off: 1s to 30d.
+    /// Time after which another process can take over if this machine dies or is cut off: 1s to 30d.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     ttl: Duration,
-    /// Longest time to wait for one's turn; 0s only tries. Default: no limit.
+    /// Longest time to wait for the lock or the leadership. With 0s, try once without waiting. Default: no limit.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     wait: Option<Duration>,
-    /// If the command ends by itself, let the processes that it has started run on, without the lock.
+    /// If COMMAND ends by itself, leave its background processes running. They are then no longer protected by the
+    /// lock.
     #[arg(long, requires = "command")]
     keep_background: bool,
     #[command(flatten)]
     connection: ConnectArgs,
-    /// Command to run, with its arguments. Its environment has RIVVEN_FENCING_TOKEN. Default: hold until Ctrl-C.
+    /// Command to run, with its arguments. Without one, the lock or the leadership is held until Ctrl-C.
+    ///
+    /// The command gets a fencing token in the environment variable RIVVEN_FENCING_TOKEN. That number is higher for
+    /// each new holder, so that other systems can refuse an earlier holder.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<std::ffi::OsString>,
 }

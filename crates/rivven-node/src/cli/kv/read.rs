@@ -24,10 +24,10 @@ const MAX_SHOWN_CHARS: usize = 60;
 pub(crate) struct GetArgs {
     /// Key to read.
     key: String,
-    /// Read from any node, whose data may be behind, instead of the leader.
+    /// Read from any node instead of the leader. The value may then be out of date.
     #[arg(long)]
     stale: bool,
-    /// Print JSON with revisions and lease, and the value in base64.
+    /// Print JSON with the key's revisions, its lease, and its value in base64.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(crate) struct WatchArgs {
     /// First revision to print. Default: the one after the current revision.
     #[arg(long, value_name = "REVISION")]
     from: Option<u64>,
-    /// Print one JSON object per revision and line, with values in base64.
+    /// Print one line of JSON for each revision, with values in base64.
     #[arg(long)]
     json: bool,
     #[command(flatten)]

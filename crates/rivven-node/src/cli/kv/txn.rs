@@ -20,17 +20,23 @@ const MAX_INPUT: u64 = 8 << 20;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TxnArgs {
     /// Operations, each in quotes: "put KEY VALUE", "delete KEY", "delete-prefix PREFIX", "get KEY" or "list PREFIX".
-    /// With `-`, one per line of standard input. For a key with spaces, put key and value in quotes: 'put "my key" "a b"'.
+    ///
+    /// Give `-` instead to read the operations from standard input, one per line.
+    ///
+    /// If a key contains spaces, put both the key and the value in quotes of their own: 'put "my key" "a b"'.
     #[arg(required = true, value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated; all
-    /// must hold.
+    /// Condition: "KEY exists", "KEY absent", "KEY = VALUE", "KEY != VALUE" or "KEY at REVISION". May be repeated.
+    ///
+    /// The operations are executed only if all conditions hold. "KEY at REVISION" holds if the last change of the key
+    /// was at that revision.
     #[arg(long = "if", value_name = "CONDITION", allow_hyphen_values = true)]
     conditions: Vec<String>,
-    /// Operation to execute if a condition does not hold. May be repeated. Default: none, and the command fails.
+    /// Operation to execute instead if a condition does not hold. May be repeated. Without --else, the command fails in
+    /// that case.
     #[arg(long = "else", value_name = "OPERATION")]
     otherwise: Vec<String>,
-    /// Take keys and values as they are, with their quotes and spaces. A key ends at the first space.
+    /// Treat quotes and spaces as part of keys and values. A key still ends at the first space.
     #[arg(long)]
     literal: bool,
     #[command(flatten)]

@@ -59,11 +59,12 @@ pub(crate) struct DeleteArgs {
     /// Key to delete.
     #[arg(required_unless_present = "prefix")]
     key: Option<String>,
-    /// Delete all keys with this prefix. Shows how many there are, and asks for the prefix again.
+    /// Delete all keys with this prefix. The command shows how many keys match, and asks you to type the prefix to
+    /// confirm.
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new(),
         conflicts_with_all = ["key", "if_revision"])]
     prefix: Option<String>,
-    /// The prefix once more, for scripts that cannot be asked.
+    /// Confirm the deletion without a prompt, for scripts. Give the same prefix as for --prefix.
     #[arg(long, value_name = "PREFIX", requires = "prefix")]
     confirm: Option<String>,
     /// Delete only if the last change of the key was at this revision.

@@ -43,11 +43,12 @@ pub(crate) enum TopicCommand {
     },
     /// Create one or more topics.
     Create(CreateArgs),
-    /// Change a topic. Partitions can only be added, and most record keys then map to other partitions.
+    /// Change the partition count, the replication factor or the settings of a topic. Partitions can only be added.
     Change {
         /// Name of the topic.
         name: String,
-        /// New total number of partitions, up to 16384. Default: unchanged.
+        /// New total number of partitions, up to 16384. If you add partitions, most record keys then map to other
+        /// partitions. Default: unchanged.
         #[arg(long, value_name = "N")]
         partitions: Option<u32>,
         /// Replicas of each partition: 1 to 15. Default: unchanged.
@@ -62,7 +63,7 @@ pub(crate) enum TopicCommand {
     Elect(elect::ElectArgs),
     /// Delete the old records of a topic for all readers. Needs a certificate, as `produce` does.
     Trim(trim::TrimArgs),
-    /// Delete topics and their records. Typed at a terminal, it asks first if there are records.
+    /// Delete topics and their records. If you type the command at a terminal, it asks before it deletes records.
     Delete(delete::DeleteArgs),
 }
 
@@ -233,13 +234,13 @@ pub(crate) struct CreateArgs {
     /// Names of the topics.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Number of partitions of each: 1 to 16384.
+    /// Number of partitions of each topic: 1 to 16384.
     #[arg(long, value_name = "N")]
     partitions: u32,
     /// Replicas of each partition: 1 to 15. Default: `partitioning.replication_factor` of the asked node.
     #[arg(long, value_name = "N")]
     replication_factor: Option<u16>,
-    /// Setting of each, as KEY=VALUE, such as retention-time=7d. May be repeated.
+    /// Setting of each topic, as KEY=VALUE, such as retention-time=7d. May be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, Option<String>)>,
     #[command(flatten)]

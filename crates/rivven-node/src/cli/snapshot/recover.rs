@@ -20,11 +20,14 @@ const REVOKE_AGAIN: &str = "before clients reach it, repeat the missed revocatio
   - the audit logs of the lost nodes have the others: certificate.revoke, token.revoke, join-token.revoke, member.remove
   - without those logs, revoke the tokens that you do not know, and replace the authority: `rivven-node cert rotate-ca`";
 
-/// Recover a cluster from the log of one survivor after a permanent loss of its quorum. The node must not run.
+/// Recover a cluster that has lost its quorum for good, from one surviving node. Stop that node first.
 ///
-/// Use this only if a majority of the voters is lost FOR GOOD: every write that the others acknowledged and this node
-/// does not have is lost. If enough of them can still be started, start them instead. Also for a cluster of one node
-/// whose log is damaged. Run as root, it continues as the owner of the data directory.
+/// Use this command only if a majority of the voters is lost FOR GOOD. Every acknowledged write that is missing from
+/// the survivor's Raft log will be lost. If you can still start enough voters for a quorum, start them instead.
+///
+/// The command also recovers a cluster of one node whose Raft log is damaged.
+///
+/// If you run the command as root, it switches to the user who owns the data directory.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Data directory of the survivor. Default: the one in its configuration.
@@ -36,7 +39,7 @@ pub(crate) struct RecoverArgs {
     /// Show the log of this survivor, the lost members, and the data that may be lost. Changes nothing.
     #[arg(long, required_unless_present = "yes_data_may_be_lost")]
     plan: bool,
-    /// Recover the cluster.
+    /// Carry out the recovery, and accept that acknowledged writes may be lost.
     #[arg(long, conflicts_with = "plan")]
     yes_data_may_be_lost: bool,
 }

@@ -44,10 +44,12 @@ const HISTORY: [&str; 18] = [
     "log.redb",
 ];
 
-/// Set aside the identity, the Raft log and the states of a stopped node, so that it joins as after a lost disk.
+/// Reset a stopped node, so that it joins the cluster again as if it had lost its disk.
 ///
-/// They move to `former-TIME` in the data directory, and nothing is deleted. Records, certificates, the audit log and
-/// files of other programs stay. Run as root, it continues as the owner of the data directory.
+/// The command moves the node's identity, Raft log and replicated states to `former-TIME` in the data directory. It
+/// deletes no data. Records, certificates, the audit log and files of other programs stay where they are.
+///
+/// If you run the command as root, it switches to the user who owns the data directory.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ResetArgs {
     /// Data directory of the node.

@@ -15,10 +15,10 @@ const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
 
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
-    /// Save what the asked node has, without a quorum. The backup may lack acknowledged writes.
+    /// Save the asked node's own copy of the data, which needs no quorum. The backup may lack acknowledged writes.
     #[arg(long)]
     stale: bool,
-    /// Leave out the states of the program, to save the keys while a state cannot be saved.
+    /// Leave out your program's replicated states. Use this to back up the keys if a state cannot be saved.
     #[arg(long)]
     without_states: bool,
     #[command(flatten)]

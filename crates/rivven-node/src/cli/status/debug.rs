@@ -22,8 +22,7 @@ use crate::cli::{
 /// Extensions of compressed files. They are refused as names of the archive, which is not compressed.
 const COMPRESSED: [&str; 6] = ["gz", "tgz", "bz2", "xz", "zst", "zip"];
 
-/// Exit codes: 0 if an archive was written, even with parts missing; 1 if no node answers or the file cannot be
-/// written; 2 for wrong usage.
+/// Arguments of `debug`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DebugArgs {
     /// New tar file to write, or - for standard output. Default: rivven-debug-CLUSTER-TIME.tar.

@@ -13,8 +13,7 @@ use crate::cli::{
 /// Width of the longest lines of running text.
 const WIDTH: usize = 100;
 
-/// Exit codes: 0 if everything is as it should be, 1 if something must be corrected or no node answers, 2 for wrong
-/// usage.
+/// Arguments of `doctor`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DoctorArgs {
     #[command(flatten)]

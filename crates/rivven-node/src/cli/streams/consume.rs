@@ -41,7 +41,8 @@ pub(crate) struct ConsumeArgs {
     /// Topics to read.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Share the partitions with the other members of this group, and commit what is printed.
+    /// Read as a member of this consumer group. The members share the partitions, and commit the offsets of the printed
+    /// records.
     #[arg(short, long, value_name = "NAME")]
     group: Option<String>,
     /// Read only these partitions.
@@ -53,9 +54,14 @@ pub(crate) struct ConsumeArgs {
         conflicts_with = "group"
     )]
     partition: Vec<u32>,
-    /// First record of each partition: earliest, latest, an offset, -N for the last N, an age such as 15m, a date such
-    /// as 2026-12-24T18:00 (UTC), or @MS for a time in milliseconds since 1970. In a group it applies only to
-    /// partitions without an offset. Partitions that are added later are read from their beginning.
+    /// Where to start in each partition: earliest, latest, an offset, -N for the last N records, or a time.
+    ///
+    /// A time is an age such as 15m, a date such as 2026-12-24T18:00 (UTC), or @MS with milliseconds since 1970.
+    ///
+    /// With --group, this option applies only to partitions for which the group has no committed offset. It must then
+    /// be earliest, latest or a time.
+    ///
+    /// Partitions that are added later are read from their beginning.
     #[arg(
         long,
         visible_alias = "offset",
@@ -64,10 +70,11 @@ pub(crate) struct ConsumeArgs {
     )]
     #[arg(value_parser = Place::parse, allow_negative_numbers = true)]
     from: Place,
-    /// First record of each partition that is not printed, in the same forms. Implies --exit.
+    /// Stop before this place in each partition. Takes the same values as --from. Implies --exit.
     #[arg(long, value_name = "PLACE", value_parser = Place::parse, conflicts_with = "group")]
     until: Option<Place>,
-    /// Where a group continues if its offset is no longer in the log.
+    /// What to do if the group's committed offset is no longer in the partition: fail, or continue at the partition's
+    /// beginning (earliest) or end (latest).
     #[arg(
         long,
         value_enum,
@@ -76,13 +83,14 @@ pub(crate) struct ConsumeArgs {
         requires = "group"
     )]
     out_of_range: Policy,
-    /// Exit after so many records.
+    /// Exit after printing this number of records.
     #[arg(short = 'n', long, short_alias = 'c', value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Exit when the records are read that were there at the start. Default: wait for further ones until Ctrl-C.
+    /// Exit after reading the records that existed when the command started. Default: wait for new records until
+    /// Ctrl-C.
     #[arg(short, long, default_value_if("until", ArgPredicate::IsPresent, "true"))]
     exit: bool,
-    /// Print the key and this text before each value. `-o json` prints all fields.
+    /// Print each record as its key, this text, and its value. To print all fields, use `-o json`.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
     #[command(flatten)]

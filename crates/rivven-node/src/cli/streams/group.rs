@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List the groups, with their members and the records that they have not committed.
+    /// List the groups, with their number of members and their lag (the records that they have not committed yet).
     List(AskArgs),
     /// Show the members of a group, and the offset, the lag and the owner of each partition.
     Describe {
@@ -37,9 +37,9 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Set the offsets of a group without members.
+    /// Set the offsets of a group. The group must have no members.
     Reset(ResetArgs),
-    /// Delete groups without members, or the offsets of groups in one topic.
+    /// Delete groups that have no members. With --topic, delete only their offsets in that topic.
     Delete(DeleteArgs),
 }
 
@@ -47,11 +47,12 @@ pub(crate) enum GroupCommand {
 pub(crate) struct ResetArgs {
     /// Name of the group.
     name: String,
-    /// Next record to read: earliest, latest, an offset, an age such as 2h, a date such as 2026-12-24T18:00 (UTC),
-    /// or @MS for a time in milliseconds since 1970.
+    /// Where the group continues to read: earliest, latest, an offset, or a time.
+    ///
+    /// A time is an age such as 2h, a date such as 2026-12-24T18:00 (UTC), or @MS with milliseconds since 1970.
     #[arg(long, value_name = "PLACE", value_parser = Place::parse)]
     to: Place,
-    /// Reset only this topic. Default: all of which the group has offsets.
+    /// Reset only this topic. Default: all topics in which the group has offsets.
     #[arg(long)]
     topic: Option<String>,
     /// Reset only this partition.

@@ -17,11 +17,12 @@ use crate::cli::{
 pub(crate) struct TrimArgs {
     /// Name of the topic.
     topic: String,
-    /// First record to keep: an offset, -N for the last N, an age such as 7d, a date such as 2026-12-24 (UTC),
-    /// @MS for a time in milliseconds since 1970, or latest for none.
+    /// Delete the records before this place: an offset, a time, -N to keep the last N records, or latest to keep none.
+    ///
+    /// A time is an age such as 7d, a date such as 2026-12-24 (UTC), or @MS with milliseconds since 1970.
     #[arg(long, value_name = "PLACE", value_parser = Place::parse, allow_negative_numbers = true)]
     before: Place,
-    /// Trim only this partition. An offset needs it, unless the topic has only one.
+    /// Trim only this partition. Required if --before is an offset and the topic has several partitions.
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<u32>,
     /// Show what would be deleted, and change nothing.

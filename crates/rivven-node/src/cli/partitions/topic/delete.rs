@@ -22,7 +22,7 @@ pub(crate) struct DeleteArgs {
     /// Names of the topics.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Do not ask, even at a terminal.
+    /// Do not ask for confirmation, even at a terminal.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

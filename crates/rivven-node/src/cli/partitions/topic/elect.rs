@@ -16,11 +16,14 @@ use crate::{
     client::{AdminClient, ClientError, percent_encoded},
 };
 
-/// Elect leaders for partitions that have none, although the cluster cannot vouch for their data.
+/// Elect leaders for partitions that have none, at the risk of losing records.
 ///
-/// Records that the elected replica lacks are lost. Without --node, each partition gets the running replica with the
-/// most data, provided that one runs that was last known to have all of it, as after a restore with intact partition
-/// data. Partitions with a leader are left alone.
+/// Any record that the elected replica lacks is lost. Partitions that have a leader are not changed.
+///
+/// By default, the command elects the running replica with the most data. It does so only if at least one running
+/// replica had all acknowledged records, as far as the cluster last knew. That is the case, for example, after a
+/// restore that has left the data of the partitions intact. To elect a leader without that condition, add --accept-loss
+/// or --node.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
     /// Name of the topic.
@@ -38,10 +41,10 @@ pub(crate) struct ElectArgs {
     /// Elect the running replica with the most data, even if all of them are known to lack records.
     #[arg(long, conflicts_with = "node")]
     accept_loss: bool,
-    /// Reason, which the cluster records.
+    /// Reason for the election. The cluster records it.
     #[arg(long, value_name = "TEXT", required_unless_present = "plan")]
     reason: Option<String>,
-    /// Show the elections. Changes nothing.
+    /// Show which replicas would be elected. Changes nothing.
     #[arg(long)]
     plan: bool,
     #[command(flatten)]

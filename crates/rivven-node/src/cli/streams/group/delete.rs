@@ -22,19 +22,21 @@ pub(crate) struct DeleteArgs {
     /// Names of the groups.
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Choose the groups whose names begin with this text. Those in use are kept.
+    /// Delete the groups whose names begin with this text. Groups that are in use are kept.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
-    /// Choose all groups. Those in use are kept.
+    /// Delete all groups, except those that are in use.
     #[arg(long)]
     all: bool,
-    /// Delete only the offsets in this topic. The groups may have members that read other topics.
+    /// Delete only the offsets in this topic. This also works for groups with members, if those members read only other
+    /// topics.
     #[arg(long)]
     topic: Option<String>,
-    /// List the groups, and change nothing.
+    /// List the groups that the command would affect, and change nothing.
     #[arg(long)]
     plan: bool,
-    /// The prefix once more, or `all`, for scripts that cannot be asked.
+    /// Confirm the deletion without a prompt, for scripts. Give the same prefix as for --prefix, or the word `all` for
+    /// --all.
     #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
     confirm: Option<String>,
     #[command(flatten)]

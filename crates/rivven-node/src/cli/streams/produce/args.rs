@@ -28,34 +28,43 @@ pub(crate) struct ProduceArgs {
     /// Append each of these files as one record, unchanged. Default: each line of standard input.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["key_separator", "json", "delimiter", "raw"])]
     files: Vec<PathBuf>,
-    /// Text that ends a record instead of a line end. It knows `\n`, `\r`, `\t` and `\0`.
+    /// Split the input into records at this text instead of at line ends. The text may contain `\n`, `\r`, `\t` and
+    /// `\0`.
     #[arg(short = 'D', long, value_name = "TEXT", value_parser = delimiter, allow_hyphen_values = true)]
     delimiter: Option<String>,
-    /// Keep a byte-order mark, and do not convert UTF-16.
+    /// Do not decode the input. By default, a byte-order mark is removed, and UTF-16 is converted to UTF-8.
     #[arg(long)]
     raw: bool,
-    /// Skip the records that a failed run has stored. Its error has the token. Give the same input from its beginning.
+    /// Continue a failed run, and skip the records that it has stored. TOKEN is in the error message of that run.
+    ///
+    /// Give the command the same input again, from its beginning.
     #[arg(long, value_name = "TOKEN")]
     pub(super) resume: Option<Resume>,
-    /// Note the progress in this file. After a failure or a kill, the same command with the same input then stores exactly
-    /// the records that are missing.
+    /// Save the progress in this file, so that an interrupted run can continue.
+    ///
+    /// If the command fails or is killed, repeat it with the same input. It then stores exactly the records that are
+    /// missing.
     #[arg(long, value_name = "FILE", conflicts_with = "resume")]
     pub(super) progress: Option<PathBuf>,
-    /// Partition of all records. Default: that of the key; without a key, each in turn.
+    /// Append all records to this partition. By default, a record's key chooses its partition, and records without a
+    /// key are spread over the partitions.
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<u32>,
     /// Key of all records.
     #[arg(short, long, conflicts_with_all = ["key_separator", "json"])]
     key: Option<String>,
-    /// Text that ends the key at the beginning of each line; `\t` is a tab. A line without it has no key.
+    /// Split each line into key and value at the first occurrence of this text. Write `\t` for a tab. A line without
+    /// the text has no key.
     #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "json")]
     #[arg(value_parser = separator)]
     key_separator: Option<String>,
     /// Header of all records. May be repeated.
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
     header: Vec<(String, String)>,
-    /// Read each line as JSON with `value`, and optionally `key`, `headers`, `producer_time_ms` and `partition`, as
-    /// `consume -o json` prints it.
+    /// Read each line as a JSON object, in the format that `consume -o json` prints.
+    ///
+    /// The field `value` holds the record's value. The fields `key`, `headers`, `producer_time_ms` and `partition` are
+    /// optional.
     #[arg(long)]
     json: bool,
     #[command(flatten)]

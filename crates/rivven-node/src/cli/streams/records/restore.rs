@@ -17,10 +17,14 @@ use crate::cli::{failure::Failure, kv::connection::ConnectArgs, output::Output, 
 
 const RETENTION_TIME: &str = "retention-time";
 
-/// Create topics from a backup. Records keep their partitions, offsets and times, and groups continue where they were.
+/// Create topics from a backup, with their records and the offsets of their consumer groups.
 ///
-/// No topic is overwritten. A restored topic serves clients only once it is whole; repeat the command to continue after an
-/// interruption. Needs an operator certificate, and feature level 8.
+/// Records keep their partitions, offsets and timestamps. No topic is overwritten.
+///
+/// A topic serves clients only once it is completely restored. If the restore is interrupted, repeat the command to
+/// continue.
+///
+/// The command needs an operator certificate, and the cluster must have finalised feature level 8.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// Directory or file that `records save` has written, or - for standard input.
@@ -28,15 +32,19 @@ pub(crate) struct RestoreArgs {
     /// Names of the saved topics. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Restore only the records before this time: a date such as 2026-12-24T18:00 (UTC), an age such as 2h, or @MS.
+    /// Restore only the records before this time.
+    ///
+    /// TIME is a date such as 2026-12-24T18:00 (UTC), an age such as 2h, or @MS with milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = time_ms)]
     until: Option<u64>,
-    /// Number of the backup, from `records list`. Default: the newest, or the first after --until.
+    /// Number of the backup, from `records list`. Default: the newest backup, or with --until the first one taken after
+    /// that time.
     #[arg(long, value_name = "N")]
     backup: Option<u64>,
     #[command(flatten)]
     target: TargetArgs,
-    /// Restore from a directory with damaged files. Reads of the missing offsets will fail.
+    /// Restore even if files in the backup directory are damaged. Reading the offsets of the missing records will then
+    /// fail.
     #[arg(long)]
     accept_loss: bool,
     /// Verify the backup and show its topics. Changes nothing.

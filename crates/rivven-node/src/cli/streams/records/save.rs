@@ -17,10 +17,11 @@ use crate::cli::{
     output::{Output, sizes::size},
 };
 
-/// Save topics with their settings, their records and the offsets of their groups, while writes go on.
+/// Save topics with their settings, their records and the offsets of their consumer groups. Writes can continue
+/// meanwhile.
 ///
-/// A repeated run into the same directory copies only the new records, also after an interruption. The files are not
-/// encrypted. Needs an operator certificate.
+/// If the directory has an earlier backup, even an interrupted one, the command copies only the new records. The files
+/// are not encrypted. The command needs an operator certificate.
 #[derive(Debug, Args)]
 pub(crate) struct SaveArgs {
     /// Directory of the backups, or - to write one whole backup to standard output.

@@ -30,7 +30,10 @@ pub(super) struct TargetArgs {
     /// Name of the new topic, if only one is restored. Default: the saved name.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
-    /// Also restore into topics that exist without any record, as after `snapshot restore`, and elect their leaders.
+    /// Also restore into topics that already exist but have no records.
+    ///
+    /// Such topics exist, for example, after `snapshot restore`. If their partitions have no leaders, the command
+    /// elects leaders.
     #[arg(long)]
     fill: bool,
     /// Replicas of each partition: 1 to 15. Default: as saved.
