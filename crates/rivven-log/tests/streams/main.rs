@@ -15,5 +15,6 @@ mod metrics;
 mod mistakes;
 mod moves;
 mod nodes;
+mod rounds;
 mod topics;
 mod truncations;

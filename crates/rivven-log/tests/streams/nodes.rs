@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use cluster_rig::Rig;
 pub(crate) use cluster_rig::TIMEOUT;
-use rivven_cluster::{Client, NodeId, StartError, TopicId, TopicSpec, disk::Space};
+use rivven_cluster::{Client, DataPlane, NodeId, StartError, TopicId, TopicSpec, disk::Space};
 use rivven_log::{
     Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
     SegmentStore, StoredLog,
@@ -52,9 +52,26 @@ pub(crate) struct Disk {
     /// Directory that the next checkpoint moves first, and its new place.
     pub(crate) vanishes: OnceLock<(PathBuf, PathBuf)>,
     has_vanished: AtomicBool,
+    /// Whether the node may write many replicas in one round.
+    pub(crate) shares_syncs: AtomicBool,
+    /// Time that each append takes. A change also applies to the appends that are under way.
+    pub(crate) append_delay_ms: AtomicU64,
+    /// Number of write rounds that have begun. The first append after a sync begins a round.
+    pub(crate) rounds: AtomicU64,
+    has_unsynced_appends: AtomicBool,
 }
 
 impl Disk {
+    fn begin_append(&self) {
+        if !self.has_unsynced_appends.swap(true, Ordering::SeqCst) {
+            self.rounds.fetch_add(1, Ordering::SeqCst);
+        }
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_millis(self.append_delay_ms.load(Ordering::SeqCst)) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     fn wait_while_hung(&self) {
         while self.hangs.load(Ordering::SeqCst) {
             std::thread::sleep(Duration::from_millis(10));
@@ -65,6 +82,7 @@ impl Disk {
 impl Drop for Store {
     fn drop(&mut self) {
         self.disk.hangs.store(false, Ordering::SeqCst);
+        self.disk.append_delay_ms.store(0, Ordering::SeqCst);
     }
 }
 
@@ -98,6 +116,16 @@ impl LogNodes {
     }
 
     pub(crate) async fn start_as(count: u16, is_plain: bool, change: impl FnOnce(&mut LogOptions)) -> Self {
+        Self::start_wrapped(count, is_plain, change, |log, _| log).await
+    }
+
+    /// Starts nodes with the data plane that `wrap` makes of their log. Later boots use the log itself.
+    pub(crate) async fn start_wrapped<D: DataPlane>(
+        count: u16,
+        is_plain: bool,
+        change: impl FnOnce(&mut LogOptions),
+        wrap: impl Fn(Log, &Store) -> D,
+    ) -> Self {
         let mut options = LogOptions::default();
         (options.upkeep_interval, options.scrub_interval) = (Duration::from_millis(200), None);
         change(&mut options);
@@ -107,7 +135,7 @@ impl LogNodes {
         let mut stores = BTreeMap::new();
         for node in rig.founders() {
             let (log, store) = open_log(&rig, node, &options, is_plain);
-            rig.boot_with(node, log).await;
+            rig.boot_with(node, wrap(log, &store)).await;
             stores.insert(node, store);
         }
         rig.wait_ready().await;
@@ -342,6 +370,10 @@ impl LogStore for Faulty<SegmentStore> {
         Some(Space { free, size: 1 << 40 })
     }
 
+    fn shares_syncs(&self) -> bool {
+        self.1.shares_syncs.load(Ordering::SeqCst)
+    }
+
     fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
         self.1.checking.fetch_add(1, Ordering::SeqCst);
         self.1.wait_while_hung();
@@ -355,12 +387,14 @@ impl StoredLog for Faulty<Box<dyn StoredLog>> {
         if self.1.is_full.load(Ordering::SeqCst) || self.1.exceeds_quota.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        self.1.begin_append();
         let bytes = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
         self.1.written.fetch_add(bytes, Ordering::SeqCst);
         self.0.append(batches)
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.1.has_unsynced_appends.store(false, Ordering::SeqCst);
         self.1.wait_while_hung();
         self.0.sync()
     }
