@@ -100,11 +100,11 @@ impl Archive {
         &self.manifest.topics
     }
 
-    /// Finds earlier backups that have records which the selected backup lacks. Maps the name of each affected topic to
-    /// the number of such a backup.
+    /// Finds the selected topics for which an earlier backup has records that the selected backup lacks. Maps the name
+    /// of each such topic to the number of that earlier backup.
     ///
-    /// Two kinds of earlier backup are checked. The first is any backup with records that the cluster has since lost.
-    /// The second is the last backup before [`Selection::until_ms`].
+    /// Not all earlier backups are searched. The search covers the backups that are kept because the cluster has since
+    /// lost some of their records. If [`Selection::until_ms`] is set, it also covers the last backup before that time.
     #[must_use]
     pub fn earlier_records(&self) -> BTreeMap<String, u64> {
         let mut found = BTreeMap::new();
@@ -118,7 +118,8 @@ impl Archive {
             .collect();
         let mut after_time = selected.clone();
         after_time.retain(|_, topic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms));
-        // Skip unreadable manifests, because their backups could not be restored either.
+        // Ignore errors in reading manifests. A backup with an unreadable manifest cannot be restored, so there is no
+        // point in reporting its records.
         for name in directory.layout.manifests().unwrap_or_default().into_iter().rev() {
             let is_other_history = name.kind == Kind::OtherHistory;
             if !is_other_history && after_time.is_empty() {
@@ -195,10 +196,11 @@ impl fmt::Debug for Archive {
 }
 
 impl Selection {
-    /// Takes each topic from the newest manifest that contains it. `manifests` must be ordered newest first.
+    /// Chooses, for each selected topic, the backup from which the topic is read. `manifests` must be ordered newest
+    /// first.
     ///
-    /// If `until_ms` is set, prefers the oldest backup that was taken at or after that time. A later backup may lack
-    /// old records that were deleted in the meantime.
+    /// By default, this is the newest backup that contains the topic. If `until_ms` is set, the first backup taken at
+    /// or after that time is preferred, because later backups may lack old records that were deleted in the meantime.
     fn choose(
         &self,
         path: &Path,

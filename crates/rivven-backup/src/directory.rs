@@ -49,8 +49,8 @@ pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, Arch
     let layout = Layout::of(dir);
     let mut damage = Vec::new();
     let mut files = BTreeMap::new();
-    // Begin with the newest backup. Backups share files and only append to them, so the newest backup covers the most
-    // bytes of each file.
+    // Collect each file once, from the newest backup that uses it. Backups share files and only append to them, so
+    // checking the part that the newest backup uses also checks the parts that older backups use.
     for listed in list(dir)?.rev() {
         for topic in listed
             .topics

@@ -45,8 +45,8 @@ pub struct SavedTopic {
     pub taken_ms: u64,
     /// Partitions, sorted by number.
     pub partitions: Vec<SavedPartition>,
-    /// Committed offsets of consumer groups, by group and partition. The backup read these offsets before it read the
-    /// end offsets of the partitions.
+    /// Committed offsets of consumer groups, by group and partition. They were read before the end offsets of the
+    /// partitions, so that no group offset lies beyond the saved records.
     pub groups: GroupOffsets,
 }
 
@@ -104,11 +104,11 @@ impl SavedPartition {
         }
     }
 
-    /// Whether this saved partition has records that a later backup lacks. `later` is the same partition in that
-    /// backup.
+    /// Whether this saved partition has records that are missing from `later`, the same partition in a later backup.
     ///
-    /// A partition that has lost records is saved into new files. So if the two backups begin with different files,
-    /// records are assumed to be missing.
+    /// Records count as missing if `later` starts at a higher offset, or if it starts with a different file. A
+    /// different first file is a sign of loss, because a backup begins new files when the cluster has lost records of
+    /// the partition.
     fn has_more_than(&self, later: &Self) -> bool {
         let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
         !self.offsets.is_empty()
@@ -128,7 +128,8 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// Returns the `End` at `offset`. `batch` must contain the record just before `offset`.
+    /// Describes the record just before `offset`, taking its leader epoch and timestamp from `batch`. The batch must
+    /// contain that record.
     pub(crate) const fn within(batch: &Batch, offset: u64) -> Self {
         Self {
             offset,

@@ -26,8 +26,8 @@ impl Progress {
         self.0.records.load(Ordering::Relaxed)
     }
 
-    /// Number of lost records among the records processed so far. The cluster no longer had their data, so the backup
-    /// keeps only their offsets.
+    /// Number of processed records that are only placeholders. A placeholder stands for records that the cluster had
+    /// already lost, so the backup has their offsets but not their data.
     #[must_use]
     pub fn lost_records(&self) -> u64 {
         self.0.lost_records.load(Ordering::Relaxed)

@@ -27,8 +27,9 @@ pub struct RestoreTarget {
     /// Name of the target topic. The topic must have as many partitions as the saved topic, and must have the setting
     /// [`rivven_log::RESTORING_SETTING`].
     pub name: String,
-    /// Number of partitions in which the restored records keep their original leader epochs
-    /// ([`RestoredEpochs::Saved`]). A value of n selects the first n partitions. Default 0.
+    /// Number of partitions, counted from partition 0, whose restored records keep the leader epochs from the backup
+    /// ([`RestoredEpochs::Saved`]). In the remaining partitions, restored records get the epoch of the current leader.
+    /// Default 0.
     pub partitions_with_saved_epochs: u32,
     /// Whether the saved offsets of consumer groups are restored too. Default `true`.
     pub has_groups: bool,
@@ -224,7 +225,8 @@ enum Stage {
 }
 
 impl Partition {
-    /// Adds `batches` to the restore progress of this partition. Returns those batches that must be sent to the leader.
+    /// Counts `batches` as restored, and returns those that must still be sent to the partition's leader. Batches from
+    /// the time `until_ms` on are neither counted nor returned.
     fn take(&mut self, mut batches: Vec<Batch>, until_ms: u64) -> Vec<Batch> {
         batches.retain(|batch| {
             if self.stage == Stage::Unread {
@@ -240,8 +242,8 @@ impl Partition {
                 self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
-            // Skip the batches that an earlier attempt has stored, but send the last stored batch again. The leader
-            // uses that batch to check that the topic holds the same records as the backup.
+            // Skip the batches that an earlier restore attempt has already stored, except for the last one. Sending
+            // that batch again lets the leader check that the topic holds the same records as the backup.
             batch.end() >= self.stored_end
         });
         batches
@@ -301,12 +303,14 @@ impl Drop for Call {
     }
 }
 
-/// Computes the offsets to write for each consumer group of the topic `id`. `restored` holds the range of restored
-/// offsets of each partition. `present` holds the group offsets that the cluster already has.
+/// Computes the committed offsets that a restore must write for each consumer group of the target topic `id`.
+/// `restored` holds the range of restored records in each partition. `present` holds the group offsets that the cluster
+/// already has.
 ///
-/// An offset in `present` comes from the backup of the key-value map and the replicated states. It therefore matches
-/// the data that the consumer has written there, and is kept. The exception is an offset that lies before the restored
-/// records.
+/// An offset in `present` normally takes precedence over the offset saved with the records. It was restored together
+/// with the key-value map and the replicated states, so it matches the data that the consumer has written there. It
+/// loses that precedence if it lies before the restored records, or if the target topic has a different id from the
+/// saved topic.
 ///
 /// An offset beyond the end of its partition is lowered to that end. Otherwise the group would skip new records.
 pub(crate) fn changed_offsets(
@@ -332,8 +336,9 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
-                // The target topic has another id than the saved topic. The group's offset in the cluster therefore
-                // does not refer to the restored records, and is replaced.
+                // The records were restored into a different topic than they were saved from. The group's existing
+                // offset in that topic says nothing about these records. Replace it with the saved offset, or else with
+                // the start of the restored records.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =

@@ -31,10 +31,11 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SaveOptions {
-    /// Whether the given topics are all topics of the cluster. Default `false`.
+    /// Whether the topics to save are all topics of the cluster. Default `false`.
     ///
-    /// If `true`, the new backup leaves out deleted topics, and does not save topics that are being restored. If
-    /// `false`, the new backup also lists the topics that only the previous backup has, with their previous content.
+    /// If `false`, a topic of the previous backup that is not saved this time is carried over unchanged into the new
+    /// backup. If `true`, such a topic counts as deleted, and is left out. `true` also skips the saving of topics that
+    /// are being restored.
     pub is_whole_cluster: bool,
     /// Number of backups that a directory keeps. Default: all.
     pub keep: Option<NonZeroUsize>,
@@ -151,8 +152,8 @@ impl Backups {
             Kind::Incomplete
         };
         let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Leave out deleted topics only if this backup is complete. An incomplete backup is replaced by the next
-        // backup, so an incomplete backup must still list the deleted topics.
+        // Only a complete backup of the whole cluster leaves out deleted topics. A backup in which some topics have
+        // failed is only provisional, because the next backup replaces it. It therefore still lists the deleted topics.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
         let other_history = directory.kept_previous();

@@ -72,7 +72,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// Runs until the node stops.
+    /// Saves the records whenever a backup is due, until the node stops.
     async fn run(self) -> Option<()> {
         let before_start_s = self.last_complete_s().await;
         let mut last: Option<Attempt> = None;
@@ -155,7 +155,8 @@ impl Schedule {
 }
 
 struct Attempt {
-    /// Time of the node's latest backup of the key-value map when this attempt began, in seconds since 1970.
+    /// Time of the latest key-value backup that existed when this attempt to save the records began, in seconds since
+    /// 1970. A newer key-value backup triggers the next attempt.
     keys_s: Option<u64>,
     ended: Instant,
     has_failed: bool,

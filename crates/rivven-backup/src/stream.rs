@@ -12,8 +12,8 @@ use crate::{
     manifest::{Chunk, FORMAT, Manifest},
 };
 
-/// Maximum size of the frame that holds the manifest. The reader preallocates at most `MAX_CHUNK_BYTES` for a frame,
-/// which is the size limit of a chunk. For a larger frame, the reader allocates more memory only as the bytes arrive.
+/// Maximum size of the frame that holds the manifest. The reader does not allocate this much in advance. It
+/// preallocates at most `MAX_CHUNK_BYTES`, and grows its buffer only as further bytes arrive.
 const MAX_MANIFEST_BYTES: u32 = 1 << 30;
 const MAX_CHUNK_BYTES: u32 = 2 << 20;
 

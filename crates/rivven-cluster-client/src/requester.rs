@@ -99,11 +99,12 @@ impl Requester {
         }
     }
 
-    /// On a node, calls method `M` of that node itself. In a client, calls any node, like [`Client::call_any`].
+    /// Calls method `M` without naming a node. A requester on a node calls that same node. A requester in a client
+    /// calls any node, like [`Client::call_any`].
     ///
-    /// A client retries the call on one node after the other, so a request that crashes a node could crash them all. Do
-    /// not send such a request with this method. Use this method only for a harmless call that returns a node id. Then
-    /// send the risky request to that node, with [`Self::call`] inside [`Self::retry`].
+    /// Do not use this method for a request that might crash a node. A client retries the call on one node after the
+    /// other, so such a request could crash them all. Instead, use this method for a harmless call that returns a node
+    /// id. Then send the risky request to that node, with [`Self::call`] inside [`Self::retry`].
     ///
     /// # Errors
     /// As [`Client::call_any`].
@@ -208,7 +209,8 @@ impl Requester {
             }
             match &*self.0 {
                 Side::Node(node) => {
-                    // After this linearizable read, the node has applied every earlier creation of a topic.
+                    // The topic may just have been created through another node. A linearizable read makes this node
+                    // catch up with the Raft log, so the second lookup sees every topic that was created earlier.
                     let _ = node.kv.get("rivven/topics/", Consistency::Linearizable).await;
                     return self.known_partition(topic, partition).await;
                 }
@@ -229,11 +231,11 @@ impl Requester {
         }
     }
 
-    /// Number of partitions of `topic`, as far as this process knows. Returns 0 if the topic with this `id` was
-    /// deleted.
+    /// Number of partitions of `topic`, as far as this process knows. `id` tells the topic from a later topic with the
+    /// same name. Returns 0 if the topic with this `id` was deleted.
     ///
     /// # Errors
-    /// A client does not know the topic, or no node has answered the client.
+    /// Fails only in a client: if the topic is unknown, or if no node has answered.
     pub async fn partition_count(&self, topic: &str, id: TopicId) -> Result<u32, LeaderError> {
         let count = match &*self.0 {
             Side::Node(node) => node

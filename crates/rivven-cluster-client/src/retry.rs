@@ -16,7 +16,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// Codes with which a node rejects a call for lack of capacity. The node has not executed the call.
 const LOAD_CODES: [&str; 2] = ["request-quota", "overloaded"];
 
-/// Failures of `Lead::check` which mean that the node does not currently act as the leader.
+/// Reasons for which a node rejects a call because it cannot act as the partition's leader at the moment. They are
+/// errors of `Lead::check`. A call that is rejected for one of these reasons can be retried.
 const NOT_LEADING: [Lapsed; 6] = [
     Lapsed::NotOpen,
     Lapsed::Unconfirmed,
@@ -136,10 +137,12 @@ fn is_temporary(error: &CallError) -> bool {
     }
 }
 
-/// Like [`is_temporary`], but also considers the method and the size of the request.
+/// Whether a failed call had no effect, and may succeed if it is retried. Refines [`is_temporary`] for two errors: a
+/// method that the node does not know, and a request that is too large ever to be sent.
 pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
-        // A node that is still starting may not have registered its handlers yet.
+        // A node rejects a method as unknown if it is still starting, or if it runs an earlier release. Assume that it
+        // is starting, and retry, unless the caller has a fallback for earlier releases.
         CallError::Rejected(rejection) if rejection.code == "unknown-method" => !M::HAS_FALLBACK,
         CallError::NotSent { .. } => {
             postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)

@@ -18,34 +18,38 @@ const MIN_TRAFFIC: u64 = 32 << 10;
 /// Mbit/s. Above this rate, a measurement reflects the speed of the processor as much as that of the link.
 const MAX_RATE: u64 = 16_000_000;
 
-/// A link counts as full if its measured rate is at most this many times the node's traffic.
+/// A link counts as full (saturated) if its measured bandwidth is at most this many times the node's current traffic.
 ///
-/// The factor is above 1 for two reasons. A measurement shares the link with the traffic. Also, the traffic uses only
-/// some of the node's connections, and not always both directions.
+/// A factor of 1 would miss full links, for two reasons. The measurement shares the link with the traffic. Also, the
+/// traffic uses only some of the node's connections, and not always both directions.
 const FULL: u64 = 3;
 
-/// Pause before a measurement is repeated, after it has failed or has found an unusually low rate. The node checks its
-/// link less often than this, so in practice the next check repeats the measurement.
+/// Minimum pause before a bandwidth measurement is repeated because it has failed or has found an unusually low rate.
+/// The pause is shorter than the interval at which the node observes its link. In practice, the measurement is
+/// therefore repeated at the next observation.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
-/// Number of consecutive failed measurements that are retried after [`CONFIRM_PAUSE`].
+/// Maximum number of quick retries after consecutive failed bandwidth measurements. A quick retry waits only for
+/// [`CONFIRM_PAUSE`].
 ///
-/// Retries are needed because a link that has just become slow loses many packets, so its first measurements often
-/// fail. The retries are limited because the measurements of a distant node always fail.
+/// A link that has just become slow loses many packets, so its first measurements often fail and must be retried. On a
+/// node that is far from the others, every measurement fails, so the retries must be limited.
 const RETRIES: u32 = 6;
 
 /// Pause between the measurements of a slow link.
 const WATCH_PAUSE: Duration = Duration::from_secs(3);
 
-/// Minimum and maximum pause between the measurements of a link that is not slow. The pause doubles while the node
-/// keeps seeing delays.
+/// Bounds of the pause between two bandwidth measurements of a link that does not count as slow. The pause starts at
+/// `MIN_PAUSE`. As long as the node keeps seeing delays, it doubles after each measurement, up to `MAX_PAUSE`.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 
-/// Time for which the measured rate of the other voters is reused before they are asked to measure again.
+/// Time for which this node caches the bandwidth that the other voters have measured on their own links. After this
+/// time, it asks them to measure again.
 const USUAL_MEMORY: Duration = Duration::from_secs(10);
 
-/// A slow link stops counting as slow once it has not been full for this long.
+/// A link that counts as slow returns to normal if no measurement has found it full (saturated by the node's traffic)
+/// for this long.
 const MEMORY: Duration = Duration::from_secs(60);
 
 /// Tracks the measurements of this node's link, and decides whether the link is slow.
@@ -83,15 +87,15 @@ pub(crate) struct LinkWatch {
     /// Bytes per second that the node sends and receives. Large messages come in bursts, so the value follows each peak
     /// at once, and then decays gradually.
     traffic: u64,
-    /// Value of `traffic` at the last measurement.
+    /// Bytes per second that the node was sending and receiving (`traffic`) when it last measured its bandwidth.
     measured_traffic: u64,
-    /// Number of consecutive observations that showed both enough traffic and a symptom: queued packets or late
-    /// requests.
+    /// Number of consecutive observations in which the link looked congested. That means that the traffic was at least
+    /// `MIN_TRAFFIC`, and that packets were queueing or requests were late.
     symptoms: u32,
     /// Whether the last observation found packets waiting in a queue on the network path.
     has_queue: bool,
-    /// Result of the last measurement. Set only if the link was full, or much slower than the links of the other
-    /// voters.
+    /// Bandwidth from the last measurement. It is kept only if the node's traffic saturated the link, or if the link
+    /// was much slower than the links of the other voters.
     found: Option<Bandwidth>,
     speed: Speed,
     /// Number of measurements in a row that have failed.
@@ -117,7 +121,8 @@ enum Speed {
     Slow,
 }
 
-/// Rate that most voters reach on their own links, with the time of the measurement.
+/// Baseline against which this node's bandwidth is compared: the bandwidth that a majority of the voters have measured
+/// on their own links. Includes the time of that measurement.
 #[derive(Clone, Copy, Debug)]
 struct UsualRate {
     bytes_per_second: u64,
@@ -163,8 +168,9 @@ impl LinkWatch {
             self.pause = MIN_PAUSE;
             self.failures = 0;
         }
-        // Measure again soon if the link may have changed. If the traffic has halved, the link may have become slower.
-        // If the queue has emptied, the link may no longer be full.
+        // Shorten the pause before the next measurement if the last result may be outdated. There are two signs of
+        // that. Traffic that has halved suggests that the link has become slower. A packet queue that has emptied
+        // suggests that the link is no longer full.
         if self.traffic < self.measured_traffic / 2 || (has_queue_emptied && self.found.is_some()) {
             self.next = self.next.min(now + MIN_PAUSE);
             self.pause = MIN_PAUSE;
@@ -172,8 +178,8 @@ impl LinkWatch {
         self.symptoms >= 2 && now >= self.next
     }
 
-    /// Rate at which a measurement may stop early, because reaching this rate proves that the link is neither full nor
-    /// slow.
+    /// Rate, in bytes per second, at which a bandwidth measurement can stop early. A link that reaches this rate is
+    /// neither saturated nor slow, so its exact bandwidth does not matter.
     pub(crate) fn sufficient_rate(&self) -> u64 {
         match self.speed {
             Speed::Normal => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
@@ -190,8 +196,8 @@ impl LinkWatch {
                 .is_none_or(|usual| now >= usual.measured + USUAL_MEMORY)
     }
 
-    /// Records the rate that most voters reach on their own links. `usual` is `None` if that rate is unknown, or if it
-    /// is not much higher than this node's rate.
+    /// Records the bandwidth `usual` that a majority of the voters have measured on their own links. The caller passes
+    /// `None` if that bandwidth is unknown, or is not much higher than this node's bandwidth.
     pub(crate) fn compared(&mut self, now: Instant, usual: Option<u64>) {
         self.usual = usual.map(|bytes_per_second| UsualRate {
             bytes_per_second,
@@ -243,8 +249,8 @@ impl LinkWatch {
         if is_full {
             self.was_full = now;
         }
-        // A link that already counts as slow is judged with half the factor, so it must become clearly faster to
-        // recover. This hysteresis keeps a link near the threshold from switching back and forth.
+        // A link becomes slow when most voters are `FASTER` times as fast. It then stays slow as long as they are
+        // `FASTER / 2` times as fast. This hysteresis keeps a link near the threshold from switching back and forth.
         let factor = u64::from(match self.speed {
             Speed::Normal | Speed::Suspect => FASTER,
             Speed::Slow => FASTER / 2,
@@ -263,8 +269,9 @@ impl LinkWatch {
         });
     }
 
-    /// Whether this node's measured rate `own` should be compared with the rates of the other voters. That is the case
-    /// if the link is full, or if the previous measurement was much lower than their rates.
+    /// Whether this node's link may be a bottleneck, so that its measured rate `own` is worth comparing with the rates
+    /// of the other voters. This is the case if the node's traffic saturates the link, or if the previous comparison
+    /// found the link much slower than theirs.
     fn may_be_limited(&self, own: u64) -> bool {
         own < MAX_RATE && (self.is_full(own) || self.speed != Speed::Normal)
     }

@@ -21,7 +21,7 @@ pub struct RebalanceBody {
 pub struct RebalanceStateBody {
     /// Id of the rebalance.
     pub id: u64,
-    /// `filling`, `running`, `paused` or `cancelling`.
+    /// Phase of the rebalance: `filling` (moves are still being added), `running`, `paused` or `cancelling`.
     pub status: String,
     /// Total number of moves.
     pub moves: u32,

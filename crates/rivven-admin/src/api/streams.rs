@@ -298,8 +298,8 @@ pub struct GroupBody {
     /// Number of records that the group has not committed. `None` if the group works on shards, if a partition's leader
     /// does not answer, or if an offset is beyond the end of its partition.
     pub lag: Option<u64>,
-    /// Progress in each partition or shard that has an owner or an offset. The other partitions of the same topics are
-    /// listed too.
+    /// Progress of the group in each partition or shard. A partition or shard is listed if it has an owner or a
+    /// committed offset. If one partition of a topic is listed, all partitions of that topic are listed.
     pub partitions: Vec<GroupPartitionBody>,
     /// Topics that appear in `partitions`, but to which no member of the group subscribes. These topics do not count in
     /// `lag`.

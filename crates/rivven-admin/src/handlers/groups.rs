@@ -137,8 +137,11 @@ fn summary(group: GroupInfo, map: &PartitionMap, ranges: &Ranges) -> GroupSummar
     }
 }
 
-/// Number of records from `offset` to the end of `range`, including deleted records. Without an offset, counts from the
-/// start of `range`. Returns `None` if the offset is beyond the end.
+/// Computes a group's lag in one partition: the distance from the committed `offset` to the end of the partition's
+/// offset `range`. Deleted records after `offset` count too.
+///
+/// If the group has no committed offset, the lag is the length of `range`. Returns `None` if `offset` is beyond the
+/// end.
 pub(super) fn lag_of(range: &Range<u64>, offset: Option<u64>) -> Option<u64> {
     range.end.checked_sub(offset.unwrap_or(range.start))
 }
@@ -332,11 +335,11 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
     })
 }
 
-/// Stores the current partition count of each topic in `moves` with the group. Skips a topic that the group has already
-/// begun to read.
+/// Records that `group` begins to read each topic in `moves`, along with the topic's current last partition. Does
+/// nothing for a topic that the group has already begun to read.
 ///
-/// After a reset of a single partition, the topic's other partitions may have no offset. The stored count distinguishes
-/// those partitions from partitions that are added later.
+/// A reset of a single partition may leave the topic's other partitions without an offset. The recorded last partition
+/// lets a reader tell those partitions from partitions that are added later, which it should read from the beginning.
 async fn begin_topics(
     api: &Api,
     group: &Group,

@@ -1,8 +1,8 @@
 //! Long polls: reads that wait for a change, for clients that cannot read server-sent events.
 //!
-//! Each poll begins with a linearizable read, which fails on a node that is cut off from the cluster. A watch needs
-//! seconds to notice that its node is cut off, and a short poll ends before that. Without the read, a node that is cut
-//! off would therefore answer every short poll with "no change".
+//! A node that is cut off from the cluster must fail a poll instead of answering "no change". A poll waits on a watch,
+//! but the watch needs seconds to notice that the node is cut off, and a short poll ends sooner. Each poll therefore
+//! begins with a linearizable read, which fails on such a node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,8 +37,10 @@ impl Wait {
         self.0.is_zero()
     }
 
-    /// Waits for `change`. The wait counts against the limit on concurrent watches, so it holds a watch permit. Returns
-    /// `None` on timeout, or if the permit is revoked to admit another caller.
+    /// Waits for `change`, and returns `None` on timeout.
+    ///
+    /// The node limits the number of concurrent watches, and this wait counts as one watch. If the node gives this
+    /// wait's slot to another caller, the wait ends early and also returns `None`.
     pub(super) async fn until<T>(
         self,
         api: &Api,

@@ -167,8 +167,9 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
         };
         let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {
-            // This read only waits for new records, and discards its result. Thousands of long polls may wake at once,
-            // so each poll must be granted memory before it holds records. The poll then reads the records again.
+            // Wait for new records with a read whose result is discarded, and fetch the records with a second read
+            // below. Thousands of long polls may wake at once, so a poll must not hold records before it has reserved
+            // memory for them. `idle` reserves that memory when the wait ends.
             let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
             if idle(wait.until(&api, Box::pin(news)))
                 .await?

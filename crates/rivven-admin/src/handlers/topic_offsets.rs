@@ -23,8 +23,9 @@ use crate::{
 /// Maximum number of groups that a response lists.
 const MAX_GROUPS: usize = 100;
 
-/// Timeout for querying the consumer groups and the replicas. A request does this in its second step, after it has
-/// queried the partition leaders. A replica that does not answer uses up 2 s of this timeout.
+/// Timeout of the second step of a request. The first step queries the partition leaders, and the second step queries
+/// the consumer groups and the replicas. The timeout leaves room for the 2 s that a query waits for a replica that does
+/// not answer.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {
@@ -78,7 +79,8 @@ fn assignments(api: &Api, id: TopicId) -> Vec<PartitionOffsetsBody> {
     bodies.collect()
 }
 
-/// For each partition whose leader has not answered, returns the end offset of its most up-to-date replica.
+/// Finds a fallback end offset for each partition whose leader has not answered. Asks the partition's replicas, and
+/// takes the end offset of the most up-to-date replica.
 async fn replica_ends(api: &Api, body: &TopicOffsetsBody) -> BTreeMap<u32, Option<u64>> {
     let unknown = body
         .partitions

@@ -22,8 +22,8 @@ pub(super) const RECORD_APPEND: Cost = Cost::APPEND.expanding(16);
 #[cfg(feature = "streams")]
 pub(super) const GROUP_READ: Cost = Cost::READ.building(4 << 20);
 
-/// Cost of deleting a page of groups. The memory is for the names of the groups, and for the offsets of the one group
-/// that is being read.
+/// Cost of a request that deletes many groups. The reserved memory holds the names of the groups. It also holds the
+/// offsets of a single group, because the groups are read one at a time.
 #[cfg(feature = "streams")]
 pub(super) const GROUPS_DELETE: Cost = Cost::WRITE.building(1 << 20);
 

@@ -93,7 +93,8 @@ fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
         return error;
     }
     let wait = match api.admission.time_until_turn(cost) {
-        // Admission control reports no wait, so ask Raft. Raft keeps its own quota for key-value requests.
+        // The caller is within the quota of admission control, so the exceeded limit must be the separate quota that
+        // Raft keeps for key-value requests. Charging 0 bytes to that quota only returns the time to wait.
         Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
         wait => wait,
     };
@@ -110,11 +111,13 @@ fn declared_as_read() -> ApiError {
     )
 }
 
-/// Part of a response that does not count against the memory budget.
+/// Remainder of a response after its buffered body has been split off. Only the buffered body counts against the memory
+/// budget of admission control.
 enum Rest {
     /// Head of a response with a complete body.
     Head(response::Parts),
-    /// Response of a watch, a long listing or a backup. Its body is streamed, and has its own permit.
+    /// Whole response of a watch, a long listing or a backup. Such a body is streamed instead of buffered, and is
+    /// limited by a separate permit instead of the memory budget.
     Streamed(Response<Body>),
 }
 

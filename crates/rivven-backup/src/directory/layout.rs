@@ -1,5 +1,5 @@
-//! [`Layout`]: the file names in a backup directory. Also reads and writes the manifests, and the file `heads`, which
-//! says where the next backup continues.
+//! [`Layout`]: names the files in a backup directory, and reads and writes the two kinds of metadata file. A manifest
+//! describes one backup. The file `heads` records the offset in each partition at which the next backup continues.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ pub(super) const MODE: u32 = 0o600;
 
 const HEADS: &str = "heads";
 
-/// Maximum size of a manifest or of the file `heads`.
+/// Maximum size, in bytes, of a metadata file of a backup directory: a manifest, or the progress file `heads`.
 const MAX_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     /// Backup in which some topics could not be saved. It is deleted once a newer backup exists, so that repeated
     /// failed attempts do not displace a complete backup.
     Incomplete,
-    /// Backup with records that the cluster has since lost.
+    /// Backup that holds records which the cluster has since lost. Such a backup is never deleted automatically.
     OtherHistory,
 }
 
@@ -156,7 +156,8 @@ impl Layout {
     }
 }
 
-/// Header lines of a manifest or heads file: the format, and the checksum of `json`.
+/// Builds the two lines that precede the JSON in a manifest or in the file `heads`. The first line names the format,
+/// and the second line holds the checksum of `json`.
 fn header(json: &[u8]) -> String {
     format!("{FORMAT}{:08x}\n", crc32c::crc32c(json))
 }

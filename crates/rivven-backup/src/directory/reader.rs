@@ -134,7 +134,8 @@ struct FileReader {
     file: SavedFile,
     /// Opened by the first read.
     input: Option<BufReader<Sequential>>,
-    /// Offset of the first record of the next batch. The field `position` holds the byte position of that batch.
+    /// Offset of the first record in the next batch to be read. This is a record offset, whereas `position` counts
+    /// bytes in the file.
     offset: u64,
     position: u64,
     checksum: u32,

@@ -39,8 +39,8 @@ const SYNC_BYTES: usize = 8 << 20;
 /// since the last save.
 const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Divisor of the volume's size that gives the space which a backup leaves free. That space is capped at
-/// [`MAX_RESERVE_BYTES`]. It is left free because a node on the same volume may need it.
+/// A backup leaves `1 / RESERVE_SHARE` of its volume free, because a node on the same volume may need the space. This
+/// reserve is at most [`MAX_RESERVE_BYTES`].
 const RESERVE_SHARE: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
@@ -176,11 +176,11 @@ impl DirectoryWriter {
         (name.kind == Kind::OtherHistory).then_some(name.number)
     }
 
-    /// Returns a writer that saves the records of a partition, beginning at the offset `start`.
+    /// Returns a writer that saves the records of a partition from the offset `start` on.
     ///
-    /// `head` lists the files that earlier backups have saved for the partition. The writer appends to those files if
-    /// they contain the record at `start`, and if no file is missing or truncated. Otherwise the writer begins new
-    /// files.
+    /// `head` describes the files that earlier backups have saved for this partition. The writer continues those files
+    /// if they include the record at `start` and none of them is missing or truncated. Otherwise it saves the partition
+    /// into new files.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -208,10 +208,10 @@ impl DirectoryWriter {
         }
     }
 
-    /// Writes the manifest of `topics`, and returns the number of the new backup.
+    /// Completes a backup of `topics` by writing its manifest, and returns the number of the new backup.
     ///
-    /// The previous backup may have topics that are not in `topics`. The new manifest keeps such a topic if
-    /// `is_carried` returns `true` for the topic's name.
+    /// A topic that is in the previous backup but not in `topics` can be carried over unchanged into the new manifest.
+    /// `is_carried` decides this by the topic's name.
     pub(crate) fn finish(
         &self,
         mut topics: Vec<SavedTopic>,
@@ -415,8 +415,11 @@ impl PartitionWriter {
         Ok(())
     }
 
-    /// Reopens the partition's last file, if it can take more batches. A file that is longer than this writer expects
-    /// is not reused, because another manifest may refer to the extra bytes.
+    /// Reopens the partition's last file for appending. Returns `None` if the file is too old or too large to take more
+    /// batches.
+    ///
+    /// Also returns `None` if the file's size differs from the recorded size. Extra bytes may belong to another backup,
+    /// and must not be overwritten.
     fn reopen(&self) -> Option<File> {
         let file = self.saved.files.last()?;
         let is_recent = file.created_ms.abs_diff(self.directory.taken_ms) < FILE_AGE_MS;

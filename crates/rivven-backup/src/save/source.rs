@@ -118,7 +118,8 @@ async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError
     match log.read_batches(last, 0).await {
         Ok(batches) => Ok(Some(match batches.first() {
             Some(batch) => End::within(batch, offset),
-            // The log has just been truncated. Return a position with epoch 0, which matches no record.
+            // The record no longer exists, because the log has just been truncated. Return an end with epoch 0. No real
+            // record has that epoch, so the caller's comparison fails.
             None => SavedPartition::empty_at(offset).end(),
         })),
         Err(LogError::OffsetOutOfRange { available, .. }) if last < available.start => Ok(None),

@@ -61,8 +61,10 @@ impl FoundingAnswer {
 struct Known {
     /// Identity of the cluster that this client uses; `None` until a node has served the client.
     own: Option<FoundingAnswer>,
-    /// Cached answer of each node about the cluster that it belongs to, with the identity of the process that answered.
-    /// The answer is `None` if the node runs an earlier release. Only nodes with a certificate can have an entry.
+    /// Cache of the nodes' answers to the question which cluster they belong to. Each entry also identifies the process
+    /// that answered. The answer is `None` for a node of an earlier release, which does not support the question.
+    ///
+    /// Only nodes with a certificate can have an entry, which bounds the size of the map.
     nodes: BTreeMap<NodeId, (PeerIdentity, Option<FoundingAnswer>)>,
 }
 
@@ -73,8 +75,8 @@ impl Known {
         if is_next && theirs.serves {
             self.own = Some(theirs.clone());
         }
-        // This client adopts a node's cluster as its own only while the node serves requests. If the adoption must wait
-        // for that, do not cache the answer, so that the node is asked again before the next call.
+        // The client may be about to adopt this node's cluster as its own (`is_next`), but does so only once the node
+        // serves requests. Until then, do not cache the answer, so that the node is asked again before the next call.
         if !is_next || theirs.serves {
             self.nodes.insert(peer.node, (peer, Some(theirs.clone())));
         }
@@ -83,8 +85,8 @@ impl Known {
     /// Fails if `node` belongs to a different cluster than this client. `theirs` is the node's answer about its
     /// cluster.
     ///
-    /// A node that has missed a recovery of the client's cluster passes this check. It is the search for the Raft
-    /// leader that avoids such nodes.
+    /// A recovery gives a cluster a new id, and a node that has missed the recovery still reports the old id. Such a
+    /// node passes this check, but the client avoids it when it searches for the Raft leader.
     fn judge(&self, node: NodeId, theirs: &FoundingAnswer) -> Result<(), CallError> {
         let is_other =
             |own: &&FoundingAnswer| own.id != theirs.id && !own.succeeds(theirs) && !theirs.succeeds(own);
@@ -100,8 +102,8 @@ impl Known {
     }
 }
 
-/// Makes `transport` refuse calls to nodes that belong to a different cluster than the one that first served this
-/// client.
+/// Ties this client to the first cluster that serves it. From then on, `transport` refuses calls to the nodes of any
+/// other cluster.
 pub(super) fn keep(transport: &Transport) {
     let known = Arc::<Mutex<Known>>::default();
     transport.check_callees(move |transport, node, method, deadline| {

@@ -44,8 +44,8 @@ pub(super) trait Backend: fmt::Debug + Send + Sync {
 
     fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
 
-    /// Finds the key of a range that was created last before a given key. Returns `None` if the node cannot answer this
-    /// query. The caller must then list the keys instead.
+    /// Finds the predecessor of a key: among the keys of a range, the newest key that was created before the given key.
+    /// Returns `None` if the node does not support this query. The caller must then list the keys instead.
     fn predecessor<'a>(
         &'a self,
         query: &'a PredecessorQuery,

@@ -1,10 +1,10 @@
-//! [`LostNodes`]: stops the retries of a call that may be crashing nodes.
+//! [`LostNodes`]: stops retrying a request that may be crashing the nodes that receive it.
 //!
-//! A single lost node proves nothing, and a call must survive an ordinary crash. But if two nodes are lost while they
-//! handle the same request, the request may be the cause.
+//! One crash is no evidence against the request, and a call must survive an ordinary crash. But if two nodes crash
+//! while they handle the same request, the request may be the cause.
 //!
-//! An unanswered call alone does not prove a crash, because a leader change also leaves calls unanswered. A node
-//! therefore counts as lost only if the process that received the request no longer answers.
+//! A missing answer does not prove a crash, because a leader change also leaves calls unanswered. A node therefore
+//! counts as crashed (*lost*) only if it also fails to answer a ping, or has restarted since the call.
 
 use std::{collections::BTreeMap, time::Duration};
 

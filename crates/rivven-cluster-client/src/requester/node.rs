@@ -12,7 +12,8 @@ use crate::{
     Kv, LeaderError, PartitionLeader, Retry, client::call_leader::not_called, retry::is_temporary_for,
 };
 
-/// Parts of the node in this process that a [`Requester`](super::Requester) uses. None of them keeps the node running.
+/// Handles through which a [`Requester`](super::Requester) uses the node that runs in the same process. Holding these
+/// handles does not keep the node running.
 pub struct NodeRequester {
     /// Id of the node.
     pub id: NodeId,

@@ -41,8 +41,8 @@ impl Extent {
     }
 }
 
-/// Record of which storage this node uses, and of how much data each replica has there. The record comes from the last
-/// process of this node that asked to register with the cluster.
+/// Record of which storage this node uses, and of how much data each replica has in that storage. It was written by the
+/// most recent process of this node that tried to register with the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holdings {
     store: StoreId,
@@ -58,13 +58,15 @@ pub(super) struct Holdings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lack {
     extent: Extent,
-    /// Id of the storage that may hold more of the replica's data than `extent` says.
+    /// Set if the replica may have had more data than `extent` says. The value identifies the storage that would hold
+    /// this additional data.
     grown_in: Option<StoreId>,
     /// Boot epoch (restart counter) of the process that first found the data missing.
     since: BootEpoch,
 }
 
-/// State of the storage, as a process has found it at startup.
+/// Facts that a starting node has gathered about the data in its storage. They are compared with the recorded
+/// `Holdings` to detect lost data.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found<'a> {
     pub(super) boot_epoch: BootEpoch,
@@ -73,8 +75,8 @@ pub(super) struct Found<'a> {
     pub(super) positions: &'a [(PartitionKey, Position)],
     /// Replicas that were repaired, and may have lost their newest data in the repair.
     pub(super) incomplete: &'a [PartitionKey],
-    /// Whether the data may have changed since this node last registered with the cluster. That is the case if the
-    /// registered process has crashed, or if the node's data was modified after that process ran.
+    /// Whether the stored data may differ from the data with which this node last registered with the cluster. This is
+    /// the case if the process that registered has crashed, or if the data was modified after that process had stopped.
     pub(super) has_changed: bool,
 }
 
@@ -84,12 +86,14 @@ impl Holdings {
         !self.extents.is_empty() || !self.lacking.is_empty()
     }
 
-    /// Checks at startup that each replica in `held` still has its recorded data. `found` describes the data that is in
-    /// the storage now. Returns whether the set of replicas that lack data has changed.
+    /// Detects lost data at startup. `held` lists the replicas that are assigned to this node, and `found` describes
+    /// what the storage contains now. A replica that has less data than was recorded for it is marked as lacking data.
+    ///
+    /// Returns whether the set of replicas that lack data has changed.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        // If the whole storage is missing, treat even the replicas that were empty as lacking data. Otherwise those
-        // replicas would write new data to the wrong storage. That data would be hidden once the original storage is
-        // back.
+        // If the storage is empty although data was recorded, the node may have been started on the wrong storage. Then
+        // even the replicas that had no data count as lacking data. Otherwise they would accept writes, and those
+        // writes would disappear once the original storage is put back.
         let is_missing = found.positions.is_empty() && !self.extents.is_empty();
         let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
@@ -103,14 +107,15 @@ impl Holdings {
             if !is_end_known && found.incomplete.contains(&key) {
                 lack.extent.end = UNKNOWN_END;
             }
-            // Only a storage that has an id can count as a different storage. A storage with data but without an id may
-            // be the original storage, which has merely lost the file with its id.
+            // Check whether the replica's newest data may be in another storage than the current one. If the current
+            // storage has no id, do not assume so: it may be the original storage, which has merely lost the file with
+            // its id.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
             let position = found.position(key);
             let end = lack.extent.end;
-            // A replica whose data has all expired may know its offset but not its epoch. In that case, compare only
-            // the offsets.
+            // Positions are normally compared by epoch first. But if all records of a replica have expired, the replica
+            // may no longer know its epoch, and reports 0. In that case, compare only the offsets.
             let is_shorter = if position.epoch.0 == 0 {
                 position.offset < end.offset
             } else {
@@ -128,18 +133,21 @@ impl Holdings {
         !before.keys().eq(self.lacking.keys())
     }
 
-    /// Removes a replica from the list of replicas that lack data, if the replica has been in sync since the loss. Also
-    /// removes the replicas that are no longer assigned to this node.
+    /// Drops obsolete entries. A replica no longer counts as lacking data once it has been in sync after the loss. A
+    /// replica that is no longer assigned to this node is forgotten entirely.
     ///
-    /// `in_sync` returns `None` for a replica that is no longer assigned to this node, and `Some(None)` for a replica
-    /// that is not in sync. Otherwise it returns the boot epoch of the process whose replica is recorded as in sync.
+    /// `in_sync` returns the state of a replica:
+    /// - `None`: the replica is no longer assigned to this node.
+    /// - `Some(None)`: the replica is not in sync.
+    /// - `Some(Some(epoch))`: the replica is recorded as in sync for the node's process with this boot epoch.
     pub(super) fn settle(&mut self, in_sync: impl Fn(PartitionKey) -> Option<Option<BootEpoch>>) {
         self.lacking
             .retain(|key, lack| in_sync(*key).is_some_and(|start| start < Some(lack.since)));
         self.extents.retain(|key, _| in_sync(*key).is_some());
     }
 
-    /// Records how much data each replica has now. Set `is_final` if the replicas will not change any more.
+    /// Records how much data each replica has now. Pass `true` for `is_final` at a clean shutdown, when the replicas
+    /// receive no more data.
     pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
         self.is_final = is_final;
         for (key, Extent { acknowledged, end }) in extents {
@@ -153,8 +161,8 @@ impl Holdings {
         }
     }
 
-    /// Lists the replicas that lack data. Each replica comes with the last position that is known to have been
-    /// acknowledged.
+    /// Lists the replicas that have less data than they should. For each one, also returns the position up to which its
+    /// data is known to have been acknowledged before the loss.
     pub(super) fn lacking(&self) -> impl Iterator<Item = (PartitionKey, Position)> {
         self.lacking
             .iter()

@@ -28,8 +28,8 @@ const MAX_BYTES: u64 = 16 << 10;
 /// Maximum number of data directories that the label file lists as users of the storage.
 const MAX_DATA_DIRECTORIES: usize = 16;
 
-/// Id of a storage. The id is the identity of the process that first used the empty storage. It is `None` if the
-/// storage already had data before its owner was recorded.
+/// Id that tells one storage from another. When a process first uses an empty storage, the identity of that process
+/// becomes the storage's id. A storage that already had data when its label file was written has no id (`None`).
 pub(super) type StoreId = Option<Start>;
 
 /// Owner of a storage.
@@ -49,12 +49,14 @@ struct Sealed {
     checksum: String,
 }
 
-/// State of the storage, as this process has found it at startup.
+/// Directory in which the data plane stores its data, with the owner label and the repair markers that it contained at
+/// startup.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     dir: PathBuf,
     found: Option<Label>,
-    /// Owner label that this process writes to the storage after it has accepted the storage.
+    /// Label that names this node as the owner of the storage. It is written to the label file once the storage has
+    /// passed the startup checks.
     own: Label,
     me: Start,
     /// Replicas that are marked as [`INCOMPLETE`].
@@ -110,14 +112,16 @@ impl Store {
         Some(self.refusal(format_args!("belongs to {found}")))
     }
 
-    /// Checks that the stored data was written in the cluster that `state` describes. If it was not, returns an error
-    /// message with cause and remedy. `positions` holds the end position of each stored replica.
+    /// Checks that the stored data was written in the cluster that `state` describes, so that a node cannot bring its
+    /// storage into an unrelated cluster. On a mismatch, returns an error message with cause and remedy. `positions`
+    /// holds the end position of each stored replica.
     ///
-    /// The label file of a storage lists the data directories that have used the storage. The partition map lists every
-    /// data directory that this node has had. If there is a label file, the two lists must have a directory in common.
+    /// If the storage has a label file, two lists of data directories must have an entry in common. The label file
+    /// lists the directories that have used the storage. The partition map lists all directories that this node has
+    /// had.
     ///
-    /// The list in the partition map survives replacements, recoveries and restores, so the node keeps its storage
-    /// through those events. The node cannot bring its storage into an unrelated cluster.
+    /// The list in the partition map survives replacements, recoveries and restores. The storage therefore still passes
+    /// the check after those events.
     pub(super) fn of_other_history(
         &self,
         state: &PartitionState,

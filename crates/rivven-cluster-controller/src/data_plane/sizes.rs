@@ -17,8 +17,8 @@ use crate::usage::{
 impl PlaneHost {
     /// Registers the handler that reports the sizes of this node's replicas.
     ///
-    /// Also samples the sizes periodically. The rate at which data is copied to this node is thus already known when
-    /// the first caller asks.
+    /// Also starts a task that samples the sizes periodically. A report includes the rate at which data is copied to
+    /// this node, and computing that rate takes earlier samples. The task provides them even for the first report.
     pub fn serve_usage(
         self: &Arc<Self>,
         router: &Router,
@@ -31,8 +31,8 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            // Refresh the sizes only when a caller asks for its first page. A caller that wants a single topic begins
-            // after partition `u32::MAX` of the previous topic, so that position also marks a first page.
+            // Refresh the sizes only for the first page of a listing. The first page of a full listing has no `after`.
+            // The first page of a single topic has an `after` that names partition `u32::MAX` of the previous topic.
             let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
             if is_first_page {
                 reader.refresh().await;

@@ -12,7 +12,8 @@ use tokio::{
 pub(crate) struct Cache {
     pub(crate) room: Mutex<Option<Room>>,
     pub(crate) offer: watch::Sender<Option<Offer>>,
-    /// Held while the next rebalance plan for the health report is computed.
+    /// Lock that is held while a rebalance plan is computed for the health report, so that only one such computation
+    /// runs at a time.
     pub(crate) offering: Arc<Mutex<()>>,
     /// Held while any plan is computed, because each plan keeps the sizes of all partitions in memory.
     pub(crate) planning: Arc<Mutex<()>>,

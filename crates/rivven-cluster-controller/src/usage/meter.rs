@@ -13,8 +13,9 @@ const WINDOW: Duration = Duration::from_secs(20);
 /// Minimum time between two samples of the number of bytes copied to this node.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time per replica for which the replica sizes are cached. The cache lifetime grows with the number of replicas, so
-/// that reading all sizes always takes only a small share of one thread.
+/// The cached replica sizes stay valid for this time, multiplied by the number of replicas. A node with more replicas
+/// needs longer to read all sizes, so it reads them less often. The reading thus takes only a small share of one
+/// thread.
 const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 
 /// Size and sync state of one replica, as last read.
@@ -79,7 +80,8 @@ impl Meter {
             .is_some_and(|last| now - last.at < REUSE_PER_REPLICA * count)
     }
 
-    /// Page of sizes that answers `question`, or `None` if the data plane reports neither sizes nor limits.
+    /// Returns the page of replica sizes that another node has requested with `question`. Returns `None` if the data
+    /// plane reports neither replica sizes nor storage limits.
     pub(crate) fn page(&self, question: Question, limits: StorageLimits) -> Option<Page> {
         let first = match question.detail {
             Detail::Nothing => self.readings.len(),

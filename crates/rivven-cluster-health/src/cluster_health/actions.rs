@@ -24,10 +24,10 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     }
 }
 
-/// Removes the actions that would endanger the nodes in `kept_running`.
+/// Removes the suggested actions that could stop a node in `kept_running`, or cost it its quorum.
 ///
-/// Such a node holds the last copy of some records, and can reach that copy only through files that it has open. Until
-/// the records are copied to another replica, the node must neither stop nor lose its quorum. Otherwise the records are
+/// Each of these nodes holds the last copy of some records, and can reach that copy only through files that its process
+/// has open. If the node stops or loses its quorum before the records are copied to another replica, the records are
 /// lost.
 fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
     if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {

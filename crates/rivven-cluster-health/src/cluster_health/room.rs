@@ -60,7 +60,8 @@ pub(super) fn add(survey: &Survey, findings: &mut Vec<HealthFinding>) {
 }
 
 fn offer(survey: &Survey, node: NodeId, finding: &mut HealthFinding) {
-    // Advise waiting for the running replica moves only if they remove more than 5 % of the node's data.
+    // Check whether running moves are already taking more than 5 % of the data off this node. If so, the advice is to
+    // wait for those moves instead of starting a rebalance.
     let leaving = survey
         .progress
         .iter()

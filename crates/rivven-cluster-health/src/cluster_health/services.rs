@@ -1,5 +1,5 @@
-//! Cluster-wide findings of services. Each service on this node receives the reports of its instances on all members,
-//! and derives findings from those reports.
+//! Asks each service on this node for its cluster-wide findings. A service is a protocol that runs on the nodes and
+//! contributes to their status. It is given the reports that the same service has made on all members.
 
 use rivven_cluster_runtime::{ServiceFinding, ServiceReport, ServiceSurvey};
 

@@ -26,12 +26,13 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A volume with this much free space never counts as nearly full.
 ///
-/// The node reserves space in a *ballast* file, and releases that space when the disk is full. This threshold equals
-/// the maximum size of that file, so that releasing the space does not clear the warning.
+/// The value equals the maximum size of the *ballast* file, in which the node reserves disk space. The node releases
+/// that space when the disk is full. With a lower threshold, the released space alone could clear the warning.
 const AMPLE_BYTES: u64 = 256 << 20;
 
-/// Number of files that the check for free descriptors opens at once. If that fails, the node raises
-/// `open-files-exhausted`. With only one file, the problem would be raised and cleared repeatedly.
+/// Number of files that the node opens at once to test whether it has free file descriptors. If it runs out of
+/// descriptors during the test, it raises `open-files-exhausted`. A test with only one file would make this warning
+/// flap while the process is close to its limit.
 const SPARE_DESCRIPTORS: usize = 4;
 
 /// Latest measurement of the disk.
@@ -49,10 +50,10 @@ impl DiskMonitor {
         Arc::new(Self { dir, latest })
     }
 
-    /// Periodically measures the free space of the data directory. Also maintains the *ballast* file, which reserves
-    /// disk space for the node. Never returns.
+    /// Periodically measures the free space of the data directory. Also maintains the *ballast* file, in which the node
+    /// reserves disk space for the case that the disk fills up. Never returns.
     ///
-    /// A disk that does not answer blocks only this task, so the metrics of the node remain available.
+    /// The measurement has its own task, so that a hanging disk does not block the node's metrics.
     pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
         loop {
             let dir = self.dir.clone();
@@ -83,8 +84,8 @@ impl DiskMonitor {
         problems.note(ProblemKind::OpenFilesExhausted, self.lack_of_descriptors());
     }
 
-    /// Message about a nearly full disk. The message omits the current free space. Otherwise its text would keep
-    /// changing, and the node logs every change.
+    /// Returns a warning if the disk is nearly full. The warning names the threshold instead of the current free space.
+    /// The node logs a warning again whenever its text changes, so the text must stay the same.
     fn lack_of_space(&self) -> Option<String> {
         let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
         Some(format!(
@@ -96,7 +97,8 @@ impl DiskMonitor {
     }
 
     fn lack_of_descriptors(&self) -> Option<String> {
-        // Open `/dev/null`, because opening a file on a real disk would block while the disk hangs.
+        // Test for free file descriptors by opening `/dev/null`. Opening a file in the data directory would block if
+        // the disk hangs.
         let path = match rivven_disk::is_simulated(&self.dir) {
             true => self.dir.join("lock"),
             false => PathBuf::from("/dev/null"),

@@ -39,8 +39,8 @@ impl Farewells {
         });
     }
 
-    /// Returns the reasons for which nodes have stopped. Forgets the reason of a node that has since registered again
-    /// or been removed.
+    /// Returns the reason that each stopped node gave for stopping. If a node has since restarted and registered again,
+    /// or has been removed from the cluster, its reason is discarded.
     pub(crate) fn current(&self, published: &Published, raft: &RaftHandle) -> BTreeMap<NodeId, String> {
         let map = published.read(|state| state.map().clone());
         let mut heard = lock(&self.0);

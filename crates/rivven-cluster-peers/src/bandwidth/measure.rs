@@ -22,11 +22,12 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// trip that it remembers.
 const QUEUE: Duration = Duration::from_millis(10);
 
-/// Amount by which the remembered minimum round-trip time rises with each observation. The minimum thus adapts when the
-/// network route becomes longer.
+/// The node remembers the shortest round-trip time that it has seen, and raises that value by this amount at each
+/// observation. Without this drift, the value would stay too low forever after the network route has become longer.
 const DRIFT: Duration = Duration::from_micros(50);
 
-/// Sizes of the first and of the largest burst of echoes, in bytes.
+/// A bandwidth measurement sends ever larger bursts of echo calls. `MIN_BURST` is the size of the first burst, and
+/// `MAX_BURST` is the size limit of a burst, both in bytes.
 const MIN_BURST: usize = 4 << 10;
 const MAX_BURST: usize = 1 << 20;
 
@@ -41,7 +42,8 @@ methods! {
     /// Returns the request unchanged. The call is sent with a higher priority than the log entries and proposals that
     /// are waiting for the link.
     Echo = 0x0224, "cluster.echo", Control, 65 << 10 => 65 << 10, Bytes => Bytes;
-    /// Asks the receiver to measure its rate to all voters except the caller. The answer is in bytes per second.
+    /// Asks the receiving node to measure the bandwidth of its own link, by sending echo calls to the voters other than
+    /// the caller. The answer is in bytes per second.
     AskBandwidth = 0x0225, "cluster.bandwidth", Control, 0 => 16, () => Option<u64>;
 }
 
@@ -64,8 +66,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
-        // Count the traffic only during the pause between measurements, so that this node's own echo calls are not
-        // counted.
+        // Count the traffic only during the following pause. This node's bandwidth measurement runs after the pause, so
+        // its echo calls do not count as traffic.
         let begun = Instant::now();
         let before = context.transport.traffic();
         context.pause(INTERVAL).await;
@@ -109,8 +111,8 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     }
 }
 
-/// Asks the other voters to measure their links, and returns the rate that a majority of the voters reach. Returns
-/// `None` unless that rate is at least twice this node's rate `own`.
+/// Asks the other voters to measure the bandwidth of their own links, and returns the rate that a majority of the
+/// voters reach. Returns `None` if no majority reaches at least twice this node's rate `own`.
 ///
 /// The voters are asked one after the other, so that their measurements do not disturb each other.
 async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64) -> Option<u64> {
@@ -137,16 +139,18 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
     rates.iter().copied().min().filter(|_| rates.len() == needed)
 }
 
-/// Measures the rates from this node to all voters except `skipped` concurrently, and returns their sum. Returns `None`
-/// if no rate can be measured. `shortest` is the round-trip time to a quorum when no packets are queued.
+/// Measures the bandwidth of this node's link. Measures the rate to each voter except `skipped`, all at the same time,
+/// and returns the sum. Returns `None` if no rate can be measured. `shortest` is the round-trip time to a quorum when
+/// no packets are queued.
 ///
-/// The measurement stops as soon as the sum reaches `sufficient`. Without this early stop, the echo calls to a voter
-/// with a slow link would fill that link for a long time. If that voter has requested this measurement, it would also
-/// wait longer for the result.
+/// The measurement stops as soon as the sum reaches `sufficient`. Otherwise it would go on until the slowest voter is
+/// done, and its echo calls would fill that voter's link for a long time. If that voter has requested the measurement,
+/// it would also wait longer for the result.
 async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
-    // Raft heartbeats wait behind a burst of echoes, so a burst must take much less time than the election timeout.
+    // Target duration of one burst of echo calls. A burst delays the Raft heartbeats that are sent after it, so it must
+    // be much shorter than the election timeout.
     let enough = Duration::from_millis((context.config.election_timeout_ms.start / 6).min(100));
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
@@ -162,11 +166,12 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     sum
 }
 
-/// Measures the rate to `node` in bytes per second, by sending ever larger bursts of echo calls. The measurement ends
-/// once a burst takes about the time `enough`, not counting the round-trip time.
+/// Measures the bandwidth to `node` in bytes per second, by sending ever larger bursts of echo calls. `enough` is the
+/// target duration of a burst, not counting the round-trip time. The first burst that lasts about that long gives the
+/// result.
 ///
-/// Returns `None` if the node does not answer. Also returns `None` if the round trip is so long that a short burst says
-/// nothing about the link.
+/// Returns `None` if the node does not answer. Also returns `None` if the node is so far away that the duration of a
+/// burst would reflect the latency instead of the bandwidth.
 async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
@@ -183,13 +188,15 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    // Give up if the node is too far away. A long `round_trip` alone does not prove that, because on a slow link even a
-    // few senders build up a queue. So give up only if `shortest`, the round trip without a queue, is long too.
+    // Give up if the node is too far away to be measured. The `round_trip` just measured may be long merely because
+    // packets are queueing on a slow link. So give up only if `shortest`, the round-trip time without queueing, is too
+    // long as well.
     let path = [round_trip, shortest]
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;
-    // Let a burst last at least three round trips. A connection that is still ramping up its sending rate needs a few
-    // round trips even for a small burst, so a shorter burst would not measure the link.
+    // Make the target duration of a burst at least three round trips. While a connection is still ramping up its
+    // sending rate, even a small burst takes a few round trips. A shorter burst would measure that ramp-up instead of
+    // the link.
     let enough = enough.max(path * 3);
     let mut bytes = MIN_BURST;
     loop {
@@ -202,8 +209,8 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
             Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
             Err(_) => return None,
         }
-        // Each burst delays Raft log entries, so use few bursts and increase their size quickly. The next burst should
-        // not take longer than `enough`, so limit its size by the rate of the last burst.
+        // Grow the bursts quickly, so that few are needed, because each burst delays Raft log entries. But cap the next
+        // burst at the bytes that the link can carry in the time `enough`, judging by the last burst.
         let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
         bytes = MAX_BURST
             .min(bytes * 4)

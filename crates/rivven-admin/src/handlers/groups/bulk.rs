@@ -136,7 +136,8 @@ async fn page(
 }
 
 impl Candidate {
-    /// Candidate for `group`, or `None` if `topic` is given and the group has no offset in it.
+    /// Selects `group` for the deletion. If the request deletes only the offsets in `topic`, and the group has no
+    /// offset in that topic, returns `None`.
     fn of(group: &GroupInfo, topic: Option<&Topic>) -> Option<Self> {
         let partitions = group.offsets.keys();
         let offsets = partitions

@@ -84,7 +84,8 @@ impl Backend for Remote {
                 .await
             {
                 Ok(answer) => Ok(postcard::from_bytes(&answer.value).ok()),
-                // Nodes built from commit 210dbfa do not support the predecessor query, and refuse it.
+                // A node of an older build (commit 210dbfa) does not know this query, and refuses it. `None` tells the
+                // caller to list the keys instead.
                 Err(rivven_raft_proto::ReadError::Refused(_)) => Ok(None),
                 Err(error) => Err(error.into()),
             }

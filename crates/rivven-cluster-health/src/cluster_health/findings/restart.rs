@@ -9,11 +9,13 @@ use rivven_types::NodeId;
 
 use crate::cluster_health::{HealthFinding, survey::Survey};
 
-/// A node counts as just started for this many seconds, and findings about the node advise waiting. Afterwards, the
-/// findings get their normal titles and suggested commands. `status` detects every fault within this time.
+/// A node counts as just started for this many seconds. During this time, a finding that the start could explain only
+/// advises the operator to wait. Afterwards, the finding shows its normal title and suggested command. `status` needs
+/// no longer than this time to detect a real fault.
 const STARTED_S: u64 = 5;
 
-/// Finds the entries of `causes` that may be due only to a node's recent start, and rewords them to advise waiting.
+/// Rewords each finding in `causes` that may only mean that a node has just started. The new text advises the operator
+/// to wait.
 pub(super) fn advise_waiting(survey: &Survey, causes: &mut [HealthFinding]) {
     let is_new = |node: &&NodeId| {
         survey
@@ -42,12 +44,13 @@ pub(super) fn advise_waiting(survey: &Survey, causes: &mut [HealthFinding]) {
     }
 }
 
-/// Returns the nodes whose recent start would fully explain the finding `cause`.
+/// Returns the nodes that could have caused the finding `cause` merely by having just started.
 fn suspects(cause: &HealthFinding) -> &[NodeId] {
     match (cause.kind(), cause.nodes.as_slice()) {
         (Some(ProblemKind::FollowerStalled | ProblemKind::PeerUnreachable), node @ [_]) => node,
         (Some(ProblemKind::MemberUnreachable), ends_of_link @ [_, _]) => ends_of_link,
-        // A finding about several broken links lists first the node that all these links have in common.
+        // This finding is about several broken links that all end at the same node, and it lists that node first. Only
+        // a start of that node could explain all the links.
         (Some(ProblemKind::MemberUnreachable), [first, ..]) => std::slice::from_ref(first),
         _ => &[],
     }

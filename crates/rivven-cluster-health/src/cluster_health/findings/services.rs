@@ -1,4 +1,5 @@
-//! Findings that the services have derived from the reports of all members.
+//! Adds the findings of services to the health report. A service is a protocol that runs on the nodes, and it derives
+//! its findings from the reports of all members.
 
 use crate::cluster_health::{HealthFinding, group::Group, survey::Survey};
 

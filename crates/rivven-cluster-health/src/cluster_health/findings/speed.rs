@@ -29,8 +29,9 @@ const GIVES_WAY: &str =
 
 /// Adds findings about slow processes, disks and links.
 ///
-/// Some findings explain why the controller ranks a node as slower than the others. Other findings report a fault that
-/// affects most voters. The ranking cannot reveal such a fault, because it only compares the nodes with each other.
+/// The findings have two sources. The controller compares the nodes with each other, which reveals a node that is
+/// slower than the rest. A fault that affects most voters does not show in that comparison, so the nodes' own reports
+/// are checked too.
 pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<HealthFinding>) {
     let slowness = |node| slowness(survey, group, node);
     let suffers = group.leader.is_none()
@@ -46,8 +47,9 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         is_starved,
         |first| format!("Its timers fire {} ms late.", ms(first.condition.late)),
     );
-    // A disk also counts as slow if only the controller ranks it as slow. That can happen if the node has longer
-    // timeouts than the controller. The controller takes the node's partitions away regardless of the node's own view.
+    // Report a slow disk if either the node or the controller considers it slow. The two can disagree if the node has
+    // longer timeouts than the controller. The controller's view matters even then, because the controller takes
+    // partitions away from the node.
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
@@ -55,8 +57,9 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         let sync = ms(first.condition.sync);
         format!("A sync in {dir} takes {sync} ms.")
     });
-    // If some node has a slow link, do not also report the leader's link as full. The leader's link then only looks
-    // full: writers wait for the slow follower, and the leader sends that follower's backlog in bursts.
+    // A follower with a slow link makes the leader's link look full: writers wait for that follower, and the leader
+    // sends that follower's backlog in bursts. So while any node has a slow link, do not report the leader's link as
+    // full.
     let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
         let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
@@ -83,8 +86,8 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         };
         findings.push(explain(titled(survey, kind, &[node]), &facts));
     }
-    // Take the findings about flapping and slow links from the controller's ranking. The affected node's own report may
-    // get lost on such a link.
+    // Also report the links that the controller has found to be flapping or slow. These findings must not depend on the
+    // affected node's own report, because that report may get lost on the bad link.
     findings.extend(survey.answers.keys().filter_map(|&node| {
         let kind = match slowness(node)? {
             Slowness::Flapping => ProblemKind::LinkFlapping,
@@ -95,11 +98,11 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
     }));
 }
 
-/// Returns sentences that describe the failed calls to and from `node`, which has a slow link. Returns an empty string
+/// Returns the part of a slow-link finding that describes the failing calls to and from `node`. Returns an empty string
 /// if no calls fail.
 ///
-/// The slow link is assumed to cause the failures. The report mentions the failures anyway, because blocked traffic
-/// would cause the same failures.
+/// The slow link is the likely cause of the failures. They are mentioned anyway, because the real cause could also be a
+/// network that blocks the traffic.
 fn failed_calls(survey: &Survey, node: NodeId) -> String {
     let fails = |from: NodeId, to: NodeId| {
         survey
@@ -124,8 +127,8 @@ pub(super) fn slowness(survey: &Survey, group: &Group, node: NodeId) -> Option<S
     survey.report(group.leader?)?.peers.get(&node)?.slowness
 }
 
-/// Nodes that are slower than the others. Partition leaders may stop waiting for such a node. The cluster therefore
-/// cannot rely on a slow node when another node fails.
+/// Returns the nodes that are slower than the others. The cluster cannot count on such a node to stand in for a failed
+/// node, because partition leaders may have stopped waiting for the slow node.
 pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
     let is_ranked = |node| slowness(survey, group, node).is_some();
     let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
@@ -211,8 +214,8 @@ fn has_delayed_writes(report: &NodeReport) -> bool {
 
 /// Lower bound on the number of writes that were refused with `overloaded`, according to `reports`.
 ///
-/// The leader and a follower may both count the same write. The result is therefore the larger of the leader's count
-/// and the followers' total.
+/// A refused write may be counted twice, by the leader and by a follower, so the counts cannot simply be added. The
+/// result is the leader's count or the sum of the followers' counts, whichever is larger.
 fn refused<'a>(reports: impl Iterator<Item = (NodeId, &'a NodeReport)>, group: &Group) -> u64 {
     let mut by_leader = 0;
     let mut by_others = 0_u64;
@@ -247,11 +250,12 @@ fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
     kinds.find(|(_, outcomes)| outcomes.failed >= MIN_FAILED && outcomes.failed > outcomes.answered)
 }
 
-/// Adds a finding for all nodes for which `have` returns `true`. The message uses the `facts` of the first such node.
+/// Adds a finding of `kind` that lists the nodes for which `have` returns `true`. `facts` builds the finding's message
+/// from the report of the first listed node.
 ///
-/// If an entry of `findings` already explains the fault of some of these nodes, those nodes get a separate finding. The
-/// separate finding is displayed only as an effect of its cause. The other nodes must stay out of it, or their
-/// unexplained fault would be hidden.
+/// If an existing finding already explains the fault on some of these nodes, two findings are added: one for the
+/// explained nodes, and one for the rest. An explained finding is displayed only as an effect of its cause, so a single
+/// combined finding would hide the unexplained faults.
 fn add_shared(
     survey: &Survey,
     findings: &mut Vec<HealthFinding>,
