@@ -25,10 +25,11 @@ pub(crate) const STARVED: Duration = Duration::from_millis(40);
 pub struct Condition {
     /// Duration of a disk write. The value is the 25th percentile of the samples of the last 3 s.
     pub sync: Duration,
-    /// Mean delay with which the timers of the process have fired.
+    /// Mean delay with which the timers of the process have fired. A long delay means that the process gets too little
+    /// CPU time.
     ///
-    /// A stall of the process can make a bandwidth measurement look slow. If that has happened, and the stall was
-    /// longer than the mean delay, this field holds the length of the stall.
+    /// Exception: if stalls of the process have slowed down the measurement in `bandwidth`, this field holds the
+    /// longest stall or the mean delay, whichever is longer.
     pub late: Duration,
     /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
     /// voters.
@@ -46,7 +47,8 @@ pub struct Condition {
 pub struct Bandwidth {
     /// Sum of the rates that the node has measured from itself to the other voters.
     pub own: u64,
-    /// Rate that most voters reach. Set only if it is much higher than `own`.
+    /// Link rate that a majority of the voters reaches. Set only if this rate is much higher than `own`, so that the
+    /// node's own link counts as slow.
     pub of_others: Option<u64>,
 }
 
@@ -61,7 +63,8 @@ impl Condition {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasuredLink {
     pub(crate) bandwidth: Bandwidth,
-    /// Longest stall of the process during the measurement. Zero unless stalls explain the low measured rate.
+    /// Longest stall of the process during the measurement. Zero if the process was stalled for less than half of the
+    /// measurement.
     pub(crate) stall: Duration,
 }
 

@@ -32,8 +32,8 @@ pub enum Reason {
     /// The leader is shutting down. The voter that is connected to the most nodes is asked first. As a last resort, a
     /// drained or slow voter may take over.
     Stopping,
-    /// Some running nodes cannot renew their leases with the leader. The new leader must be connected to more nodes
-    /// than the current leader.
+    /// Some running nodes cannot renew their leases, because they are cut off from the leader. The new leader must be
+    /// connected to more nodes than the current leader.
     LinksCut,
     /// The leader's disk, process or network link performs clearly worse than those of most voters.
     Slow,

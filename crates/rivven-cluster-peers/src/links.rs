@@ -129,8 +129,8 @@ async fn count_links(peers: &Peers) -> u64 {
     1 + linked.into_iter().map(u64::from).sum::<u64>()
 }
 
-/// Timeout for the return call with which a peer shows that a connection works in both directions. A peer that needs
-/// longer would hardly be able to renew its lease.
+/// Timeout for testing whether a connection works in both directions. In the test, this node calls a peer, and the peer
+/// calls back. A peer that needs longer would hardly be able to renew its lease.
 fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
 }

@@ -19,11 +19,10 @@ use crate::{bandwidth, condition::SAMPLE_INTERVAL};
 pub use self::controller::as_controller;
 use crate::{contacts, distance, fitness::limits::Limits, links, peers::Peers, reach::probe};
 
-/// Number of consecutive checks that may find the lease expired before the node reports a problem. The next such check
-/// reports it.
+/// The node reports a problem once more than this many consecutive checks have found its lease expired.
 ///
-/// After an outage, the quorum returns a moment before the lease is renewed. The tolerance avoids a false report in
-/// that moment.
+/// After an outage, the quorum returns a moment before the lease is renewed. Tolerating a few checks avoids a false
+/// report in that moment.
 const LAPSES: u32 = 2;
 
 /// Irregular intervals at which a busy node samples the delays of its disk and its process. Each value is a percentage

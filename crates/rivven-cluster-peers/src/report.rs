@@ -57,8 +57,8 @@ pub struct PeerSummary {
     /// Largest UDP payload that is known to reach the peer, in bytes.
     packet_bytes: Option<u16>,
     clock_ahead_ms: Option<i64>,
-    /// Result of the controller's failure detector for the peer. Only the controller fills in this field and the fields
-    /// below.
+    /// Whether the controller can reach the peer. This field and the fields below are filled in only if the reporting
+    /// node is the controller.
     reach: Option<String>,
     fitness: Option<String>,
     /// Kind of slowness, if the controller finds the peer clearly slower or less reliable than the other nodes.
@@ -139,9 +139,10 @@ enum Evidence {
     Gone(Liveness),
 }
 
-/// Default reachability of a node that the controller has not checked. The default is `Unreachable`, which lets gossip
-/// decide whether the node is dead. The exception is a joining node: it is assumed to answer, because gossip may not
-/// know it yet.
+/// Returns the reachability to assume for a node that the controller has not checked.
+///
+/// A joining node is assumed to answer, because gossip may not know the node yet. Any other node is assumed to be
+/// `Unreachable`, which means that gossip alone decides whether the node is dead.
 const fn unchecked(status: NodeStatus) -> Reach {
     match status {
         NodeStatus::Joining => Reach::Answers,
@@ -151,8 +152,10 @@ const fn unchecked(status: NodeStatus) -> Reach {
     }
 }
 
-/// Combines gossip and the controller's own checks into the liveness of a node. A node that answers the controller is
-/// never dead. A node that is still being checked keeps its partitions until the check ends.
+/// Derives the liveness of a node from gossip and from the controller's own attempts to reach the node.
+///
+/// A node that answers the controller never counts as dead. While the controller is still checking a silent node, that
+/// node counts only as suspect, and so keeps its partitions.
 const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
     match (reach, gossip) {
         (Reach::Answers | Reach::Unreachable, Evidence::Here(seen))
@@ -174,8 +177,8 @@ const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bo
         (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Suspect, NodeStatus::Down) => {
             Liveness::Dead
         }
-        // A node that has just recovered counts as suspect, not as dead. It does not become a leader yet. But if a
-        // leader has added it to the in-sync replicas, it stays among them.
+        // A node that has just recovered counts as suspect, not as dead. A suspect node is not made a leader. But
+        // unlike a dead node, it is not removed from the in-sync replicas after a partition leader has added it.
         (_, Fitness::Suspect, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Fitness::Unknown, _) => seen,
     }

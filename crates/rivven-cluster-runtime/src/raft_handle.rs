@@ -26,14 +26,16 @@ use crate::{context::Context, status::Stage};
 /// Longest wait of this node for a change that it has made itself.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
-/// Proposals and reads through the Raft node of this process, which starts once a founding is accepted.
+/// Handle for proposals and reads through the Raft node of this process. The Raft node starts only after this node has
+/// accepted a *founding*: the agreement of the first nodes to create the cluster.
 #[derive(Debug)]
 pub struct RaftHandle {
-    /// This disk takes no part in Raft before it is set.
+    /// The Raft node. Until this field is set, this node takes no part in Raft.
     node: SetOnce<RaftNode<ClusterState>>,
     /// Writes that await their result.
     writes: RunningWrites,
-    /// Tells whether the node has stopped, and the cause of a refusal. Not to be given out: a part takes its own.
+    /// Used to find out whether the node has stopped, and to explain why a request is refused. Do not add an accessor:
+    /// a component that needs the context should hold its own reference.
     context: Arc<Context>,
 }
 
@@ -47,9 +49,10 @@ impl RaftHandle {
         }
     }
 
-    /// Lets requests pass to `node`.
+    /// Stores the started Raft node. From now on, this handle passes requests to `node`.
     pub(crate) fn set(&self, node: RaftNode<ClusterState>) {
-        // Called once: by the start of the node, or without an accepted founding by the bootstrap task.
+        // Raft is started only once, so this cannot fail. If the node has already accepted a founding, Raft starts
+        // during the node's startup. Otherwise the bootstrap task starts Raft later.
         let _ = self.node.set(node);
     }
 
@@ -63,19 +66,19 @@ impl RaftHandle {
         self.node.get()
     }
 
-    /// Raft node if it runs, else the condition that it waits for.
+    /// Returns the Raft node if it is running.
     ///
     /// # Errors
-    /// Raft has not started, or has stopped; the text says what the node waits for.
+    /// Raft has not started, or has stopped. The error message says what the node is waiting for.
     pub fn running(&self) -> Result<&RaftNode<ClusterState>, String> {
         let node = self.get().filter(|_| self.context.stage() < Stage::Stopped);
         node.ok_or_else(|| self.context.waiting_for())
     }
 
-    /// Same as [`Self::running`], for a node whose cluster is founded.
+    /// Like [`Self::running`], but also requires that this node has become a member of a cluster.
     ///
     /// # Errors
-    /// The node is no member yet, or has stopped; the text says what it waits for.
+    /// The node is not a member yet, or has stopped. The error message says what the node is waiting for.
     pub fn founded(&self) -> Result<&RaftNode<ClusterState>, String> {
         let node = self.running()?;
         match node.status().initialized {
@@ -84,13 +87,15 @@ impl RaftHandle {
         }
     }
 
-    /// Whether Raft has a membership, or had one before its log was damaged, so that the founding is complete.
+    /// Whether this node has finished founding or joining the cluster. That is the case if its Raft log or snapshot
+    /// contains a membership, or if the log contained a membership before the log was damaged.
     pub fn is_initialized(&self) -> bool {
         let status = self.get().map(RaftNode::status);
         status.is_some_and(|status| status.initialized || status.refilling.is_some())
     }
 
-    /// Whether an issuer renews the certificate of `node`: it is a member, or there is no membership yet.
+    /// Whether the certificate of `node` may be renewed. Returns `true` if `node` is a member, or if this node does not
+    /// know the membership yet.
     pub fn is_renewed(&self, node: NodeId) -> bool {
         let status = self
             .get()
@@ -99,31 +104,35 @@ impl RaftHandle {
         status.is_none_or(|status| status.voters.contains(&node) || status.learners.contains(&node))
     }
 
-    /// Whether the node, or this data directory of it, was removed from the membership.
+    /// Whether `node` was removed from the cluster, or its data directory `instance` was fenced.
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.get().is_some_and(|raft| raft.is_shut_out(node, instance))
     }
 
-    /// Whether this node knows that the feature level of [`ReplicaCommand`] is finalised.
+    /// Whether a [`ReplicaCommand`] may be proposed. It may once this node knows that the cluster has finalised the
+    /// feature level that introduced those commands.
     pub async fn records_replicas(&self) -> bool {
         self.has_level(ReplicaCommand::LEVEL).await
     }
 
-    /// Whether the feature `rivven` is finalised at `level` or above, as far as this node knows.
+    /// Whether the cluster has finalised the feature level `level` or a higher level, as far as this node knows. The
+    /// level is that of the feature named `rivven`.
     pub async fn has_level(&self, level: u32) -> bool {
         let Some(raft) = self.get() else { return false };
         let levels = raft.finalized_features().await;
         levels.get(RIVVEN_FEATURE) >= Some(&level)
     }
 
-    /// Accepts no more proposals, and waits until the others have their results.
+    /// Refuses new proposals from now on, and waits until the proposals in progress have their results.
     pub async fn close_writes(&self) {
         self.writes.close().await;
     }
 
     /// Waits until this node has applied every acknowledged change, so that a caller finds its own change in
-    /// [`Published`](rivven_cluster_state::published::Published). Gives up after 2 s: the change is made
-    /// in any case.
+    /// [`Published`](rivven_cluster_state::published::Published).
+    ///
+    /// Stops waiting after 2 s without an error, because the caller's change is committed even if this node has not
+    /// applied it yet.
     pub fn catch_up(&self) -> BoxFuture<'_, ()> {
         let follows = |raft: &RaftNode<ClusterState>| raft.watch().leadership().role != Role::Leader;
         async move {
@@ -134,7 +143,8 @@ impl RaftHandle {
         .boxed()
     }
 
-    /// Proposes one operation and waits until the leader has applied it; for credentials and states, until this node has too.
+    /// Proposes one operation, and waits until the leader has applied it. If the operation changes tokens, certificates
+    /// or the list of replicated states, also waits up to 2 s until this node has applied it.
     ///
     /// # Errors
     /// [`WriteError`], which says whether the change may have been made.
@@ -163,7 +173,7 @@ impl RaftHandle {
         self.change_map(Op::Partitions(command), timeout)
     }
 
-    /// Proposes one report about replicas of this node and waits until it is applied.
+    /// Proposes a command that reports on this node's partition replicas, and waits until the command is applied.
     ///
     /// # Errors
     /// [`WriteError`], which says whether the change may have been made.
@@ -203,7 +213,8 @@ impl RaftHandle {
         }
     }
 
-    /// Changes the state `name` in the list of states. Returns `false` if the change does not fit that state.
+    /// Applies `change` to the entry `name` in the cluster's list of replicated states. Returns `false` if the change
+    /// is not valid for the current entry.
     ///
     /// # Errors
     /// [`WriteError`], which says whether the change may have been made.

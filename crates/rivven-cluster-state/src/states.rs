@@ -16,8 +16,8 @@ const SLOTS: u16 = 224;
 /// Maximum number of skipped commands that are remembered for a replicated state. Beyond this limit, the oldest are
 /// forgotten.
 ///
-/// A lagging replica then tries to apply a forgotten command, and fails. It recovers by copying the state from another
-/// node.
+/// If a lagging replica reaches such a command after it was forgotten, the replica does not skip the command, and fails
+/// on it. The replica then recovers by copying the state from another node.
 const MAX_SKIPPED: usize = 1_024;
 
 /// Entry of one replicated state in the cluster's list of states.
@@ -30,7 +30,8 @@ pub struct StateRecord {
     pub generation: u64,
     /// Number that identifies the messages of the state's Raft group on the transport.
     pub slot: u16,
-    /// Node that creates the state's Raft group; `None` after a restore from a backup.
+    /// Node that creates the state's current Raft group. After a restore from a backup, this is `None` until a node
+    /// starts a new group.
     pub founder: Option<(NodeId, InstanceId)>,
     /// Whether a majority of the voters has joined the state's Raft group. Until then the group accepts no commands,
     /// and may be replaced by a new group.
@@ -58,7 +59,7 @@ pub enum StateChange {
         after: u64,
         /// Node that creates the new group.
         founder: (NodeId, InstanceId),
-        /// Version of the state in the founder's program.
+        /// Version of the state's format in the program that runs on the node `founder`.
         version: u32,
     },
     /// Records that a majority has joined the Raft group with this generation number. The group may then accept

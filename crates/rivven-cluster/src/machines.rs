@@ -9,11 +9,12 @@ use std::{
 use rivven_cluster_runtime::machine::Machine;
 use rivven_transport_rpc::internal::{lock, simulate_clock};
 
-/// Machines by data directory. Only a directory on a simulated disk can be registered, and no real path begins like
-/// one.
+/// Simulated machines, keyed by data directory. Only directories on a simulated disk can be registered, so a node on a
+/// real disk never finds an entry.
 static MACHINES: Mutex<BTreeMap<PathBuf, Machine>> = Mutex::new(BTreeMap::new());
 
-/// Lets nodes with the data directory `data_dir`, which is on a simulated disk, run on `machine`.
+/// Makes any node that starts with the data directory `data_dir` run on the simulated `machine`. Does nothing unless
+/// `data_dir` is on a simulated disk.
 pub fn set_machine(data_dir: &Path, machine: Machine) {
     if rivven_disk::is_simulated(data_dir) {
         simulate_clock();

@@ -1,8 +1,8 @@
-//! Released methods and status rows for records, groups and states. They are part of this crate's API, so they cannot
-//! move into the services of the crates that implement those features.
+//! Methods and status rows for records, consumer groups and replicated states. Other crates implement these features.
+//! The methods and rows must still stay here, because earlier releases have made them part of this crate's public API.
 //!
-//! The cluster's log lists the states. So every node can report and change them, even a node whose program runs no
-//! state.
+//! The list of replicated states is stored in the cluster's Raft log. Every node can therefore report on the states and
+//! change their entries, even if its program runs no state.
 
 mod forwards;
 mod state_changes;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use self::{forwards::Forwards, state_list::StateList};
 use crate::{StartError, node::LocalNode};
 
-/// Adds the services that every node has. `hosted` names the states that its program runs.
+/// Adds the services that every node has. `hosted` names the replicated states that the node's program runs.
 pub(crate) fn add_services(node: &LocalNode, hosted: Vec<String>) -> Result<(), StartError> {
     let services = &node.context.services;
     let parts = Arc::new(node.host_parts());

@@ -100,7 +100,7 @@ enum Phase {
     Revoking,
 }
 
-/// Task group that aborts its tasks when it is dropped, which releases the claims that they hold.
+/// Task group that aborts its tasks when it is dropped. Aborting the tasks releases their claims on partitions.
 #[derive(Debug)]
 struct Tasks(TaskGroup);
 
@@ -331,8 +331,9 @@ impl BatchConsumer {
                 batch.push(Delivery::new(partition, &mut progress.window, record));
             }
         }
-        // If the batch is full, keep the remaining fetched records. The program may acknowledge enough records before
-        // its next call, so that they can be delivered then.
+        // Delivery has stopped, for example at the limit of unacknowledged records. Stop reading and discard the
+        // remaining fetched records, but only if the batch still has room. After a full batch, keep them: the program
+        // may acknowledge enough records before its next call, so that delivery can continue.
         if batch.len() < max_records {
             self.stop_reading(key);
             self.review(key);
@@ -366,8 +367,9 @@ impl BatchConsumer {
         };
         let mut progress = partition.progress();
         let is_rewound = std::mem::take(&mut progress.is_rewound);
-        // Resume reading only when the window has shrunk to half of `max_unacknowledged`. Resuming after each
-        // acknowledgement would fetch the same batch repeatedly.
+        // The window holds the delivered records from the oldest unacknowledged record on. Resume reading only when the
+        // window has shrunk to half of `max_unacknowledged`. Resuming after each acknowledgement would fetch the same
+        // batch repeatedly.
         let resuming_size = self.options.max_unacknowledged / 2;
         match owned.phase {
             Phase::Revoking if progress.window.size() > 0 && owned.claim.check().is_ok() => {
@@ -434,8 +436,8 @@ impl BatchConsumer {
 
     /// Starts to open a newly assigned partition.
     ///
-    /// The consumer may still hold an earlier assignment of the same partition. In that case this returns
-    /// [`Event::Lost`], unless the program already knows that the earlier assignment was revoked.
+    /// If the consumer still holds an earlier assignment of the same partition, gives that assignment up, and returns
+    /// [`Event::Lost`] for it. No event is returned if the program was already told that the assignment is revoked.
     fn take(&mut self, claim: Claim) -> Option<Event> {
         let key = (claim.partition().topic?, claim.partition().number);
         let start = self.starts.of(claim.topic()?, claim.partition());
@@ -507,8 +509,8 @@ impl BatchConsumer {
                 event
             }
         };
-        // Call `review` later, through the wake queue. The program then gets the event before the partition is read or
-        // handed over.
+        // Queue the partition for `review` instead of calling `review` now. This way, the program gets `event` before
+        // the consumer reads the partition or hands it over.
         let _ = self.wake.send(key);
         Ok(event)
     }
@@ -538,9 +540,9 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         let mut progress = handle.progress();
-        // If the program has dropped a delivery, the cursor has moved back to that record. The error then concerns a
-        // later position. Do not skip ahead in that case, because that would lose the records that must be delivered
-        // again.
+        // If the program has dropped a record without acknowledging it, the read position was rewound to deliver that
+        // record again. The out-of-range error then refers to the position before the rewind. Do not skip ahead in that
+        // case, because the records that await redelivery would be lost.
         if !progress.is_rewound {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");

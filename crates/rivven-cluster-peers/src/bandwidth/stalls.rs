@@ -12,7 +12,10 @@ use crate::condition::STARVED;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs `work`, and checks meanwhile whether this process stalls. Returns the result of `work` and the length of the
-/// longest stall. The returned length is zero if all stalls together took less than half of the run.
+/// longest stall.
+///
+/// If the stalls add up to less than half of the duration of `work`, they do not explain that duration. The returned
+/// length is then zero.
 pub(super) async fn during<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let began = Instant::now();
     let mut work = pin!(work);

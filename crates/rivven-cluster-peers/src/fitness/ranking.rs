@@ -22,8 +22,8 @@ use crate::condition::{Condition, STARVED};
 /// once, that node would look slower than the others.
 const USUAL_MEMORY: Duration = Duration::from_secs(5);
 
-/// Time window for merging outages. One outage of the controller looks like an outage of each follower. If such outages
-/// end within this window, they count only once against the controller.
+/// When the controller is cut off once, it sees one outage for each follower. Outages that end within this time of each
+/// other therefore count as a single outage of the controller.
 const SAME_OUTAGE: Duration = Duration::from_secs(1);
 
 /// The controller's assessment of the speed and reliability of one node.
@@ -31,10 +31,10 @@ const SAME_OUTAGE: Duration = Duration::from_secs(1);
 pub(crate) struct Rank {
     /// Kind of fault that currently makes the node perform worse than the others, if any.
     pub(crate) slowness: Option<Slowness>,
-    /// Whether leaderships should be kept away from the node.
+    /// Whether the node should lead only if no other node can.
     ///
-    /// After a fault has ended, the flag stays set for up to 33 s. After slowness, as opposed to outages, it stays set
-    /// for at least 17 s.
+    /// The flag stays set for up to 33 s after the node's fault has ended. If the fault was a slow disk, process or
+    /// link, the flag stays set for at least 17 s.
     pub(crate) is_avoided: bool,
     /// Whether bulk writers should slow down so that this node can keep up.
     pub(crate) sets_pace: bool,
@@ -198,9 +198,9 @@ impl Ranking {
             // then say nothing about the other nodes, so do not count outages against those nodes.
             let is_excused = match own_link {
                 OwnLink::Free => false,
-                // Although the controller's link is full, keep counting the outages of a follower that is known to
-                // flap. Do so only while the other followers answer in time, which shows that the full link is not the
-                // cause.
+                // A full link at the controller excuses all outages, with one exception: a follower that is already
+                // known to flap, while the other followers answer in time. Their answers show that the full link is not
+                // the cause.
                 OwnLink::Full => !(at_most_one_follower_has_gap && !is_controller && history.flaps(now)),
                 OwnLink::Slow => true,
             };
@@ -285,7 +285,8 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
             rank.is_avoided &= rank.slowness.is_some();
         }
     }
-    // If most voters still have a fault, none of them is worse than the majority. So do not avoid any node as a leader.
+    // If most voters are still avoided, being faulty is the norm, and moving leaders would not help. So do not avoid
+    // any node.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided = false;
@@ -313,8 +314,8 @@ impl OwnLink {
     }
 }
 
-/// Median of the delays that the voters report. A majority of the voters has at most this delay. Returns `None` if too
-/// few voters have reported.
+/// Returns the median of the delays that the voters report: the lowest delay that a majority of all voters does not
+/// exceed. Returns `None` unless a majority of the voters has reported.
 fn median_of_voters(
     voters: &BTreeSet<NodeId>,
     seen: &BTreeMap<NodeId, Seen>,

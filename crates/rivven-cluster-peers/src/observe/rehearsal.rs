@@ -1,5 +1,5 @@
-//! Trial renewals of the leader lease, called *rehearsals*. A node that has no lease yet catches up with the
-//! controller's Raft log. If that succeeds in time, the node has shown that it could renew a lease.
+//! Trial renewals of the leader lease, called *rehearsals*. They let a node that has no lease yet show that it would be
+//! able to renew a lease. A rehearsal succeeds if the node catches up with the controller's Raft log in time.
 
 use std::sync::atomic::Ordering;
 

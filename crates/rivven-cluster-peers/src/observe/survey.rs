@@ -39,8 +39,8 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
-/// Number of times that the controller assesses the nodes for each round of requests that it sends to them. The extra
-/// assessments shorten the time until a node's answer takes effect.
+/// The controller assesses the nodes this many times per polling interval, but asks for their reports only once. A
+/// report that arrives in the middle of the interval therefore takes effect sooner.
 const CONCLUSIONS: u32 = 2;
 
 /// Minimum time between two assessments of the nodes. It equals the interval of this node's other periodic checks.
@@ -158,9 +158,9 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
-        // If this node is already slow at the start of its term, it hands over leadership without waiting for the
-        // backoff. Such a node was slow as a follower too. The backoff is meant only for a node that the load of
-        // leading makes slow.
+        // A slow leader normally waits for the backoff before it hands over leadership, because the load of leading
+        // might make the next leader slow too. Skip the backoff if this node is slow right at the start of its term.
+        // The node was then slow as a follower too, so leading is not the cause.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();
@@ -279,8 +279,10 @@ fn is_behind(peers: &Peers, node: NodeId) -> bool {
         .is_some_and(|raft| raft.stored_indexes().get(&node).copied() < raft.status().commit_index)
 }
 
-/// Returns the nodes whose speed limits the rate of large Raft proposals. A node qualifies if it is about as fast as
-/// the others, and has a lease that it could lose by falling behind.
+/// Returns the nodes that must be able to keep up with large Raft proposals. The leader throttles such proposals to the
+/// speed of these nodes.
+///
+/// A node is included if it is about as fast as the others, and holds a lease that it could lose by falling behind.
 fn pace_setters(fitness: &Fitnesses, ranks: &BTreeMap<NodeId, Rank>) -> BTreeSet<NodeId> {
     let leased = fitness
         .iter()

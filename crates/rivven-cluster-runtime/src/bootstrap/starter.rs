@@ -13,8 +13,8 @@ use crate::{StartError, context::Context, founding::Founding, quotas::memory, ra
 /// Maximum number of initial peers that are passed to Raft. The peers are the nodes that founded the cluster, and Raft
 /// needs them only until it knows the membership.
 ///
-/// The cap matters for a node that joins later. Raft limits the number of initial nodes, and the founders alone may
-/// reach that limit. The joining node would then be one node too many.
+/// Raft accepts at most 15 initial nodes, including this node. Without the cap, a node that joins a cluster with 15
+/// founders would exceed that limit.
 const MAX_CONTACTS: usize = 14;
 
 /// Starts the Raft node. Holds the data directory until Raft takes it over.
@@ -102,8 +102,8 @@ impl RaftStarter {
         Ok(node)
     }
 
-    /// Takes the data directory out of the starter, or returns `None` if Raft already has it. Dropping the result
-    /// releases the directory.
+    /// Transfers ownership of the data directory to the caller. Returns `None` if the directory was already taken, for
+    /// example to start Raft. Dropping the result releases the directory.
     pub fn take_dir(&self) -> Option<NodeDir> {
         lock(&self.dir).take()
     }

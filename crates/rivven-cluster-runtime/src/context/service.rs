@@ -68,8 +68,10 @@ pub trait Service: Send + Sync + 'static {
 pub struct ServiceBudget {
     /// Time limit that applies to `hand_over` and to `close`, each separately. Default 5 s; at most 60 s.
     pub stop_time: Duration,
-    /// Time limit for calling `backup` and writing the parts that it returns. Default 60 s; at most one hour. The
-    /// service also never gets more than half of the time limit of the whole backup.
+    /// Time limit for calling `backup` and writing the parts that it returns. Default 60 s; at most one hour.
+    ///
+    /// The node's backup as a whole has a time limit too. If half of that limit is less than `backup_time`, the service
+    /// gets only that half.
     pub backup_time: Duration,
     /// Size limit for all parts of one backup. Default 1 GiB. The parts are also limited to a third of the free disk
     /// space.

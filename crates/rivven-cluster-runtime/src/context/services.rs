@@ -37,7 +37,7 @@ const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
 
-/// If a backup leaves out the required services, it lists this service name as missing.
+/// Service name that a backup lists as missing if the backup was taken without the required services.
 const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
@@ -78,8 +78,8 @@ pub struct Services {
     /// Codes of the findings that are already logged.
     logged: Mutex<BTreeSet<&'static str>>,
     whole: Assembler,
-    /// Assembles the backups that leave out the required services. These backups cannot use `whole`, because a required
-    /// service that hangs may block `whole`.
+    /// Assembles the backups that leave out the required services. `whole` assembles the complete backups, one at a
+    /// time. A separate assembler is needed because a hanging required service may keep `whole` busy.
     reduced: Assembler,
 }
 
@@ -254,8 +254,8 @@ impl Services {
                 .err()
         });
         let failures = join_all(Vec::from_iter(closed)).await;
-        // Drop the optional services, because they may hold a handle to the node. No service must be dropped while the
-        // lock is held, so `_closed` keeps them alive until the lock is released.
+        // Drop the optional services, because they may hold a handle to the node. A service must not be dropped while
+        // `registered` is locked, so `_closed` keeps all services alive until the lock is released.
         let _closed = self.list();
         lock(&self.registered)
             .services

@@ -48,8 +48,9 @@ impl History {
             (Some(mine), Some(theirs)) => {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
-            // The size of the other cluster is unknown. It could be a single leftover node, which must not stop a
-            // larger cluster. So stop serving only if this cluster has a single member and is the newer cluster.
+            // The other cluster has not reported its size. It could be a single leftover node, and such a node must not
+            // stop a larger cluster. So this cluster stops serving only if it has a single member itself, and is newer
+            // than the other cluster.
             (Some(mine), None) => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
             (None, _) => false,
         }
@@ -86,8 +87,11 @@ fn age(seconds: u64) -> String {
 struct Rival {
     id: FoundingId,
     heard: Instant,
-    /// Last time at which the rival's cluster took precedence over this cluster. It keeps that precedence for a while
-    /// after losing its leader, so that an election there does not make this cluster serve again.
+    /// Last time at which a comparison found that the rival's cluster takes precedence, so that this cluster must stop
+    /// serving.
+    ///
+    /// If the rival's cluster loses its leader, this field stays set for a while. Otherwise each election in the
+    /// rival's cluster would make this cluster serve again.
     outranked: Option<Instant>,
     /// Message that compares the two clusters, once they have been compared.
     comparison: Option<String>,
@@ -190,8 +194,8 @@ impl Rivals {
         self.last_met.is_some_and(|met| met + STOPPED_AFTER >= time)
     }
 
-    /// Returns a problem for each node of another cluster, once the two clusters have been compared. The problems about
-    /// clusters that take precedence over this cluster come first.
+    /// Returns one problem for each known node of another cluster. A node is left out until its cluster has been
+    /// compared with this cluster. Nodes whose cluster takes precedence over this cluster come first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut rivals: Vec<&Rival> = self.running.values().collect();
         rivals.sort_by_key(|rival| rival.outranked.is_none());
@@ -207,8 +211,8 @@ impl Rivals {
         rival.comparison.clone()
     }
 
-    /// Like [`Self::outranked`], but also returns a message if only another member has met the cluster that takes
-    /// precedence.
+    /// If a competing cluster takes precedence, returns the message that compares the two clusters. Unlike
+    /// [`Self::outranked`], this also considers a notice from another member that has met the competing cluster.
     pub(super) fn gives_way(&self) -> Option<String> {
         self.outranked().or_else(|| Some(self.told.as_ref()?.0.clone()))
     }

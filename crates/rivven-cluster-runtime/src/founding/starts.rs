@@ -39,19 +39,19 @@ const BY_PEER: &str = "refused this node";
 struct Record {
     /// Boot epoch of the process that wrote the file.
     written_by: u64,
-    /// Highest boot epoch that a process running on this copy of the directory may have registered with the cluster.
+    /// Highest boot epoch that the node may have registered with the cluster, as far as this data directory knows.
     registered: u64,
-    /// If the cluster has registered a boot epoch above `registered`, this field holds that epoch. The directory is
-    /// then an outdated copy. 0 if no such epoch is known.
+    /// 0 unless the data directory is known to be an outdated copy. Otherwise the boot epoch that revealed this: an
+    /// epoch that the cluster has registered for this node, and that is higher than `registered`.
     superseded_by: u64,
 }
 
 impl Record {
     /// Creates the record for a process that starts with the boot epoch `epoch`.
     ///
-    /// `found` is the record that was read from the file. It is used only if it was written in the previous boot epoch.
-    /// Otherwise an earlier release may have run since. Earlier releases register without updating the file, so `found`
-    /// could be outdated.
+    /// `found` is the record that was read from the file. It is ignored unless the directly preceding process wrote it.
+    /// The reason is that a process of an earlier release may have run in between, and such a process registers its
+    /// boot epoch without updating the file.
     fn of_start(epoch: u64, found: Option<Self>) -> Self {
         let previous = epoch.saturating_sub(1);
         let found = found.filter(|found| found.written_by == previous);
@@ -101,8 +101,8 @@ impl Starts {
     pub fn open(dir: &Path, local: LocalIdentity, tasks: TaskGroup) -> Arc<Self> {
         let bytes = rivven_disk::read(&dir.join(FILE), FILE_BYTES).unwrap_or_default();
         let record = Record::of_start(local.boot_epoch.0, Record::decode(&bytes, local.instance));
-        // A write error can be ignored. The next process then finds no record from this boot epoch, and assumes that
-        // the directory is up to date.
+        // A write error can be ignored. The next process then finds no record from its direct predecessor, and in that
+        // case assumes that the data directory is not an outdated copy.
         drop(rivven_disk::replace(
             &dir.join(FILE),
             &record.encode(local.instance),
@@ -203,8 +203,8 @@ impl Starts {
         Some(Problem::new(ProblemKind::Superseded, message))
     }
 
-    /// Writes the record to its file. Returns `true` if no outdated record remains on disk, because the file was either
-    /// written or removed.
+    /// Writes the record to its file. If the write fails, removes the file instead, unless the data directory is known
+    /// to be an outdated copy. Returns whether the file was written or removed.
     async fn store(self: &Arc<Self>) -> bool {
         let this = Arc::clone(self);
         let write = move || {

@@ -74,7 +74,8 @@ struct Greeting {
     instance: InstanceId,
     boot_epoch: BootEpoch,
     view: View,
-    /// Whether Raft has started on the sender. Only then do the other fields come from the sender's stored state.
+    /// Whether Raft has started on the sender. Until then, the other fields may not reflect the state that the sender
+    /// has on disk.
     is_started: bool,
     /// Instance and boot epoch of the receiver, as registered in the sender's partition map.
     registered: Option<(InstanceId, BootEpoch)>,
@@ -89,13 +90,14 @@ struct Greeting {
 pub struct PeerCheck {
     founders: Arc<Founders>,
     starts: Arc<Starts>,
-    /// This reference and the next two are weak to avoid a cycle: the node owns the router, and the router holds this
-    /// check.
+    /// `raft`, `context` and `published` are weak references, to avoid a cycle: the node owns the router, and the
+    /// router owns this `PeerCheck`.
     raft: OnceLock<Weak<RaftHandle>>,
     context: OnceLock<Weak<Context>>,
     published: OnceLock<Weak<Published>>,
-    /// Cached results of the greetings, for nodes that have a certificate. Each entry holds the most recently greeted
-    /// process of a node, and the founding id that identifies its cluster.
+    /// Cache of the cluster that each peer belongs to, as learned from greetings. An entry holds the identity of the
+    /// peer's most recently greeted process, and the founding id of the peer's cluster. Only nodes that have a
+    /// certificate get an entry.
     greeted: Mutex<BTreeMap<NodeId, (PeerIdentity, FoundingId)>>,
 }
 
@@ -138,8 +140,8 @@ impl PeerCheck {
         });
     }
 
-    /// Gives the check access to the state of this node. The check needs that state for the greetings that it sends to
-    /// peers.
+    /// Gives this `PeerCheck` access to the state of the node. The greetings that are sent to peers are built from that
+    /// state.
     pub fn describe(&self, raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) {
         let _ = self.context.set(Arc::downgrade(context));
         let _ = self.published.set(Arc::downgrade(published));
@@ -184,9 +186,9 @@ impl PeerCheck {
         let status = upgrade(&self.raft)?.get()?.status();
         Some(Summary {
             members: (status.voters.len() + status.learners.len()) as u64,
-            // After a restart, Raft reports the leader from its stored vote, even if that leader is gone. So trust a
-            // remote leader only once `is_recorded` is true. That proves that a linearizable read has succeeded since
-            // the restart.
+            // After a restart, Raft reports the leader from its stored vote, even if that leader is gone. So believe
+            // that another node leads only once `is_recorded` is true. `is_recorded` becomes true only after a
+            // linearizable read has succeeded, and such a read needs a live leader.
             has_leader: status
                 .leader
                 .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
@@ -360,8 +362,8 @@ impl PeerCheck {
                 context.swim.ignore(peer.node, peer.instance);
             }
         }
-        // This call makes the node decide again whether it may serve requests. It must therefore come after the checks
-        // above.
+        // `founders.compare` makes the node decide again whether it may serve requests. That decision must see the
+        // results of the checks above, so this call comes after them.
         self.founders.compare(&mine, peer.node, &theirs.view);
         let View::Accepted(founding) = &theirs.view else {
             return None;
@@ -382,7 +384,8 @@ async fn introduce(
 ) -> Result<Greeting, CallError> {
     let before = transport.peer(node);
     let view = match transport.call::<Introduce>(node, mine, ctx).await {
-        // The peer is a program that has the certificate of a node, but no data directory.
+        // The peer knows neither `Greet` nor `Introduce`. It is a program that has the certificate of a node but no
+        // data directory, so treat it as not belonging to a cluster yet.
         Err(error) if error.code() == "unknown-method" => View::Looking,
         answer => answer?,
     };

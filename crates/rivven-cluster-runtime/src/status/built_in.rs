@@ -32,8 +32,11 @@ pub struct BuiltInRows {
 }
 
 impl BuiltInRows {
-    /// Adds the rows of another service. Rows about replicated states are accepted only if `is_required` is set. Other
-    /// services must not supply such rows, because safety checks rely on them before a state is changed.
+    /// Adds the rows that another service has reported. `is_required` says whether that service is a required service,
+    /// such as `rivven-state`.
+    ///
+    /// Rows about replicated states are ignored unless they come from a required service. The reason is that safety
+    /// checks rely on these rows before an operator changes a state.
     pub(crate) fn merge(&mut self, other: Self, is_required: bool) {
         if is_required {
             self.states.extend(other.states);

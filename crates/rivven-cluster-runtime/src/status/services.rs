@@ -84,8 +84,8 @@ impl ServiceReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceFinding {
-    /// Stable code in kebab case. If the code is that of a `ProblemKind`, the field `state` is ignored, and the health
-    /// state of that kind is used.
+    /// Stable identifier of the problem, in kebab case. If `code` matches a `ProblemKind`, the health state of that
+    /// kind overrides the field `state`.
     pub code: &'static str,
     /// Health state of the cluster while the problem lasts. Use `Healthy` for a mere note.
     pub state: HealthState,
@@ -131,7 +131,8 @@ impl ServiceFinding {
         Problem::of_error(self.code, self.message.clone())
     }
 
-    /// Keeps the worst findings, and shortens their texts.
+    /// Applies the size limits of a report to `findings`. If there are too many findings, keeps the most severe.
+    /// Overlong texts are truncated or dropped.
     pub(crate) fn limit_all(findings: &mut Vec<Self>) {
         if findings.len() > MAX_FINDINGS {
             findings.sort_by_key(|finding| std::cmp::Reverse(finding.state));

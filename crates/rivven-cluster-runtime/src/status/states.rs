@@ -65,8 +65,10 @@ pub struct StateStatus {
     /// Highest index of a command that this node may have acknowledged. It exceeds `index` while the replica replays
     /// its log.
     ///
-    /// `None` if no upper bound is known. That is so if the node has crashed and has not reached a leader since. It is
-    /// also so if the node lacks the state, or runs release 0.1.3.
+    /// `None` if no upper bound is known, which happens in three cases:
+    /// - The node has crashed, and has not reached a leader since.
+    /// - The node does not run the replicated state.
+    /// - The node runs release 0.1.3.
     pub may_have_acknowledged: Option<u64>,
     /// Leader of the state's Raft group, if this node knows one.
     pub leader: Option<NodeId>,

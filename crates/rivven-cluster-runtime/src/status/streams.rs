@@ -53,8 +53,8 @@ pub struct GroupStatus {
     /// Number of records after the group's committed offsets. In the status of a single node, this covers only the
     /// partitions that the node leads.
     pub lag: u64,
-    /// `None` if this row describes a single group. Otherwise this is the summary row, and the value is the number of
-    /// groups that it covers. The summary row covers the groups without members that have no row of their own.
+    /// Set only in the summary row, where it is the number of groups that the row combines. The summary row combines
+    /// the groups that have no members and are not listed individually.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summed_groups: Option<u64>,
 }

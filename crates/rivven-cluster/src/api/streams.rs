@@ -1,4 +1,5 @@
-//! Methods with which services read the extent of a replica, and share a quota.
+//! Methods for services that store records: they tell how much disk space to leave free and how far a replica's data
+//! reaches, and they enforce the clients' append quota.
 
 use rivven_partition::TopicId;
 
@@ -17,8 +18,11 @@ impl Cluster {
         self.0.plane()?.extent(replica)
     }
 
-    /// Counts an append of `client` against the setting `client-appends-per-second`. Returns `false`, and counts
-    /// nothing, while the client is more than a second ahead of that rate.
+    /// Checks an append of `bytes` by `client` against the rate limit `client-appends-per-second`, and returns whether
+    /// the append is allowed.
+    ///
+    /// The append is refused if the client has already exceeded its quota by more than one second's worth of bytes. A
+    /// refused append does not count against the quota.
     #[must_use]
     #[deprecated(note = "declare the call with `Cost::APPEND`, or use `Admission::count_append`")]
     pub fn admit_append(&self, client: &str, bytes: usize) -> bool {

@@ -1,4 +1,5 @@
-//! [`Forwards`]: a service that passes on the rows from the deprecated methods for reporting records and groups.
+//! [`Forwards`]: a service that supports the deprecated methods `report_store` and `report_groups`. It puts the rows
+//! that were passed to these methods into the node's status.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,8 +10,7 @@ use crate::{
     services::{BuiltInRows, Service, ServiceBudget, ServiceReport},
 };
 
-/// A disk with this much free space never counts as nearly full. A small disk counts as nearly full when less than a
-/// tenth of it is free.
+/// A disk counts as nearly full if its free space is below both this many bytes and a tenth of the disk's size.
 const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Rows that were last passed to the deprecated reporting methods.
@@ -35,10 +35,12 @@ impl Service for Forwards {
 }
 
 impl Cluster {
-    /// Reports the size of this node's records for [`Self::health`], which raises `store-nearly-full` in time. The 200
-    /// topics with the most lag and bytes are kept.
+    /// Supplies the size of this node's record store and of its topics to [`Self::health`]. Raises the problem
+    /// `store-nearly-full` if the store's disk is running out of space.
     ///
-    /// `ignored` describes a retention limit that has no effect, and raises the problem `retention-ignored`.
+    /// At most 200 topics are kept. Topics with more lag are preferred, and then larger topics.
+    ///
+    /// If a retention limit has no effect, describe it in `ignored`. This raises the problem `retention-ignored`.
     #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
     pub fn report_store(&self, store: StoreStatus, topics: Vec<TopicStatus>, ignored: Option<String>) {
         let space = store.free_bytes.zip(store.disk_bytes);
@@ -58,10 +60,10 @@ impl Cluster {
         rows.topics = topics;
     }
 
-    /// Reports this node's part of the figures of consumer groups for [`Self::health`]. The 200 groups with the most
-    /// lag are kept.
+    /// Supplies this node's statistics about consumer groups to [`Self::health`]. At most 200 groups are kept. Groups
+    /// with members are preferred, and then groups with more lag.
     ///
-    /// `stalled` describes a group that makes no progress, for the problem `group-stalled`.
+    /// If a group makes no progress, describe it in `stalled`. This raises the problem `group-stalled`.
     #[deprecated(since = "0.1.4", note = "return the rows and findings from `Service::report`")]
     pub fn report_groups(&self, groups: Vec<GroupStatus>, stalled: Option<String>) {
         lock(&self.0.forwarded).groups = groups;
@@ -70,8 +72,9 @@ impl Cluster {
 }
 
 impl WeakCluster {
-    /// Raises the problem `data-set-aside`: the data plane keeps data that its leader lacks. `None` clears the problem.
-    /// `message` should name the data, and say how to bring it back or drop it.
+    /// Raises the problem `data-set-aside`, which means that a replica on this node has set aside data that the
+    /// partition's leader lacks. `message` should name the data, and say how to restore or discard it. Pass `None` to
+    /// clear the problem.
     #[deprecated(since = "0.1.4", note = "return the finding from `Service::report`")]
     pub fn set_data_set_aside(&self, message: Option<&str>) {
         if let Some(cluster) = self.upgrade() {

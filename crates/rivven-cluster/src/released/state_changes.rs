@@ -10,12 +10,15 @@ use crate::{
 };
 
 impl Cluster {
-    /// Makes all replicas of the state `name` skip the command at which they have stopped, and continue. Works on any
-    /// node. [`StateStatus::failed_index`] names the command.
+    /// Makes all replicas of the state `name` skip the command `index`, which they have failed to apply, and continue
+    /// with the next command. Take `index` from [`StateStatus::failed_index`]. This method can be called on any node.
     ///
     /// # Errors
-    /// [`WriteError`]: no replica has failed at `index`, one has applied it, a node may have acknowledged it, or no
-    /// quorum answered.
+    /// [`WriteError`] in these cases:
+    /// - No replica has failed at `index`.
+    /// - Some replica has already applied the command.
+    /// - Some node may have applied the command earlier, and reported success to the caller.
+    /// - A member or the quorum did not answer.
     pub async fn skip_command(&self, name: &str, index: u64) -> Result<(), WriteError> {
         let health = Box::pin(self.health()).await;
         check_failed(&health, name, index)?;
@@ -23,12 +26,18 @@ impl Cluster {
         self.change_state(name, StateChange::Skip(index)).await
     }
 
-    /// Like [`Self::skip_command`], even if the command may have been acknowledged. The command's effect is then lost,
-    /// and later commands may have different effects than their callers were told. Prefer to deploy a program that can
-    /// apply the command.
+    /// Like [`Self::skip_command`], but skips the command even if some node may have applied it earlier and reported
+    /// success to the caller.
+    ///
+    /// The effect of the command is then lost. Later commands are applied without that effect, so their results may
+    /// differ from the results that their callers have already received. Prefer to deploy a program that can apply the
+    /// command.
     ///
     /// # Errors
-    /// [`WriteError`]: no replica has failed at `index`, one has applied it, or a node or the quorum does not answer.
+    /// [`WriteError`] in these cases:
+    /// - No replica has failed at `index`.
+    /// - Some replica has already applied the command.
+    /// - A member or the quorum did not answer.
     pub async fn skip_acknowledged_command(&self, name: &str, index: u64) -> Result<(), WriteError> {
         check_failed(&Box::pin(self.health()).await, name, index)?;
         self.change_state(name, StateChange::Skip(index)).await
@@ -52,8 +61,11 @@ impl Cluster {
         self.change_state(name, StateChange::Delete).await
     }
 
-    /// Refuses to remove a member that runs a state while another member does not run that state. Only members that run
-    /// a state wait for the state to follow a removal.
+    /// Refuses to remove a member that runs a replicated state, if some other member does not run that state. A forced
+    /// removal is not checked.
+    ///
+    /// A removal must wait until the state's own Raft group has removed the member too. A member that does not run the
+    /// state would not wait for that, so the state could lose its quorum or its only copy.
     pub(crate) async fn check_states(
         &self,
         change: Option<MemberChange>,
@@ -84,7 +96,8 @@ impl Cluster {
     }
 }
 
-/// Checks that a replica has failed at `index`, and that no member has data beyond it.
+/// Checks that some replica has failed to apply the command `index`, that no replica has applied that command, and that
+/// every member has answered.
 fn check_failed(health: &ClusterHealth, name: &str, index: u64) -> Result<(), WriteError> {
     let replicas = replicas(health, name)?;
     let message = if let Some((node, _)) = replicas.iter().find(|(_, replica)| replica.index >= index) {
@@ -112,7 +125,8 @@ fn check_failed(health: &ClusterHealth, name: &str, index: u64) -> Result<(), Wr
 /// Checks that no node can have acknowledged the command `index`, not even before a crash.
 fn check_unacknowledged(replicas: &Replicas<'_>, name: &str, index: u64) -> Result<(), WriteError> {
     for (node, replica) in replicas {
-        // A node that votes in the group has run the state before.
+        // Even if the node's current program lacks the state, the node must have run the state earlier if it is a voter
+        // of the state's Raft group.
         let has_run = !is_missing(replica) || replicas.values().any(|other| other.voters.contains(node));
         if has_run
             && replica

@@ -14,7 +14,8 @@ use crate::{
 /// Replicas of one state, by node.
 pub(super) type Replicas<'a> = BTreeMap<NodeId, &'a StateStatus>;
 
-/// Reports the states that the program of this node lacks, and judges the replicas of all states.
+/// Service that reports the replicated states that this node's program does not run. For the cluster's health report,
+/// it also finds the states that are unavailable or have an upgrade pending.
 pub(super) struct StateList {
     pub(super) node: Arc<HostParts>,
     /// Names of the states that the program runs.
@@ -100,8 +101,9 @@ impl Service for StateList {
     }
 }
 
-/// Reason why a state takes no commands, or `None` if it takes them. A voter that is cut off only from this node counts
-/// as running.
+/// Returns the reason why a replicated state cannot accept commands, or `None` if it can.
+///
+/// A voter that has sent no report still counts towards the state's quorum if it answers other nodes.
 fn outage(replicas: &Replicas<'_>, survey: &ServiceSurvey) -> Option<String> {
     use StateCondition::{Behind, Founding, Serving};
     if replicas.values().any(|replica| replica.condition == Founding) {

@@ -15,15 +15,18 @@ use crate::NodeId;
 /// Time limit for the answer of another member.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends clients to a member that runs states, for as long as `node` lives.
+/// Registers the handler of `Locate`, which tells a client which member runs replicated states. The handler works until
+/// `node` is dropped.
 pub(super) fn serve(node: &Arc<HostParts>) {
     let weak = Arc::downgrade(node);
     node.router
         .register::<Locate, _, _>(move |caller, ()| locate(Weak::clone(&weak), caller));
 }
 
-/// Returns the member with the lowest id that runs states. The answer must not depend on which member replies first,
-/// because a client notices each change of the answer.
+/// Returns the lowest id among the members that run replicated states.
+///
+/// The answer must not depend on which member replies first. A waiting client repeats this call, and abandons its
+/// pending request if it gets a different answer.
 async fn locate(node: Weak<HostParts>, caller: Caller) -> Result<NodeId, Rejection> {
     let none = || Rejection::new("unknown-method", "the program of this node runs no states");
     // Do not forward the call of a member, because a member asks only whether this node itself runs states.

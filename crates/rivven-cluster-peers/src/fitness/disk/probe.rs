@@ -20,8 +20,7 @@ const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 /// Unix error number for an input/output error.
 const EIO: i32 = 5;
 
-/// Number of test writes to an idle disk per write timeout. The interval between test writes is the timeout divided by
-/// this number.
+/// An idle disk gets this many test writes within the time after which an unfinished write counts as hung.
 const PROBES: u32 = 3;
 
 impl DiskWatch {

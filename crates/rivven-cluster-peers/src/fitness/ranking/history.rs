@@ -62,8 +62,8 @@ pub enum Slowness {
 pub(super) enum Presence {
     Present,
     Away {
-        /// Whether this node is blamed for the missing answers. It is blamed if the other end of the link is known to
-        /// work.
+        /// Whether the missing answers are blamed on the observed node. They are if the other end of the link is known
+        /// to work.
         is_own_fault: bool,
     },
 }
@@ -111,8 +111,8 @@ pub(super) struct Gap {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returned {
     pub(super) at: Instant,
-    /// Time for which the link still counts as flapping after the outage. The value is twice the interval between the
-    /// last two outages. It is clamped to the range from [`MIN_CALM`] to [`DECAY`].
+    /// Time after `at` for which the link still counts as flapping. This is twice the time for which the link worked
+    /// between the last two outages, but at least [`MIN_CALM`] and at most [`DECAY`].
     pub(super) calm: Duration,
 }
 
@@ -228,8 +228,8 @@ impl History {
     pub(super) fn flaps(&self, now: Instant) -> bool {
         let calm_until = match self.away {
             None => now,
-            // The node is silent right now, so its time without outages ended when the silence began. This holds even
-            // though the silence has not been counted as an outage yet.
+            // The node is silent right now, which may be the start of another outage. So count the link as working only
+            // up to the start of this silence.
             Some(gap) if gap.length <= MIN_CALM => gap.since,
             // The node has been silent for so long that it is down rather than flapping.
             Some(_) => return false,
