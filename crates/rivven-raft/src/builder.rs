@@ -199,7 +199,7 @@ impl<S: StateMachine> RaftBuilder<S> {
     /// default.
     ///
     /// A leader that a quorum has confirmed recently answers such reads alone, because no voter of that quorum
-    /// grants a vote to another node while its lease runs. The setting must be the same on every node. It assumes
+    /// grants a vote to another node while its lease runs. A quorum must have this setting, which assumes
     /// that during a lease the monotonic clocks of any two nodes differ in speed by less than a tenth, and that
     /// they advance while a process or its machine is paused. The second assumption fails on a machine that is
     /// suspended or migrated while paused (Linux does not count suspended time): leave the setting off there. If an
