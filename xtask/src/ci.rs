@@ -95,9 +95,9 @@ fn select(args: &Args) -> Result<Vec<Step>> {
     Ok(steps)
 }
 
-/// First step and all steps of each part.
+/// First step and all steps of each part. A part with steps in two queues appears once for each queue.
 fn parts(steps: &[Step]) -> impl Iterator<Item = (&Step, &[Step])> {
-    let parts = steps.chunk_by(|one, next| one.part == next.part);
+    let parts = steps.chunk_by(|one, next| one.part == next.part && one.queue == next.queue);
     parts.filter_map(|part| Some((part.first()?, part)))
 }
 
@@ -136,10 +136,12 @@ impl<'a> Run<'a> {
 
     fn all(&self, steps: &[Step]) -> Result<()> {
         let start = Instant::now();
-        let part_ends = BTreeMap::from_iter(steps.iter().map(|step| (step.part, OnceLock::new())));
+        let part_ends = Vec::from_iter(parts(steps).map(|(first, _)| (first, OnceLock::new())));
         thread::scope(|scope| {
-            scope.spawn(|| self.queue(Queue::Background, steps, &part_ends));
-            self.queue(Queue::Foreground, steps, &part_ends);
+            for queue in Queue::ALL {
+                let part_ends = &part_ends;
+                scope.spawn(move || self.queue(queue, steps, part_ends));
+            }
         });
         self.report(steps);
         let ended = self.ended();
@@ -165,15 +167,17 @@ impl<'a> Run<'a> {
     }
 
     /// Runs the parts of one queue, and announces the end of each in `part_ends`.
-    fn queue(&self, queue: Queue, steps: &[Step], part_ends: &BTreeMap<&str, OnceLock<()>>) {
-        for (first, part) in parts(steps).filter(|(first, _)| first.queue == queue) {
-            if let Some(end) = first.after.and_then(|other| part_ends.get(other)) {
-                end.wait();
+    fn queue(&self, queue: Queue, steps: &[Step], part_ends: &[(&Step, OnceLock<()>)]) {
+        let ours = parts(steps).zip(part_ends);
+        for ((first, part), (_, end)) in ours.filter(|((first, _), _)| first.queue == queue) {
+            let awaited = part_ends
+                .iter()
+                .filter(|(other, _)| Some(other.part) == first.after);
+            for (_, other_end) in awaited {
+                other_end.wait();
             }
             self.part(part);
-            if let Some(end) = part_ends.get(first.part) {
-                end.get_or_init(|| ());
-            }
+            end.get_or_init(|| ());
         }
     }
 
@@ -206,7 +210,7 @@ impl<'a> Run<'a> {
         let wall = start.elapsed().as_secs();
         println!("==> {}: passed in {wall} s, with {cpu} s of CPU", step.name);
         let seconds = match step.queue {
-            Queue::Foreground => wall,
+            Queue::Foreground | Queue::Drills => wall,
             Queue::Background => cpu,
         };
         let commit = clean_commit(self.root).filter(|commit| Some(commit) == self.commit.as_ref());
@@ -219,12 +223,14 @@ impl<'a> Run<'a> {
         let [log, cpu] = ["log", "cpu"].map(|end| self.dir.join(format!("{}.{end}", step.name)));
         let mut shell = Command::new("sh");
         shell.args(["-c", MEASURE]).arg(&cpu).current_dir(self.root);
-        if step.queue == Queue::Background {
-            let output = File::create(&log)?;
-            shell.args(["nice", "-n", "19"]);
-            shell.stdout(output.try_clone()?).stderr(output);
-        } else {
+        if step.queue == Queue::Foreground {
             shell.stdout(Stdio::piped());
+        } else {
+            let output = File::create(&log)?;
+            shell.stdout(output.try_clone()?).stderr(output);
+        }
+        if step.queue == Queue::Background {
+            shell.args(["nice", "-n", "19"]);
         }
         match step.mode {
             Mode::Plain | Mode::Optimised => &mut shell,
@@ -248,7 +254,7 @@ impl<'a> Run<'a> {
         let status = child.wait()?;
         // A process that the step has left behind may keep the output open.
         drop(copy.map(|copied| copied.recv_timeout(Duration::from_secs(1))));
-        if !status.success() && step.queue == Queue::Background {
+        if !status.success() && step.queue != Queue::Foreground {
             print!("{}", String::from_utf8_lossy(&fs::read(log)?));
         }
         ensure!(status.success(), "{status}");
@@ -271,7 +277,7 @@ impl<'a> Run<'a> {
         for (first, part) in parts(steps) {
             let total: u64 = part.iter().filter_map(|step| *ended.get(&step.name)?).sum();
             let (unit, limit) = match first.queue {
-                Queue::Foreground => ("s", PART_SECONDS),
+                Queue::Foreground | Queue::Drills => ("s", PART_SECONDS),
                 Queue::Background => ("s of CPU", 2 * PART_SECONDS),
             };
             let remark = if total > limit {

@@ -2,15 +2,15 @@
 
 use self::{
     Mode::{Bench, Lint, Optimised, Plain, Sweep},
-    Queue::{Background, Foreground},
+    Queue::{Background, Drills, Foreground},
 };
 use crate::program::SWEEP;
 
 /// Name of a step, and the arguments of cargo, separated by spaces.
 type Row = (&'static str, &'static str);
 
-/// Name of a part, which should take at most 25 minutes on two cores; how its steps run; the part of the other queue
-/// that it waits for; and the tables of its steps.
+/// Name of a part, which should take at most 25 minutes on two cores; how its steps run; the part of another queue that
+/// it waits for; and the tables of its steps. A part that is listed twice has steps in two queues.
 type Part = (
     &'static str,
     Mode,
@@ -25,7 +25,9 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
     (Foreground, ("tests", Plain, None, &[FIRST_TIER, COMPONENT_TESTS, CLUSTER_TESTS])),
     (Foreground, ("programs", Plain, None, &[PROGRAMS])),
     (Foreground, ("hosts", Plain, None, &[HOSTS])),
+    (Drills, ("hosts", Plain, Some("programs"), &[DRILLS])),
     (Background, ("lints", Lint, None, &[LINTS])),
+    (Background, ("build", Plain, None, &[PACKAGES])),
     (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
@@ -62,13 +64,18 @@ const LONG: &[(Queue, Part)] = &[
 const BUILD: &[Row] = &[
     ("format", "fmt --all --check"),
     ("tidy", "xtask tidy"),
+    // One build of both tiers keeps all cores busy.
+    ("build-tests", "test --workspace --no-run --lib --bins --test *"),
+];
+
+/// Checks of what is shipped. Each uses one core, so they would leave the other one idle in the foreground.
+#[rustfmt::skip]
+const PACKAGES: &[Row] = &[
     ("python", "xtask python --require"),
     ("manifests", "xtask manifests --require"),
     ("cross", "xtask cross"),
     // The excluded crates are never published, and depend on one another.
     ("package", "package --workspace --exclude rivven-tests --exclude xtask --no-verify --allow-dirty --quiet"),
-    // One build of both tiers keeps all cores busy.
-    ("build-tests", "test --workspace --no-run --lib --bins --test *"),
 ];
 
 #[rustfmt::skip]
@@ -155,6 +162,10 @@ const HOSTS: &[Row] = &[
     ("exactly-once", "xtask cluster-test --require-hosts exactly-once --seed 1 --duration 10"),
     ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
     ("census", "xtask census"),
+];
+
+#[rustfmt::skip]
+const DRILLS: &[Row] = &[
     ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
     ("systemd", "xtask systemd --require"),
@@ -254,14 +265,21 @@ pub(super) const REWRITES: [&str; 3] = [
     "fmt --all",
 ];
 
-/// Queue of parts. Both run at the same time, each one step after the other.
+/// Queue of parts. All queues run at the same time, each one step after the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queue {
     /// Steps with nodes in real time, which mostly wait.
     Foreground,
+    /// Steps that follow a page of the manual on machines of their own. They put no load on their nodes, so they can run
+    /// beside the foreground.
+    Drills,
     /// Builds and simulations, which have no time limits. They run at the lowest priority, and so get the processor
     /// time that the foreground leaves.
     Background,
+}
+
+impl Queue {
+    pub(super) const ALL: [Self; 3] = [Foreground, Drills, Background];
 }
 
 /// How the steps of a part run.
@@ -287,7 +305,7 @@ pub(super) struct Step {
     pub(super) command: String,
     pub(super) queue: Queue,
     pub(super) mode: Mode,
-    /// Part of the other queue that must have ended, if it is selected.
+    /// Part of another queue that must have ended, if it is selected.
     pub(super) after: Option<&'static str>,
 }
 

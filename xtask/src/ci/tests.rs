@@ -91,17 +91,17 @@ fn a_failure_fails_the_run_and_only_passes_on_the_same_commit_are_skipped() {
 }
 
 #[test]
-fn the_two_queues_never_wait_for_each_other_at_once() {
+fn the_queues_never_wait_for_one_another_at_once() {
     for steps in [steps::all(false), steps::all(true)] {
         let mut waiting: Vec<&Step> = parts(&steps).map(|(first, _)| first).collect();
-        let mut ended = BTreeSet::new();
+        let is_known = |part| steps.iter().any(|step| step.part == part);
+        assert!(steps.iter().all(|step| step.after.is_none_or(is_known)));
         while !waiting.is_empty() {
-            let heads = [Queue::Foreground, Queue::Background]
-                .map(|queue| waiting.iter().position(|step| step.queue == queue));
-            let is_ready = |head: &usize| waiting[*head].after.is_none_or(|part| ended.contains(part));
+            let heads = Queue::ALL.map(|queue| waiting.iter().position(|step| step.queue == queue));
+            let is_ready = |head: &usize| waiting.iter().all(|step| Some(step.part) != waiting[*head].after);
             let ready = heads.into_iter().flatten().find(is_ready);
             let ready = ready.unwrap_or_else(|| panic!("no part can begin: {waiting:#?}"));
-            ended.insert(waiting.remove(ready).part);
+            waiting.remove(ready);
         }
     }
 }
