@@ -2,7 +2,8 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Permits that a waiting proposal holds: one for its number, one for its bytes.
+/// Permits that waiting proposals hold. The first counts against the limit on the number of proposals, and the second
+/// against the limit on their total size.
 type Permits<'a> = (SemaphorePermit<'a>, SemaphorePermit<'a>);
 
 /// Limits of the number and the bytes of waiting proposals.
@@ -25,7 +26,7 @@ impl ProposalLimits {
     /// Maximum number of proposals that wait for their outcome at one time. More are refused as overloaded.
     pub const MAX_COUNT: usize = 65_536;
 
-    /// Size limit in bytes of proposals that wait for their outcome at one time.
+    /// Maximum total size, in bytes, of all proposals that are waiting for their outcome.
     pub const MAX_BYTES: usize = 64 << 20;
 
     /// Permits for `count` proposals of `bytes` in total; `None` if a limit is reached.

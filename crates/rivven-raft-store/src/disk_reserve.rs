@@ -14,11 +14,11 @@ use std::{
 
 use crate::{DiskUsage, node_dir::ballast};
 
-/// Size to which the Raft log and the snapshots together can always grow, because the disk space is reserved for them.
-/// At most half of the volume is reserved in this way.
+/// Disk space that is reserved for the Raft log and the snapshots together, however small they are at present. On a
+/// volume of less than twice this size, half of the volume is reserved instead.
 ///
-/// For a small state that is often overwritten, log and snapshots take about 120 MiB. For a larger state, they take six
-/// times the size of the state.
+/// For comparison, log and snapshots take about 120 MiB if the state is small and often overwritten. If the state is
+/// larger, they take six times its size.
 const BASE_BYTES: u64 = 1 << 30;
 
 /// Space that the Raft log of a data directory needs on its volume. The methods that measure the disk are blocking.
@@ -29,7 +29,7 @@ pub struct DiskReserve {
 }
 
 impl DiskReserve {
-    /// Reserve of the data directory `dir`.
+    /// Creates a `DiskReserve` for the data directory `dir`.
     #[must_use]
     pub fn of(dir: &Path) -> Self {
         Self {
@@ -47,8 +47,10 @@ impl DiskReserve {
 
     /// Bytes that a service with files in `dir` must leave free for the Raft log and the snapshots.
     ///
-    /// The amount lets log and snapshots grow by half of their current size. It also lets them grow to a total of 1
-    /// GiB. On a volume of less than 2 GiB, that total is half of the volume instead.
+    /// The result is the larger of these two amounts:
+    ///
+    /// - half of the current size of log and snapshots
+    /// - the space that log and snapshots need to grow to 1 GiB in total, or to half of the volume if that is less
     ///
     /// Returns 0 if `dir` is on a different file system than the data directory, or if the space of the volume is
     /// unknown.

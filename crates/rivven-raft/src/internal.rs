@@ -34,11 +34,11 @@ pub trait ClusterHooks {
     /// entries that this node applies.
     fn member_count(&self) -> usize;
 
-    /// Lets a paged listing of keys continue at `revision` after the keys have changed. Returns an earlier copy of the
-    /// key-value store that has this revision.
+    /// Returns a saved copy of the key-value store at `revision`. A paged listing of keys uses the copy to read all its
+    /// pages at the same revision, even if keys change in between.
     ///
-    /// Returns `None` if no such copy was kept, or if the current `store` still has the revision. In the second case,
-    /// the method may keep a copy of `store` for the later pages.
+    /// If the current `store` can still be read at `revision`, returns `None`, and may save a copy of `store` for the
+    /// later pages. Also returns `None` if no copy with this revision was saved.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
     /// Completes when the state has freed a large amount of memory since this method last completed. Only one task may
@@ -80,7 +80,8 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
         let work = move || {
             shared.defragment(&|| !caller.is_closed() && source.stop_reason().is_none() && has_room())
         };
-        // The result can be ignored: every step leaves all keys in place, so the work may end at any point.
+        // It does not matter whether the defragmentation has finished. None of its steps changes or removes a key, so
+        // it may safely stop at any point.
         let _ = self.inner().scope.group().blocking(work).await;
     }
 }

@@ -26,14 +26,14 @@ impl fmt::Debug for CheckError {
 /// Tests a state without a cluster. The check applies your sample commands to several replicas. After each command, it
 /// compares the replicas by their answers, their data and their replies to your sample queries.
 ///
-/// | One replica | Mistakes that this finds |
+/// | How the replica is treated | Mistakes that this finds |
 /// |---|---|
 /// | runs a second later | a dependence on a clock, on randomness or on the order of a `HashMap` |
 /// | gets all commands in one call | an `apply` that depends on how commands are batched |
 /// | is restarted after each command | data that is not stored, such as a field that serde skips |
-/// | crashes after each command | a mark (the position of the data) that is not stored with its commands |
-/// | is rebuilt from an image after each command | a table that the image lacks, a row that `open` creates |
-/// | fires its timer after each command | a timer that is still due after its command |
+/// | crashes after each command | an `apply` that does not store its log position (the mark) atomically with the data |
+/// | is rebuilt from a full copy after each command | a table that is not copied, or a row left over from `open` |
+/// | fires its timer after each command | a timer that would fire forever, because its command changes nothing |
 ///
 /// The check covers only what the samples reach. Give it commands that change and delete data, and a query for each
 /// table.
@@ -124,8 +124,9 @@ impl<M: Messages> StateCheck<M> {
 
     /// Also checks a rolling upgrade from the previous release.
     ///
-    /// Several replicas apply the sample commands of `previous`. Each replica switches to this release at a different
-    /// command, so that every position is covered. After the migrations, all these replicas must have the same data.
+    /// The check applies the sample commands of `previous` to several replicas, which all start on the previous
+    /// release. The first replica is upgraded to this release after 0 commands, the second after 1 command, and so on.
+    /// After the migrations have run, all replicas must have the same data.
     pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
         self.previous = Some(previous.samples);
         self

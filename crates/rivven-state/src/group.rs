@@ -94,8 +94,9 @@ impl Group {
         let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
-            // The node that starts a new group must create the log only in its first attempt. Creating the log again
-            // would discard what the first log has accepted.
+            // If this node has won the right to start the group, it creates an empty log, but only in the first
+            // iteration of this loop. Later iterations reopen that log, because creating it again would discard its
+            // entries.
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
             has_begun |= begins;
             let began = Instant::now();
@@ -154,9 +155,10 @@ impl Group {
         }
     }
 
-    /// Publishes why this node cannot use its Raft log, and therefore does not take part in the group. `cause` is
-    /// `None` if the node has no log at all. If `log` is [`LogState::Missing`], the leader will remove this node from
-    /// the group.
+    /// Records in the view that this node cannot take part in the group, because its Raft log is unusable or missing.
+    ///
+    /// `cause` says why the log is unusable, and is `None` if there is no log at all. `log` is the status that this
+    /// node reports to the leader. The status [`LogState::Missing`] makes the leader remove this node from the group.
     fn note_log_failure(&self, cause: Option<String>, log: LogState) {
         let log_failure = match &cause {
             Some(cause) => format!("its log cannot be used: {cause}; unless a leader of the state gives it a new one, put the newest copy back"),

@@ -40,10 +40,10 @@ impl PerNode {
 /// How urgently a node needs to give away or to take a replica, judged by its distance from its exact share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The node is at least one whole replica away from its exact share.
+    /// The node must give or take a replica, because its replica count differs from its fair share by at least 1.
     Must,
-    /// The node is any distance away from its exact share, even a fraction of a replica. After the move, the node is
-    /// less than one replica from its share, or at least closer than before.
+    /// The node may give or take a replica, because its replica count differs from its fair share, if only by a
+    /// fraction. Such a move leaves the node less than one replica away from its share, or at least closer than before.
     May,
 }
 
@@ -66,8 +66,8 @@ struct Class {
     partitions: f64,
     /// Number of replicas to distribute over the nodes that accept replicas.
     replicas: f64,
-    /// Number of replicas that each zone can still hold. Replicas that stay on nodes which accept no new replicas are
-    /// already subtracted.
+    /// For each zone, the maximum number of replicas that the plan may distribute over its nodes. This is the zone's
+    /// limit, minus the replicas that stay on nodes of the zone which accept no new replicas.
     zone_caps: Vec<f64>,
     fractions: PerNode,
     largest_fraction: f64,
@@ -142,19 +142,19 @@ impl Shares {
         self.0.get(span.shape).map_or(&[], |class| &class.fractions.0)
     }
 
-    /// Whether the topic is *wide*, which means that some node's share of it is at least one replica.
+    /// Whether the topic is *wide*: large enough that the fair share of some node is at least one replica.
     ///
-    /// If a topic is not wide, no node can lack a whole replica. Only the nodes that hold replicas of the topic then
-    /// need to be checked.
+    /// In a topic that is not wide, every share is below one replica, so a node without replicas is always close enough
+    /// to its share. The planner then needs to check only the nodes that hold replicas of the topic.
     pub(super) fn is_wide(&self, span: &Span) -> bool {
         let class = self.0.get(span.shape);
         class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
     }
 
-    /// Splits `amounts` among the nodes in proportion to their shares, and returns the sum for each node.
+    /// Splits each of the `amounts` among the nodes in proportion to their shares, and returns the total for each node.
     ///
-    /// The shares depend on a topic's `Shape`: its replication factor and its limit of replicas per zone. Each amount
-    /// therefore comes with the index of its `Shape`.
+    /// Each item of `amounts` is a pair of the index of a `Shape` and an amount. A `Shape` is a topic's replication
+    /// factor and its limit of replicas per zone, and determines which shares apply.
     pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
         let mut shares = PerNode::zeros(layout);
         for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {

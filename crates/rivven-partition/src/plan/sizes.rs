@@ -16,7 +16,8 @@ use crate::{PartitionMap, Usage, cell::Slot, ids::PartitionKey, map::usage::NEAR
 pub struct PlanSizes {
     /// Size of the replicas that are copied.
     pub copied_bytes: u64,
-    /// Bytes that the nodes lack before the plan: the sum of each node's shortfall against its exact share.
+    /// Total number of bytes by which nodes are below their fair share before the plan. Nodes above their share count
+    /// as 0.
     pub lacking_bytes: u64,
     /// Combined rate of all copies, if each sending leader sends at its rate limit. `None` if a sending leader reports
     /// no limit, or if nothing is copied.
@@ -47,7 +48,8 @@ pub struct PlannedNode {
 }
 
 impl PlannedNode {
-    /// Whether the plan removes at least a twentieth of the node's bytes, and does not leave the node nearly full.
+    /// Whether the plan takes a noticeable load off the node: the node's replicas shrink by more than 5 %, and
+    /// afterwards fill at most 90 % of its capacity.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
         self.bytes_after < self.bytes_before - self.bytes_before / 20

@@ -4,8 +4,9 @@
 //! Moves from a node with too many replicas to a node with too few come first, because each such move corrects the
 //! counts of two nodes.
 //!
-//! A fractional share can be rounded down or up. The node's load over all topics decides which: nodes with a deficit
-//! are preferred for the extra replica. The later stages of the plan then have little left to move.
+//! If the shares are fractional, some nodes get one replica more than others. The planner gives these extra replicas
+//! preferably to the nodes that are underloaded when all topics are counted. This leaves little to move for the later
+//! stages of the plan, which even out the nodes' total loads.
 
 mod chain;
 mod forecast;
@@ -34,8 +35,8 @@ const DIRECT_STEPS: usize = 256;
 /// the budget of that search.
 const CHAIN_STEPS: usize = 32;
 
-/// When a node needs replicas, the planner first tries to take them from this many of the fullest nodes. It tries the
-/// other nodes only if those do not suffice.
+/// Number of nodes that the planner tries first as sources of replicas for an underloaded node. The planner picks the
+/// fullest nodes, and turns to the others only if these cannot supply enough replicas.
 const FIRST_GIVERS: usize = 64;
 
 pub(super) struct Outcome {
@@ -125,7 +126,8 @@ impl Spreader<'_> {
         }
     }
 
-    /// Stores the nodes that must take replicas in `lacking`, and returns the nodes that must give replicas.
+    /// Finds the nodes that are at least one replica away from their share of the topic. Returns the nodes above their
+    /// share, and stores the nodes below their share in `self.lacking`.
     fn find_uneven(&mut self, topic: &Topic<'_>) -> Vec<Slot> {
         let mut crowded = Vec::from_iter((self.tally.vacancies > 0).then_some(VACANT));
         self.lacking.clear();
@@ -140,8 +142,8 @@ impl Spreader<'_> {
         crowded
     }
 
-    /// Chooses which replica to drop where a partition, or one of its zones, has a replica too many. Drops the replica
-    /// of the node that is furthest above its share of the topic.
+    /// Chooses which replica to drop if a partition has too many replicas, in total or in one zone. The plan drops the
+    /// replica on the node that is furthest above its share of the topic.
     fn choose_spares(&mut self, topic: &Topic<'_>) {
         for at in topic.span.free.clone() {
             for position in 0..self.draft.layout.set(at).len() {
@@ -161,10 +163,11 @@ impl Spreader<'_> {
         }
     }
 
-    /// Returns whether another move may be possible. `giver` and `taker` say how far from their shares the giving node
-    /// and the taking node must be.
+    /// Returns whether there may still be a node that gives a replica and a node that takes it. `giver` and `taker` are
+    /// the thresholds for how far above and below their shares these two nodes must be.
     ///
-    /// First removes from `crowded` and `self.lacking` the nodes that are now less than one replica from their share.
+    /// Also prunes the lists of overloaded nodes (`crowded`) and underloaded nodes (`self.lacking`): a node is dropped
+    /// once it is less than one replica away from its share.
     fn has_work(
         &mut self,
         topic: &Topic<'_>,
@@ -189,14 +192,15 @@ impl Spreader<'_> {
         }
     }
 
-    /// Moves replicas from the node `from` straight to nodes that can take them, without chains of moves.
+    /// Moves replicas away from the node `from`, each directly to a node that can take it. Does not try chains of moves
+    /// through third nodes.
     fn give(&mut self, topic: &Topic<'_>, from: Slot, giver: Urgency, taker: Urgency) {
         if taker == Must && self.lacking.is_empty() {
             return;
         }
         let count = self.tally.places(from).len();
-        // Start at a different position in the replica list for each node and topic. Otherwise a new node would get the
-        // first partitions of every topic.
+        // Vary the replica at which the search starts, by node and by topic. If the search always started at the
+        // beginning of the list, a new node would receive the lowest-numbered partitions of every topic.
         let first = (topic.span.free.start + usize::from(from) * 7_919) % count.max(1);
         for index in (first..count).chain(0..first) {
             if !giver.gives(self.gap(topic, from)) || !self.direct_effort.is_left() {
@@ -252,9 +256,9 @@ impl Spreader<'_> {
             let best = able.min_by(|a, b| self.gap(topic, *a).total_cmp(&self.gap(topic, *b)));
             stuck += u64::from(best.is_none());
             let layout = &self.draft.layout;
-            // If no node can take the replica, return it to a node that had it before. Prefer a node that has not been
-            // removed from the cluster, because the state machine refuses a move whose target replicas include a
-            // removed node.
+            // If no node can take the replica, put it back on a node that held the partition before this plan. Among
+            // those nodes, prefer one that is still in the cluster: the state machine refuses to assign a partition to
+            // a removed node.
             let previous = || {
                 layout
                     .dropped(place.at)
@@ -269,7 +273,8 @@ impl Spreader<'_> {
 
     fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) {
         let from = self.draft.holder(place);
-        // Update the ranking only for optional moves. The ranking was built with the unavoidable moves already counted.
+        // The ranking already includes every move that a node must make to get within one replica of its share. To
+        // avoid counting such a move twice, update a node's rank only if the move was optional for that node.
         if !Must.gives(self.gap(topic, from)) {
             self.ranking.add(from, -self.unit.of(topic));
         }

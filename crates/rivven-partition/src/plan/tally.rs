@@ -88,9 +88,10 @@ impl Tally {
         from
     }
 
-    /// Nodes that must be checked for being a whole replica above or below their share of the topic. If some node's
-    /// share is at least one replica, returns all nodes. Otherwise returns only the nodes that hold replicas of the
-    /// topic.
+    /// Nodes whose replica count may differ from their share of the topic by 1 or more.
+    ///
+    /// If some node's share is at least one replica, these are all nodes. Otherwise a node without replicas is always
+    /// close enough to its share, so only the nodes that hold replicas of the topic are returned.
     pub(super) fn nodes(&self) -> &[Slot] {
         &self.holders
     }

@@ -59,11 +59,11 @@ struct Totals<'a> {
 }
 
 impl Totals<'_> {
-    /// Passes once over `topics`, and moves replicas from nodes above their share to nodes below their share. Returns
-    /// the number of moves.
+    /// Makes one pass over `topics`, and moves replicas from nodes that hold more than their fair share to nodes that
+    /// hold less. Returns the number of moves.
     ///
-    /// `giver` and `taker` say how far from its share a node must be to give or to take a replica. If `is_free` is set,
-    /// makes only moves that need no extra copy of data.
+    /// A node gives a replica only if its surplus meets the threshold `giver`. A node takes a replica only if its
+    /// deficit meets the threshold `taker`. If `is_free` is set, only moves that need no extra copy of data are made.
     fn sweep(&mut self, topics: &[Topic<'_>], giver: Urgency, taker: Urgency, is_free: bool) -> usize {
         let recipients = self.draft.layout.recipients.iter().copied();
         let mut givers = recipients
@@ -72,9 +72,9 @@ impl Totals<'_> {
             .count();
         let takers = recipients.filter(|slot| taker.takes(self.gaps.of(*slot)) && self.draft.has_room(*slot));
         let mut takers: VecDeque<Slot> = takers.collect();
-        // A move needs no extra copy of data only if it redirects or undoes an earlier move of this plan. Check whether
-        // there is such an earlier move: one to a node that now gives replicas, or one from a node that now takes
-        // replicas.
+        // A move needs no extra copy of data only if it redirects or undoes an earlier move of this plan. That is
+        // possible in two cases: the plan has moved a replica to a node that is now overloaded, or away from a node
+        // that is now underloaded.
         let has_taken = |slot: &Slot| giver.gives(self.gaps.of(*slot)) && self.draft.taken.of(*slot) > 0.0;
         let may_be_free = self.draft.layout.recipients.iter().any(has_taken)
             || takers.iter().any(|slot| self.draft.given.of(*slot) > 0.0);
@@ -121,8 +121,8 @@ impl Totals<'_> {
             .any(|to| May.takes(self.tally.gap(self.draft, topic, *to)))
     }
 
-    /// Finds a replica of partition `at` that can move. Returns its position, and the index in `takers` of the node
-    /// that can take it.
+    /// Looks for a replica of the partition with the index `at` that can move to one of the nodes in `takers`. Returns
+    /// the position of the replica, and the index of the destination node in `takers`.
     fn find_move(
         &mut self,
         topic: &Topic<'_>,
@@ -136,8 +136,9 @@ impl Totals<'_> {
         if is_free && set.iter().eq(draft.layout.before(at)) {
             return None;
         }
-        // The first replica of a partition is its preferred leader. If the search always began with that replica, a new
-        // node would get only preferred leaders. So in two of every three partitions, try the first replica last.
+        // The first replica of a partition is its preferred leader. If the search always tried that replica first,
+        // every replica that moves to a new node would be a preferred leader. To avoid this, two of every three
+        // partitions try their first replica last.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {
             let place = Place { at, position };

@@ -14,8 +14,8 @@ use crate::{PartitionMap, TopicId, Usage, cell::Slot, ids::PartitionKey};
 pub(super) struct Reports {
     /// Reported sizes. `None` while the reports are being fetched; the reconciler then delays copies of replicas.
     pub(super) usage: Option<Arc<Usage>>,
-    /// Whether the reconciler is waiting for size reports. Set if its last round has delayed the copy of a replica
-    /// because the sizes were missing.
+    /// Whether the reconciler needs size reports. Set if its last round has postponed copying a replica because no
+    /// sizes were available.
     pub(super) are_wanted: bool,
 }
 

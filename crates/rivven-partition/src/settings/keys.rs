@@ -10,7 +10,7 @@ use crate::MAX_REPLICATION_FACTOR;
 pub enum Scope {
     /// Only for the cluster.
     Cluster,
-    /// For the cluster or a topic.
+    /// The setting can be set for the whole cluster, and also for a single topic.
     Topic,
 }
 

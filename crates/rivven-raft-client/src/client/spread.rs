@@ -92,7 +92,10 @@ impl Spread {
     }
 
     /// Records that a follower has answered a read at the log index `index`, so that later reads see at least this
-    /// index. `node` is not the follower, but the leader that `plan` returned for the read.
+    /// index.
+    ///
+    /// Pass as `node` the leader that `plan` returned for this read. The call has no effect if the client has since
+    /// recorded an answer from another leader.
     pub(super) fn follower_answered(&mut self, node: NodeId, index: u64) {
         if let Some(floor) = self.floor.as_mut().filter(|floor| floor.node == node) {
             floor.index = floor.index.max(index);

@@ -16,8 +16,8 @@ const LARGE_BYTES: usize = 4 << 10;
 /// control.
 const LARGE_MESSAGE_BYTES: usize = 256 << 10;
 
-/// Time by which queued bulk proposals may delay other proposals. The latency of the path is added to this time. The
-/// value is much shorter than the lease of a partition leader.
+/// Target for the queueing delay that bulk proposals cause for other proposals, on top of the latency of the path. It
+/// is much shorter than the lease of a partition leader.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// Total size in bytes of proposals that are large enough to need flow control.
@@ -36,11 +36,11 @@ impl Proposal {
 }
 
 impl Bulk {
-    /// Waits until `flow` admits these proposals of `sender`. `latency` is the latency of the path when nothing is
-    /// queued.
+    /// Waits until the flow control `flow` allows `sender` to send these proposals. `latency` is the latency of the
+    /// path when nothing is queued.
     ///
-    /// Returns `None` once too little time is left until `deadline`. Proposals that were sent so late would load the
-    /// path, and would still time out with an unknown outcome.
+    /// Gives up and returns `None` when `deadline` is too close for the proposals to complete. Sending them at that
+    /// point would only load the path: they would time out anyway, and their outcome would be unknown.
     pub async fn admit(
         self,
         flow: &FlowControl,

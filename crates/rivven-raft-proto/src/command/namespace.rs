@@ -9,10 +9,14 @@ pub const NAMESPACE_APPLICATION: u16 = 1;
 /// Namespace of commands that are sent in a session. A session tag precedes the command.
 pub const NAMESPACE_SESSION: u16 = 2;
 
-/// Namespace of commands of clients: the client's name and the namespace of the command precede the command.
+/// Namespace of commands that come from clients. The body consists of the client's name, the namespace of the wrapped
+/// command, and the wrapped command itself.
 pub const NAMESPACE_CLIENT: u16 = 3;
 
-/// Namespace that this release knows. The log and the wire carry a number, because a later release may add one.
+/// Kind of a command, which decides how its body is decoded.
+///
+/// The log and the wire carry the namespace as a plain number instead of this enum, because a later release may add
+/// namespaces that this release does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Namespace {
     /// See [`NAMESPACE_SYSTEM`].

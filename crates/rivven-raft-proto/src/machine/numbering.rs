@@ -8,8 +8,8 @@ use std::ops::Range;
 /// See [`ApplyCtx::after_refounding`](crate::ApplyCtx::after_refounding).
 ///
 /// A restore loses the log entries that were written after the backup. A recovery loses the entries that the surviving
-/// member lacked. The lost entries have assigned ids that may still be in use as names or fencing tokens, so those ids
-/// must not be assigned again. The gap is larger than any lost part of the log.
+/// member lacked. Ids that the lost entries have issued may still be in use as names or fencing tokens, so they must
+/// not be issued again. The counter therefore skips more ids than any lost part of the log can have issued.
 pub const REFOUNDING_GAP: u64 = 1 << 40;
 
 /// Range of clock readings that count as plausible, in microseconds since 1970: the years 2020 to 2199. The range ends

@@ -7,9 +7,9 @@
 //! This is safe because the purge is already durable in the journal. Replaying the remaining frames gives the same log
 //! as it would without the early purge.
 //!
-//! A purge is never applied ahead of a truncation that precedes it in the journal. Otherwise redb would hold a last
-//! purged id from one leader, followed by entries of an earlier leader. Salvaging the log would then keep those
-//! truncated entries.
+//! If a truncation precedes the purge in the journal, the purge waits for a checkpoint that includes the truncation.
+//! Otherwise redb would record the purge of a newer leader, and still hold the entries of an earlier leader that the
+//! truncation removes. If the log then had to be salvaged, those removed entries would come back.
 
 /// Removal of the oldest entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,27 +26,27 @@ pub(super) struct Purge {
 pub(super) struct Purged {
     /// Purge to apply first.
     pub(super) first: Option<Purge>,
-    /// Last purged index in redb, once `first` is applied. The checkpoint skips every entry up to this index, and also
-    /// every purge up to this index.
+    /// Index up to which the log in redb is purged after the purge `first` has been applied. The checkpoint does not
+    /// copy entries at or below this index, and ignores purges that end at or below it.
     pub(super) upto: Option<u64>,
 }
 
 /// Tracks the purges and truncations in the journal, to decide which purge a checkpoint may apply early.
 #[derive(Debug, Default)]
 pub(super) struct EarlyPurge {
-    /// Number of frames up to and including the newest truncation.
+    /// Position of the newest truncation in the journal: the number of frames up to and including that truncation.
     truncated: u64,
     /// Newest purge in the journal. Cleared when the purge is passed to a checkpoint.
     waiting: Option<Waiting>,
-    /// Last purged index of the latest purge that was passed to a checkpoint.
+    /// Index up to which checkpoints have purged the log early. `None` until a checkpoint is given a purge.
     taken: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     purge: Purge,
-    /// A checkpoint may apply this purge only if redb has at least this many journal frames after the checkpoint. These
-    /// frames include the last truncation that precedes the purge.
+    /// Number of journal frames up to and including the last truncation that precedes this purge. The purge must not
+    /// overtake that truncation, so a checkpoint may apply the purge only if redb has that many frames afterwards.
     needs: u64,
 }
 

@@ -12,8 +12,8 @@ use crate::log::max_journal_bytes;
 
 /// Minimum and maximum size of the ballast file, which sets disk space aside for the node.
 ///
-/// At either size, a running node can release at least twice the size of the Raft log's journal. Another two journal
-/// sizes remain in the ballast for a restart.
+/// Both sizes hold at least four times the size of the Raft log's journal. A running node keeps twice the journal's
+/// size for a restart, and can release the rest.
 ///
 /// The ballast never takes more than an eighth of the volume. On a small volume, it can therefore be below the minimum.
 const MIN_BYTES: u64 = 32 << 20;

@@ -39,8 +39,8 @@ struct Backlog {
     /// Large proposals that are in the log and still hold a flow-control permit. Each tuple has the last log index of
     /// the proposals, the time at which they were admitted, and the permit.
     written: VecDeque<(u64, Instant, FlowPermit)>,
-    /// Deadline until which the oldest proposal in `written` waits for followers to store it. Set once that proposal is
-    /// committed.
+    /// Time at which the leader stops waiting for slow followers to store the oldest proposal in `written`. `None`
+    /// until that proposal is committed.
     until: Option<Instant>,
     is_followed: bool,
 }
@@ -65,7 +65,8 @@ impl Pacing {
         })
     }
 
-    /// Sets the followers that large proposals wait for, in addition to the quorum.
+    /// Sets the followers that must store a large proposal, in addition to the quorum, before the leader releases the
+    /// proposal's flow-control permit.
     pub(crate) fn await_followers(&self, followers: BTreeSet<NodeId>) {
         lock(&self.backlog).awaited = followers;
     }
@@ -145,8 +146,8 @@ impl Drop for Admitted {
         };
         let mut backlog = lock(&pacing.backlog);
         let metrics = pacing.metrics.borrow_watched();
-        // If the caller has given up, the index of its proposals is unknown. They are in the log all the same, so use
-        // the last index of the log.
+        // `self.index` is unset if the caller has stopped waiting for its proposals. The proposals are in the log
+        // nevertheless, so use the last index of the log as an upper bound.
         let index = self.index.or(metrics.last_log_index).unwrap_or_default();
         backlog.written.push_back((index, self.at, permit));
         backlog.release(&metrics, Instant::now());

@@ -22,12 +22,16 @@ use tokio::{
 use super::adapter::StateMachineAdapter;
 use crate::{runtime::scope::NodeScope, types::TypeConfig};
 
-/// Longest time for which proposals are held back to form a batch, measured from the start of the previous batch. With
-/// a slow disk or a long link, several batches are therefore in flight at once.
+/// Longest time for which proposals are held back to form a batch, measured from the start of the previous batch.
+///
+/// After this time, the batch is sent even if the previous one has not completed. With a slow disk or a long link,
+/// several batches are therefore in flight at once.
 const MAX_HOLD: Duration = Duration::from_millis(5);
 
-/// The Raft core counts as busy while at least this many calls of `Rounds::write` await their result. Only then are new
-/// proposals held back for the next batch. With a threshold of 2, two callers do not delay each other.
+/// Number of unanswered calls of `Rounds::write` at which the Raft core counts as busy. New proposals are held back for
+/// the next batch only while the core is busy.
+///
+/// The threshold is 2 so that two concurrent callers never delay each other: each sees at most one unanswered call.
 const BUSY: usize = 2;
 
 /// Limit of the messages in the queue, and also of the messages in one batch.

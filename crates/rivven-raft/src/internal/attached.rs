@@ -87,8 +87,8 @@ pub trait GroupControl {
     /// node has no log.
     fn candidacy(&self) -> BoxFuture<'_, Option<(LogPosition, bool)>>;
 
-    /// Starts an election with this node as candidate. The other voters take part even if the lease of their current
-    /// leader has not expired.
+    /// Starts an election with this node as candidate. The other voters may grant their vote even if they have recently
+    /// heard from a leader, that is, while that leader's lease still lasts.
     fn stand(&self) -> BoxFuture<'_, ()>;
 
     /// Applies `edit` to the membership, and waits until the change is committed. This node must be the leader.

@@ -52,8 +52,9 @@ pub struct RequestOutcomes {
     pub mean_us: u64,
     /// Age of the oldest request that is still waiting, in milliseconds. The age is rounded down by up to 250 ms.
     ///
-    /// A change of the leader normally resets this age. But if requests wait for a second and the new leader has
-    /// answered none, the age also includes the time spent waiting for the previous leader.
+    /// Normally only requests to the current leader count. The exception is a new leader that has answered nothing yet,
+    /// although a request has waited for it for a second. The age then counts from the start of the oldest request that
+    /// an earlier leader left waiting.
     pub waiting_ms: u64,
     /// Duration of the slowest request that has ended, in milliseconds. Unanswered requests are included.
     pub longest_ms: u64,
@@ -75,8 +76,9 @@ struct Slots {
     term: u64,
     /// Number of waiting requests for each time slot. A request is counted under the time slot in which it began.
     waiting: BTreeMap<u32, u64>,
-    /// Start of the oldest request that was still waiting when the Raft term changed, as a time slot. Reset to `None`
-    /// once any request is answered, or once no request is waiting.
+    /// Time slot in which the oldest request began that was left waiting from an earlier Raft term. It lets
+    /// `waiting_ms` span a change of leader. Reset to `None` once a request of the current term is answered, or none is
+    /// waiting.
     inherited: Option<u32>,
     /// Statistics of the finished requests, keyed by the time slot in which they finished.
     ended: BTreeMap<u32, Ended>,

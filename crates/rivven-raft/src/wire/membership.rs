@@ -27,7 +27,7 @@ pub(crate) enum WireAsk {
     View,
     /// Asks for the steps of a change, without making it.
     Plan {
-        /// The change to plan. `None` asks for the steps that are already pending.
+        /// The change whose steps are requested. With `None`, the leader returns the steps that are already pending.
         change: Option<MemberChange>,
         /// Reason for overriding the safety checks.
         force: Option<String>,

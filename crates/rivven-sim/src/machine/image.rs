@@ -55,7 +55,8 @@ impl Image {
         Ok(())
     }
 
-    /// Merges the directories of the image into one, which is how a real machine stores these files.
+    /// Moves the files of all directories of this copy into a single directory. That is the layout on a real machine,
+    /// whereas a simulated node keeps its Raft log in a separate directory.
     pub(crate) fn merged(self) -> Self {
         Self(vec![self.0.into_iter().flatten().collect()])
     }

@@ -28,7 +28,8 @@ enum Service {
     Late,
 }
 
-/// Health verdict at the start of a second, and the rating of the slowest write that began in that second.
+/// Observations of one second: the cluster's health verdict at the start of the second, and how quickly the slowest
+/// write that began in the second was acknowledged.
 type Sample = (ClusterHealth, Service);
 
 /// Runs `writes`, and rates how quickly they complete. `writes` must return `true` if they were acknowledged.
@@ -84,10 +85,10 @@ impl Rounds {
     }
 }
 
-/// Returns the health verdicts that can be checked, each with the worst write rating of the [`NAMING_TIME`] before it.
+/// Selects the health verdicts that can be compared with the writes. Pairs each verdict with the worst service that a
+/// write got during the preceding [`NAMING_TIME`].
 ///
-/// A verdict can be checked only if the writes behaved consistently in that period: they were late either in every
-/// second, or in no second.
+/// A verdict is selected only if the writes were late in every second of that period, or in none.
 fn steady(samples: &[Sample]) -> impl Iterator<Item = (&ClusterHealth, Service)> {
     let windows = samples.windows(usize::try_from(NAMING_TIME.as_secs()).unwrap_or(0) + 1);
     windows.filter_map(|window| {

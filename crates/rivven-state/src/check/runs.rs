@@ -147,7 +147,8 @@ fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
     })
 }
 
-/// After each sample command, checks that the command of the next timer would change the data or the timer.
+/// Checks that no timer would fire forever. After each sample command, fires the next timer on a copy of the replica,
+/// and fails if that changes neither the data nor the timer.
 fn check_timers(subject: &Subject) -> Result<(), String> {
     let first_stuck = || {
         let mut replica = Replica::new(subject)?;

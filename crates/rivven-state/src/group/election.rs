@@ -69,8 +69,9 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     let mut pauses = PAUSES;
     let mut timer = None::<ElectionTimer>;
     loop {
-        // Before the check, read the leaders of the group and of the cluster, and clear the flag that requests a check.
-        // A change of leader or a new request during the check then triggers another check.
+        // Remember the current leaders of the group and of the cluster, and clear the flag with which tasks request a
+        // leader check. Doing this before the check ensures that no event is missed: if a leader changes or a request
+        // arrives during the check, another check follows.
         let group_leadership = group_watch.leadership();
         let cluster_leadership = cluster_watch.leadership();
         group.leader_check.take();
@@ -112,10 +113,11 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     }
 }
 
-/// Tells the other replicas that the group's log has lost commands, if only this replica can see the loss.
+/// Tells the other replicas that the group's log has lost commands, if they cannot detect the loss themselves.
 ///
-/// That is the case if this replica has applied a higher index than both the group's log and the cluster's metadata
-/// show. The function writes that index to the cluster's log. The other replicas then notice the loss, and stop too.
+/// A replica detects a loss when the log ends before the index that the cluster's metadata records for the group. If
+/// this replica has detected a loss and has applied a higher index than the recorded one, it writes its index to the
+/// metadata. The other replicas then detect the loss as well, and stop.
 async fn report_loss(group: &Group) {
     let local = &group.local;
     // Read both fields under one borrow, so that the loss and the generation belong to the same group.
@@ -133,11 +135,10 @@ async fn report_loss(group: &Group) {
     }
 }
 
-/// Waits until a leader check is requested. Also returns once the cluster's metadata shows that the group has a command
-/// that this node has not received.
+/// Sleeps for `pause`, and then waits until there is a reason to check the leader. Either a task has requested a check,
+/// or the cluster's metadata shows that the group has a command that this node has not received.
 ///
-/// Always waits at least `pause`, to limit the rate of checks. The limit is needed because every caller with an overdue
-/// answer requests a check.
+/// The sleep limits the rate of checks, because every caller whose answer is overdue requests one.
 async fn leader_check_requested(group: &Group, pause: Duration) {
     sleep(pause).await;
     let local = &group.local;
@@ -164,11 +165,11 @@ async fn check(group: &Group, raft: &RaftNode<Sequencer>, within: Duration) -> O
         .map(|voter| local.node.context.round_trip(*voter))
         .max();
     let within = within + slowest.unwrap_or_default() * 4;
-    // Before the read barrier, look up the highest index that the group is known to have reached. If the log lacks that
-    // index after the barrier, the log has lost commands.
+    // Look up the highest index that the group is known to have reached, and do so before the read barrier. After the
+    // barrier, this node's log must contain that index. If it does not, the group has lost commands.
     let known = known_index(group);
-    // In a new group, there is neither a leader nor another voter that could answer. So do not wait for the read
-    // barrier.
+    // If this node knows no leader and the group has at most one voter, the group is new and no other node could answer
+    // the read barrier. Use a timeout of zero in that case.
     let is_alone = status.leader.is_none() && status.voters.len() <= 1;
     let result = raft
         .read_barrier(if is_alone { Duration::ZERO } else { within })
@@ -208,8 +209,9 @@ fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
             Some(extent) => {
                 view.lost = None;
                 let start_index = *view.start_index.get_or_insert(extent.end);
-                // `start_index` was the end of the log after this node restarted, and the log holds every acknowledged
-                // command. So this node cannot have acknowledged a higher index before its restart.
+                // Record an upper bound for the commands that this node acknowledged before its last restart. The log
+                // contains every acknowledged command, and it ended at `start_index` after the restart, so that index
+                // is such a bound.
                 local.acknowledged.limit_earlier(view.generation, start_index);
             }
             None => {}
@@ -226,9 +228,9 @@ fn known_index(group: &Group) -> Option<u64> {
         .record()
         .filter(|_| group.local.node.context.has_caught_up())?;
     let own = group.local.progress.borrow();
-    // A recovery of the cluster may continue from a damaged log, which ends before the replica's data does. That gap
-    // must not count as a loss of commands. So use the replica's index only once the replica has applied a command from
-    // after the recovery.
+    // Ignore the replica's own index until the replica has applied a command that was written after the cluster's last
+    // recovery. A recovery may continue from a damaged log, so the replica's data may legitimately be ahead of the log.
+    // Without this rule, that difference would be reported as a loss of commands.
     let data_is_evidence = own.generation == record.generation && own.index >= record.first_index;
     Some(record.reached.max(if data_is_evidence { own.index } else { 0 }))
 }
@@ -316,8 +318,8 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
         },
     };
     let others = voters.into_iter().filter(|voter| *voter != me);
-    // Also ask each voter to check its leader. A voter that still trusts a dead leader may then agree in the next
-    // round.
+    // The request also makes each voter check whether its leader is alive. A voter that has not noticed the leader's
+    // death yet refuses this pre-vote, but may grant the next one.
     let ask = |voter| local.ask(voter, LeaderCheck::Request);
     let mut asked = FuturesUnordered::from_iter(others.map(ask));
     let mut reports = Reports::new();
@@ -327,7 +329,8 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
             return false;
         };
         if let Some((node, report)) = report {
-            // Once one voter has answered, shorten the timeout, so that a silent voter does not delay the next round.
+            // Once one voter has answered, wait only briefly for the others. Otherwise a voter that is down would delay
+            // the next pre-vote.
             within = LATE_ANSWER_TIMEOUT + local.node.context.round_trip(node) * 4;
             reports.insert(node, report);
         }

@@ -27,8 +27,8 @@ use crate::{
     wire::{LogState, Report},
 };
 
-/// Intervals at which a node checks whether it should start a Raft group for a state that has no working group. The
-/// node uses `INTERVAL` at first, and `LATE_INTERVAL` once [`SILENCE`] has passed.
+/// Polling intervals while a state has no working Raft group. At each poll, the node checks whether it should start a
+/// group. The node polls every `INTERVAL` until [`SILENCE`] has passed, and every `LATE_INTERVAL` afterwards.
 const INTERVAL: Duration = Duration::from_millis(20);
 const LATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,8 +53,8 @@ async fn claim_when_needed(local: &Local) {
             .await_record(|record| (!record.is_some_and(|record| record.is_founded)).then_some(()))
             .await;
         let began = Instant::now();
-        // This node waits for a while before it claims the right to start a group. Restart that wait whenever a new
-        // group appears, and whenever this node has a reason not to claim.
+        // This node claims the right to start a group only after a delay, which counts from `waiting_since`. The delay
+        // starts over if a new group appears, if this node is not eligible, or if the current claimant runs its group.
         let mut watched_generation = 0;
         let mut waiting_since = Instant::now();
         loop {
@@ -82,11 +82,13 @@ async fn claim_when_needed(local: &Local) {
     }
 }
 
-/// Removes the copy of this state's data that a restore from backup has left on disk. First waits until the state's new
-/// Raft group accepts commands, because a majority of the voters then has the data.
+/// Deletes the file from which this state was restored after a restore from backup.
+///
+/// Keeps the file until the state's new Raft group accepts commands. From then on, a majority of the voters has the
+/// data, and the file is no longer needed.
 async fn remove_restored(local: &Local) {
-    // `is_founded` alone does not prove that the new group works, because the flag is also set in the metadata that
-    // came from the backup. This node may still see that old metadata until it has caught up with the cluster.
+    // Wait until this node has caught up with the cluster, and trust `is_founded` only then. Before that, the node may
+    // still see the metadata from the backup, where the flag refers to the old group instead of the new one.
     while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
         local.node.context.pause(LATE_INTERVAL).await;
     }
@@ -117,8 +119,10 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
-/// Time that this node waits before it claims the right to start the state's Raft group. A node that already holds a
-/// claim has the highest priority. The cluster's leader comes next, and the other voters come last.
+/// Time that this node waits before it claims the right to start the state's Raft group.
+///
+/// If some node has already claimed that right, the wait includes `SILENCE`, so that this claimant has time to start
+/// its group. Every voter except the cluster's leader also waits `HEAD_START`.
 fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
@@ -151,8 +155,8 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((_, report)) = local.ask(founder, LeaderCheck::Skip).await else {
         return false;
     };
-    // Special case: this node holds the claim, but its program has failed to create the state. Treat the group as
-    // running anyway, because a new claim by this node would fail in the same way.
+    // If this node has claimed the group itself and its program has failed to create the state, count the group as
+    // running although it has no data. Claiming a new group would not help, because this node would fail again.
     let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
     report.generation == record.generation
         && report.log == LogState::Running

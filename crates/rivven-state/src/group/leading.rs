@@ -22,8 +22,8 @@ const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), IDLE_INTERVAL);
 
 /// Interval at which the leader of a busy group writes the index of its last command to the cluster's log.
 ///
-/// This index reveals outdated copies of the group's files: a copy is detected if its log ends before the index. A copy
-/// that reaches the index goes undetected.
+/// The recorded index detects voters that were started from an outdated copy of the group's files, because the log in
+/// such a copy ends before the index. A copy that was made after the last recorded command is not detected.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Timeout of a membership change.
@@ -60,8 +60,8 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>, generation: u
                 && take(group, raft, generation, step).await
             {
                 pauses = PAUSES;
-                // A node that waits for a membership change may need more than one step. Set `request` again, so that
-                // the next iteration looks for a further step.
+                // The membership change that a node is waiting for may take several steps. Set `request` again, so that
+                // the next iteration does not go idle but looks for a further step.
                 group.request.set();
                 continue;
             }
@@ -82,8 +82,8 @@ pub(super) async fn record_progress(group: &Group) {
     let local = &group.local;
     loop {
         local.node.context.pause(PROGRESS_INTERVAL).await;
-        // Read the end of the queue while the view is borrowed, so that the end and the generation belong to the same
-        // group.
+        // Keep the view borrowed while reading the index of the last queued command. The Raft group then cannot be
+        // replaced in between, so the index belongs to the group that `generation` identifies.
         let (generation, end) = {
             let view = group.view.borrow();
             (view.generation, local.queue.end())
@@ -129,8 +129,8 @@ async fn reports(group: &Group, generation: u64) -> Reports {
         .values_mut()
         .filter(|report| report.generation != generation)
     {
-        // The member's program includes the state, but the member does not know this Raft group yet. Keep only the
-        // version from its report.
+        // This member runs a program that includes the state, but it does not know the Raft group `generation` yet. Its
+        // report is about another group, so discard everything except the program's version.
         *report = crate::wire::Report {
             version: report.version,
             ..Default::default()

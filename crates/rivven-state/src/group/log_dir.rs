@@ -58,8 +58,10 @@ impl LogDir {
         }
     }
 
-    /// Opens the log. Returns `None` if there is no log. If the cluster was recovered from this node, also makes this
-    /// node the only member of the group.
+    /// Opens the log. Returns `None` if there is no log.
+    ///
+    /// After a disaster recovery in which this node was the surviving member, also rewrites the group's membership so
+    /// that this node is its only member.
     pub(super) async fn open(&self) -> Result<Option<NodeDir>, String> {
         let this = self.clone();
         self.local.blocking(move || this.open_now()).await
@@ -122,8 +124,8 @@ impl LogDir {
         disk::sync_dir(&self.local.dir)
     }
 
-    /// Fails if the log is an outdated copy. A log is outdated if its boot epoch is lower than the boot epoch in
-    /// `STARTS_DIR`. If the file in `STARTS_DIR` cannot be read, the log is accepted.
+    /// Fails if the log is an outdated copy, that is, if its boot epoch (the number of times that it was opened) is
+    /// lower than the one recorded in `STARTS_DIR`. If that record cannot be read, the log is accepted.
     fn refuse_old_copy(&self) -> Result<(), String> {
         let record =
             String::from_utf8(disk::read(&self.starts_file(), 128).unwrap_or_default()).unwrap_or_default();
@@ -171,7 +173,8 @@ impl LogDir {
             .map_err(|error| format!("{}: {error}", file.display()))
     }
 
-    /// Writes `FOUNDING_FILE`, which marks the log as complete and as part of the cluster's current history.
+    /// Writes the id of the cluster's current history to `FOUNDING_FILE`. The presence of this file also marks the log
+    /// as completely created.
     fn mark(&self) -> Result<(), String> {
         let founding = self.lineage().into_iter().next().unwrap_or_default();
         let written = disk::replace(&self.path().join(FOUNDING_FILE), founding.as_bytes(), 0o600);

@@ -18,7 +18,7 @@ use crate::{
 pub(crate) enum Step {
     Edit(MemberEdit),
     HandOver(NodeId),
-    /// Declares the group founded, so that it accepts commands.
+    /// Records in the cluster's log that the group's bootstrap is complete. From then on, the group accepts commands.
     Found,
     /// Lets the group accept commands of this version.
     Upgrade(u32),
@@ -124,8 +124,8 @@ impl Plan {
             .or_else(|| self.better_leader(&voters).map(Step::HandOver))
     }
 
-    /// Voter to which this node can hand over the leadership: another voter whose replica serves. Prefers the cluster's
-    /// leader.
+    /// Chooses the voter to which this node can hand over the leadership. The voter's replica must have the data, and
+    /// must apply commands without delay. Prefers the cluster's leader.
     pub(super) fn successor(&self) -> Option<NodeId> {
         let wanted = voters(&self.cluster);
         let voters = voters(&self.group);
@@ -143,8 +143,8 @@ impl Plan {
     }
 
     fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
-        // If the cluster has replaced a voter, the old voter keeps its vote in this group until the new voter has the
-        // data.
+        // Decide whether the group can do without a voter that no longer votes in the cluster. If the cluster has
+        // replaced that voter, the voter keeps its vote in this group until its replacement has the data.
         let has_spare = voters.len() > wanted.len() || !self.awaits_voter(wanted, voters);
         let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));
         for &node in voters.iter().filter(leaves) {

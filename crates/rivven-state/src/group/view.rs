@@ -31,8 +31,8 @@ pub(crate) struct View {
     pub(crate) leader: Option<NodeId>,
     /// Time since which this group has had no leader although the cluster has one.
     pub(crate) unled_since: Option<Instant>,
-    /// Last index of the log, as found by the first successful leader check since the Raft node started. The replica
-    /// has caught up once it has applied this index.
+    /// Index that the replica must apply to count as caught up. It is the index at which the log ended when this node
+    /// first confirmed the group's leader after the Raft node had started.
     pub(crate) start_index: Option<u64>,
     /// Set while the group's log ends before an index that the group is known to have reached. Such a loss of commands
     /// means that the members run on outdated copies of their logs.
@@ -43,8 +43,8 @@ pub(crate) struct View {
     pub(crate) log_failure: Option<String>,
 }
 
-/// Two command indexes that reveal whether the group's log has lost commands: where the log ends, and how far the group
-/// is known to have got.
+/// End of the group's log, together with the highest index that the group is known to have reached. If the log ends
+/// before that index, the group has lost commands.
 #[derive(Clone, Copy)]
 pub(crate) struct LogExtent {
     /// Index of the last command in the log.
@@ -154,8 +154,8 @@ impl Group {
         let raft = self
             .raft()
             .filter(|_| self.view.borrow().generation == generation)?;
-        // Refuse while `start_index` is unset, because the group may then have lost commands. In that case no node may
-        // discard its log.
+        // Refuse until a leader check has confirmed that the group has lost no commands, which sets `start_index`.
+        // Joining discards the node's log, and that log might be the last one that has the lost commands.
         self.view.borrow().start_index?;
         self.request.set();
         // The lock ensures that no membership change is in flight. The barrier proves that the members read below are

@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// Kind of chain to find.
+/// Parameters of a search for a chain of replica moves. `giver` and `taker` say how far from its share the first and
+/// the last node must be. If `is_free` is set, the additional moves of the chain must need no extra copy of data.
 #[derive(Clone, Copy)]
 pub(super) struct Search {
     pub(super) giver: Urgency,

@@ -30,8 +30,9 @@ impl Unit {
 /// Predicted effect of the moves that any plan must make to spread each topic evenly.
 pub(super) struct Forecast<'a> {
     pub(super) uneven: Vec<&'a Topic<'a>>,
-    /// For each node: its load minus its share, summed over all topics. Assumes that the unavoidable moves are already
-    /// made. Negative if the node is below its share.
+    /// For each node, its load minus its fair share, summed over all topics. Negative if the node is underloaded.
+    ///
+    /// The load is the one that the node will have after the moves that are needed to spread each topic evenly.
     pub(super) gaps: PerNode,
     pub(super) copies: f64,
 }
@@ -56,8 +57,8 @@ impl<'a> Forecast<'a> {
             if given + taken > 0.0 {
                 uneven.push(topic);
             }
-            // `spares` counts the replicas that the plan has dropped because their partition or zone had too many. The
-            // node of such a replica still has the data, so it can take the replica back without a copy.
+            // Subtract `spares`, the replicas that the plan has dropped because their partition or zone had too many.
+            // Their nodes still have the data, so moving a replica back to such a node needs no copy.
             copies += vacancies.max(given.max(taken) - topic.span.spares);
             all_given += given - topic.span.spares;
             all_taken += taken - topic.span.spares;
@@ -77,8 +78,8 @@ impl<'a> Forecast<'a> {
 #[derive(Default)]
 struct Obligations {
     vacancies: f64,
-    /// Number of replicas that need a new node. Counts those that overfull nodes must give away, and those that have no
-    /// node at all.
+    /// Number of replicas that need a new node. This is the sum of the replicas that have no node yet, and of the
+    /// replicas that nodes must give away because they hold more than their share of the topic.
     given: f64,
     taken: f64,
 }
@@ -94,10 +95,10 @@ impl Counter {
         Self(vec![0.0; draft.layout.hosts.len()])
     }
 
-    /// Counts the replicas of `topic` that must move.
+    /// Counts the replicas that must move for `topic` to be spread evenly.
     ///
-    /// Also adds the topic's load to `gaps`: each node gets `amount` for every replica that it will hold after those
-    /// moves.
+    /// Also adds the topic's load to each node's entry in `gaps`. That load is the number of replicas that the node
+    /// will hold after the moves, multiplied by `amount`, the load of one replica.
     fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
         let span = topic.span;
         let layout = &draft.layout;
@@ -128,9 +129,9 @@ impl Counter {
         if draft.shares.is_wide(span) {
             (0..).take(layout.hosts.len()).for_each(settle);
         } else {
-            // A node with several replicas is visited several times, which is harmless. The first visit resets the
-            // node's count to 0. A count of 0 requires no move, because every node's share of this topic is below one
-            // replica.
+            // This visits a node once for each replica that it holds, but only the first visit has an effect. That
+            // visit resets the node's count to 0. Later visits see a count of 0, which needs no move because every
+            // node's share of this topic is below one replica.
             layout.holders(span).for_each(settle);
         }
         found

@@ -5,8 +5,8 @@ use crate::{cell::Slot, plan::shares::PerNode};
 
 pub(super) struct Ranking {
     gaps: PerNode,
-    /// The nodes, from the furthest below its share to the furthest above. A sorted list suffices, because it is short
-    /// and is read far more often than it changes.
+    /// The nodes, sorted by load minus fair share, so that the most underloaded node comes first. A sorted `Vec` is
+    /// fast enough, because there are few nodes, and the order is read far more often than it changes.
     order: Vec<Rank>,
 }
 

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::{Member, Question, Routes, dial_backoff::Dial};
 
-/// Maximum number of members that a client asks in one round which node is the leader. If these members have already
-/// named a leader, the client asks that node too, and it does not count towards the limit.
+/// Maximum number of members that a client asks for the leader in one round. In addition, the client asks any node that
+/// one of these members has named as leader in an earlier answer.
 const ASKED_PER_ROUND: usize = 8;
 
 impl Routes {
@@ -58,8 +58,9 @@ impl Routes {
                 continue;
             };
             let is_silent = member.is_silent(now, silence_timeout);
-            // If a member has named a leader, the first call to that leader does not wait for the dial backoff. The
-            // call counts as part of the dial attempt that reached the member.
+            // If a member has named the leader, call that leader without waiting for the dial backoff, unless the
+            // leader is known to have failed. The client has already waited for the backoff before it dialled the
+            // member.
             if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }

@@ -8,8 +8,10 @@ use std::time::Duration;
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
-/// Limits the exponential backoff between dial attempts: the upper bound of the pause doubles at most this many times.
-/// The initial bound is the time that the last leader may need to answer if all its clients call at once.
+/// Maximum number of times that the backoff between dial attempts doubles.
+///
+/// The backoff is the upper bound of a random pause. It starts at the time that the last leader would need to answer
+/// all its clients if they called at once.
 const MAX_DOUBLINGS: u32 = 3;
 
 /// Longest pause between two dial attempts.
@@ -33,13 +35,14 @@ pub(super) enum Dial {
     Nothing,
     OneMember,
     Seeds,
-    /// The client may open any number of connections. No backoff is needed, because the last leader had few clients.
+    /// The client may open any number of connections at once. The last leader had so few clients that their handshakes
+    /// cannot overload the members.
     All,
 }
 
 impl Dial {
-    /// Returns whether the client may dial a member. `OneMember` allows this only once, so this call turns it into
-    /// `Nothing`.
+    /// Returns whether the client may dial a member, and uses up the permission if it was for a single dial:
+    /// `OneMember` becomes `Nothing`.
     pub(super) fn take_member(&mut self) -> bool {
         let may = matches!(self, Self::OneMember | Self::All);
         if *self == Self::OneMember {

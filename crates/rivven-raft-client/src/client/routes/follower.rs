@@ -16,9 +16,9 @@ pub(crate) struct OwnMember {
 }
 
 impl Routes {
-    /// Returns the member that this client has picked at random for its stale reads. Returns `None` if the picked
-    /// member is `leader` itself. Also returns `None` if the client does not send its other requests directly to
-    /// `leader`.
+    /// Returns the member that this client has picked at random to answer its stale reads.
+    ///
+    /// Returns `None` if the pick has fallen on `leader`, or if the client currently has no direct route to `leader`.
     pub(crate) fn own_member(&self, leader: NodeId) -> Option<OwnMember> {
         self.route.filter(|route| *route == Route::to(leader))?;
         let position = self.lot.checked_rem(self.members.len() as u64)?;

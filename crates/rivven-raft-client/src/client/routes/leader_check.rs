@@ -9,18 +9,18 @@ use tokio::time::Instant;
 
 use super::question::Asked;
 
-/// If the leader does not answer, the client waits at least this long before it asks whether that node still leads. The
-/// client waits two round trips on top of this time.
+/// Lower bound of the time that a client waits for a silent leader before it asks whether that node still leads. Two
+/// round trips are added to the wait.
 const MIN_CHECK_DELAY: Duration = Duration::from_millis(25);
 
-/// If the leader does not answer, the client waits at most this long before it asks whether that node still leads. The
-/// client waits two round trips on top of this time.
+/// Upper bound of the time that a client waits for a silent leader before it asks whether that node still leads. Two
+/// round trips are added to the wait.
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Response time and latest answers of the leader that the client uses.
 #[derive(Debug, Default)]
 pub(super) struct LeaderCheck {
-    /// Twice the leader's recent response time.
+    /// Time within which the client expects an answer from the leader: twice the leader's recent response time.
     expected: Duration,
     answered: Option<Instant>,
     /// Time at which the client asked the silent leader whether it still leads. Reset to `None` when the leader
@@ -52,8 +52,8 @@ impl LeaderCheck {
         self.asked.begin(now, Duration::ZERO)
     }
 
-    /// Records the end of a call that asked the leader whether it still leads. If the node still leads, the pause
-    /// before the next such call doubles.
+    /// Records that the client's question "are you still the leader?" has been answered or has failed. If the node has
+    /// confirmed that it leads, the client waits twice as long before it asks again.
     pub(super) fn asked(&mut self, still_leads: bool, now: Instant) {
         self.asked = Asked::Ended(now);
         if still_leads {

@@ -45,8 +45,10 @@ impl Abandonment {
         Some(Refusal::new(code, format!("node {} {message}", self.node)))
     }
 
-    /// Rejection for a client that asks for the list of members. Returns `None` if the node refuses requests because of
-    /// a recovery: the client then needs the list to find the recovered nodes.
+    /// Returns the rejection for a client that asks for the list of members while this node refuses requests.
+    ///
+    /// Returns `None`, so that the client gets the list, if the node serves requests. Also returns `None` if the reason
+    /// for refusing is a recovery of the cluster, because the client needs the list to find the recovered nodes.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         let Refusal { code, message, .. } = self.explained()?;
         (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
@@ -57,7 +59,7 @@ impl Abandonment {
         Some(self.explained()?.message)
     }
 
-    /// Response that refuses a proposal for good. `None` if the node serves requests.
+    /// Returns the final `Refused` response for a proposal while this node refuses requests. Returns `None` otherwise.
     pub(crate) fn refusal(&self) -> Option<ProposeResponse> {
         self.explained().map(ProposeResponse::Refused)
     }
