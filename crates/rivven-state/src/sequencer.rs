@@ -42,8 +42,8 @@ pub(crate) enum Entry {
         lowest: u64,
         time_ms: u64,
     },
-    /// Switches the state to a new version. The entry takes one command index. At that index, the replicas apply their
-    /// migrations up to `version`. Needs feature level 8.
+    /// Switches the state to `version`: the replicas apply their migrations up to that version. The entry is given one
+    /// command index, as if it were a command. Needs feature level 8.
     NewVersion { version: u32, lowest: u64, time_ms: u64 },
 }
 
@@ -52,8 +52,10 @@ pub(crate) enum Sequenced {
     /// Index of the first command of the batch. If the batch is a duplicate, this is the index from the earlier
     /// attempt.
     At(u64),
-    /// This attempt was not applied. Either the client handle has already sent a later batch, or the sequencer can no
-    /// longer tell whether the batch is a duplicate. The value is the index of the state's last command.
+    /// The batch was not applied in this attempt. The value is the index of the state's last command.
+    ///
+    /// There are two possible causes. The client handle may already have sent a later batch. Or the sequencer may have
+    /// evicted its record of the handle, and so cannot rule out that the batch is a duplicate.
     Expired(u64),
     /// Result for each command of a submission with idempotency keys.
     Each(Vec<Placement>),
@@ -63,8 +65,10 @@ pub(crate) enum Sequenced {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     numbering: Numbering,
-    /// In a snapshot, this field follows `numbering`. The field is left out until an entry with a timestamp has been
-    /// applied, so that release 0.1.3 can read the snapshot until then.
+    /// The state's clock and its idempotency keys. In an encoded snapshot, they follow `numbering`.
+    ///
+    /// Release 0.1.3 cannot read a snapshot that has this field. The field is therefore encoded only once a log entry
+    /// with a timestamp has been applied.
     timed: Timed,
 }
 

@@ -165,9 +165,12 @@ pub trait State: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Decodes the state of an earlier version. The default works if the type has not changed.
     ///
-    /// Do not compute new data from the existing data here; do that in [`Self::migrations`]. Each node calls this
-    /// method at a different point in the log, so the replicas could compute different results. If the replicas do
-    /// differ, they all copy the data of one replica before the new version comes into use.
+    /// Only convert the format here. To compute new data from the existing data, use [`Self::migrations`]. The reason
+    /// is that each node calls `upgrade` at a different point in the log, so computed data could differ between
+    /// replicas.
+    ///
+    /// If the replicas differ after the conversion, they all copy the data of one replica before the new version comes
+    /// into use.
     ///
     /// # Errors
     /// The state cannot be decoded. The file with the state is then kept.

@@ -132,7 +132,8 @@ impl<B> Request<B> {
         )
     }
 
-    /// Key prefix for which a client needs a grant to access this state.
+    /// Returns the key prefix that controls access to this state. A client may read or write the state only if it has
+    /// the same permission for the keys with this prefix.
     fn keys(&self) -> String {
         format!("rivven/states/{}/", self.name)
     }
@@ -150,7 +151,8 @@ impl<B> Request<B> {
     }
 }
 
-/// Transfer of an image (a full copy of a state). The header of the transfer is the request that asked for the image.
+/// Transfer that streams an image (a full copy of a state) to another node. Its header repeats the `ImageRequest` with
+/// which that node asked for the image.
 pub(crate) struct Image;
 
 impl Transfer for Image {
@@ -223,15 +225,15 @@ pub(crate) enum Proposed {
         first: u64,
         answers: Vec<Result<Bytes, StateError>>,
     },
-    /// This attempt was not applied, because the state can no longer tell whether the batch is a duplicate. The value
-    /// is the index of the state's last command.
+    /// The batch was not applied in this attempt. The state no longer remembers the sender's earlier batches, and so
+    /// cannot rule out that this batch is a duplicate. The value is the index of the state's last command.
     Expired(u64),
 }
 
 /// Hash of an idempotency key. A caller sends the same key with every retry of a command.
 pub(crate) type Key = [u8; 16];
 
-/// Commands with the name of their caller.
+/// Commands to apply, together with the name of the caller that has sent them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Submission {
     /// Name of the caller; `None` if the program on a node has sent the commands. The receiver trusts this field only
@@ -321,7 +323,7 @@ impl From<Submitted> for Proposed {
 pub(crate) struct Reading {
     pub(crate) freshness: Freshness,
     pub(crate) query: Bytes,
-    /// Hash of the reply that the caller already has, if any.
+    /// Hash of the reply that the caller got from an earlier run of this query. `None` if the caller has no reply yet.
     pub(crate) known: Option<u64>,
     /// Whether the node waits, for up to [`MAX_WAIT`], until the hash of the reply differs from `known`.
     pub(crate) may_wait: bool,
@@ -383,9 +385,9 @@ pub(crate) struct DataOrigin {
 
 /// Most recent hash of a replica's data during an upgrade.
 ///
-/// Each node converts its data to the new version on its own, and the results may differ. Replicas with the same
-/// `LastHash` hold the same result. A replica that copies the data of another replica also takes over that replica's
-/// `LastHash`.
+/// Each node converts its data to the new version on its own, so the converted data may differ between nodes. Two
+/// replicas with the same known hash have the same converted data. A replica that copies the data of another replica
+/// copies the `LastHash` too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) enum LastHash {
@@ -395,7 +397,7 @@ pub(crate) enum LastHash {
     Missing,
     /// `state` is the hash of the data. `id` is the log index of the comparison for which the hash was computed.
     Known { id: u64, state: u64 },
-    /// The data comes from a node of release 0.1.3, which does not report the origin of its data.
+    /// The hash is unknown, because the data comes from a node of release 0.1.3. That release does not report the hash.
     Untold,
 }
 
@@ -448,7 +450,7 @@ pub(crate) struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Digest {
-    /// Log index of the comparison.
+    /// Identifies the comparison: the Raft log index of the entry at which all replicas hashed their data.
     pub(crate) id: u64,
     pub(crate) state: u64,
     /// Hash of the answers to all commands since the previous comparison. `None` if the replica has not computed all of

@@ -1,4 +1,4 @@
-//! Tasks that look after the identity of a running transport.
+//! Background tasks that maintain the TLS identity of a running transport: renewal reminders, and reloading of files.
 
 use rivven_transport_rpc::TaskGroup;
 use tokio::time::sleep;
@@ -8,7 +8,8 @@ use crate::{
     issuer::due::remind,
 };
 
-/// Starts the tasks that remind the operator of an overdue renewal, and that reload changed files.
+/// Starts a task that warns the operator when the certificate is overdue for renewal. If the identity was loaded from
+/// files, also starts a task that reloads the files when they change.
 pub fn spawn_upkeep(identity: &IdentityWatch, tasks: &TaskGroup) {
     tasks.spawn(remind(identity.clone()));
     if identity.has_files() {

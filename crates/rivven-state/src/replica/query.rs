@@ -12,7 +12,8 @@ use crate::{
     wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
 };
 
-/// If a query has no reply after this time, another thread is started for the waiting queries.
+/// Time after which a query without a reply counts as delayed. If any queries are still queued at that point, the
+/// replica starts an extra query thread.
 const HURRY_AFTER: Duration = Duration::from_millis(20);
 
 /// A watch runs its query repeatedly, at most once per `WATCH_INTERVAL`.

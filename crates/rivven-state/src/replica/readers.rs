@@ -52,7 +52,8 @@ impl Readers {
         Some(result)
     }
 
-    /// Starts a further thread, because a query has waited for too long.
+    /// Starts an extra query thread if queries are queued and fewer than `MAX_THREADS` threads run. Called when a query
+    /// has waited too long for its reply.
     pub(super) fn hurry(&self, tasks: &TaskGroup) {
         let line = lock(&self.0);
         if !line.waiting.is_empty() && line.threads < MAX_THREADS {

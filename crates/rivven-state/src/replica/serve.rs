@@ -34,8 +34,8 @@ impl Replica {
     /// `None`.
     pub(crate) fn describe(&self, known: Option<u64>) -> Result<Option<Shapes>, StateError> {
         let progress = self.local.progress.borrow().clone();
-        // Answer only after the program has opened the data. Until then, it is not known whether the program's types
-        // match the stored state.
+        // Describe the types only after the program has opened the replica's data. Before that, the program's types may
+        // still turn out not to match the stored data.
         let has_data = matches!(
             progress.phase,
             Phase::Applying | Phase::Searching | Phase::Stopped { index: Some(_), .. }
@@ -103,8 +103,8 @@ impl Replica {
         let progress = self.await_index(needed, deadline).await;
         match progress.phase {
             Phase::Applying if progress.index >= needed => Ok(needed),
-            // All replicas have stopped at the same command. The data is complete up to that command, so it can still
-            // be read.
+            // A command has failed on all replicas, so they apply no further commands. The data still includes all
+            // earlier commands, so queries can be answered.
             Phase::Stopped {
                 index: Some(_),
                 is_alone: false,
@@ -114,8 +114,10 @@ impl Replica {
         }
     }
 
-    /// Waits until the replica has applied `index`. Returns earlier at the deadline, or if the replica is opening its
-    /// data, is being refilled or has stopped.
+    /// Waits until the replica has applied the command at `index`, or until `deadline`.
+    ///
+    /// Returns without further waiting if the replica is opening its data, is copying the data of another replica, or
+    /// has stopped.
     pub(super) async fn await_index(&self, index: u64, deadline: Instant) -> Progress {
         let mut progress = self.local.progress.subscribe();
         let has_ended = |now: &Progress| match now.phase {
@@ -153,8 +155,8 @@ impl Replica {
         if let Some(cause) = view.loss(&self.local.name) {
             return Err(StateError::new(StateErrorKind::Stopped, &self.local.name, cause));
         }
-        // A lagging follower refuses the request, so that the request is forwarded to the leader. A lagging leader
-        // serves the request, because it cannot forward it.
+        // If this replica is a follower and lags, return an error. The request is then forwarded to the leader. If this
+        // replica is the leader, serve the request despite the lag, because there is no node to forward it to.
         if self.local.queue.delay() >= MAX_DELAY && view.leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica applies its commands late"));
         }

@@ -12,11 +12,11 @@ use super::data::Replica;
 /// Minimum delay between a command and the check whether the state has shrunk.
 const DELAY: Duration = Duration::from_secs(30);
 
-/// The delay before a size check is at least this factor times the duration of the previous check. Checks must be rare,
-/// because no command is applied while a check runs.
+/// Keeps size checks rare, because no command is applied while a check runs. If a check took the time `t`, the next
+/// check is delayed by at least `REST_FACTOR * t`.
 const REST_FACTOR: u32 = 500;
 
-/// An image file below this size in bytes is not rewritten merely because the state has shrunk.
+/// Minimum size in bytes of the state's file on disk for the shrink check to apply. Smaller files are not checked.
 const MIN_IMAGE_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -34,7 +34,8 @@ impl ShrinkCheck {
         self.due_at.get_or_insert_with(|| Instant::now() + delay);
     }
 
-    /// Measures the state. Returns whether it has shrunk to at most half the size of its file on disk.
+    /// Measures the serialized size of the state in memory. Returns `true` if that size is at most half the size of the
+    /// state's file on disk.
     pub(super) async fn run(&mut self, replica: &Arc<Replica>) -> bool {
         let began = Instant::now();
         let measured = replica.read(|open| {
@@ -57,8 +58,10 @@ impl ShrinkCheck {
         self.due_at
     }
 
-    /// Size of the state in bytes, if the last check found that the state has shrunk. A nearly full disk may have room
-    /// for a file of this size, even if it has no room for a file of the previous size.
+    /// Serialized size of the state in bytes, if the last check found the state much smaller than its file on disk.
+    ///
+    /// The caller uses this size to decide whether the disk has room for a new file. The size of the old file would
+    /// overestimate the space needed.
     pub(super) const fn shrunk_bytes(&self) -> Option<u64> {
         self.shrunk_bytes
     }

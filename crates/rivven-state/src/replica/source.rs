@@ -22,8 +22,11 @@ pub(super) struct ImageReceiver {
 }
 
 impl ImageReceiver {
-    /// Returns the nodes from which this replica can copy data to end the interruption. Serving replicas come first.
-    /// Among them the leader comes last, because the leader has other work.
+    /// Returns the nodes whose data this replica may copy, in order of preference. `interruption` is the reason why
+    /// this replica needs a copy.
+    ///
+    /// Nodes that serve requests are preferred. Among those nodes, followers come before the leader, which has other
+    /// work.
     pub(super) fn sources(&self, interruption: &Interruption, reports: &Reports) -> Vec<NodeId> {
         let needed = interruption.failed_index().unwrap_or(0);
         let able = reports.iter().filter(|(node, report)| {
@@ -40,12 +43,14 @@ impl ImageReceiver {
     }
 }
 
-/// Whether an outvoted replica should stop waiting for a copy of other data. That is the case during an upgrade, if no
-/// node can supply the copy. The replica then continues with its own data, until a later comparison chooses again which
-/// data to copy.
+/// Whether this replica should stop waiting for another replica's data, and continue with its own data.
 ///
-/// This avoids a deadlock. The data that all replicas are to copy may exist on a single node. If that node loses its
-/// data, it needs a copy from the other replicas, while they wait for a copy from that node.
+/// During an upgrade, the replicas compare their data, and choose one variant that all of them must copy. A replica
+/// whose variant was not chosen gives up if no node can supply the chosen variant. A later comparison then chooses
+/// again.
+///
+/// Giving up avoids a deadlock. Suppose that only one node has the chosen variant, and then loses its data. That node
+/// waits for a copy from the other replicas, while the other replicas wait for a copy from that node.
 pub(super) const fn gives_up_alignment(
     interruption: &Interruption,
     is_upgrading: bool,
@@ -54,10 +59,11 @@ pub(super) const fn gives_up_alignment(
     matches!(interruption, Interruption::Outvoted(_)) && is_upgrading && sources.is_empty()
 }
 
-/// Returns the origin of the data that a source node has sent.
+/// Returns the `DataOrigin` of a received image (a full copy of the data). The origin says whether the sender had
+/// itself copied its data from another node.
 ///
-/// The source reports its origin twice: `before` and `after` it captures the data. Returns `None` if the second report
-/// is missing or differs from the first. The received data must then not be used.
+/// The sender is asked for its origin twice: `before` and `after` it captures the image. Returns `None` if the second
+/// answer is missing or differs from the first answer. The image must then not be used.
 pub(super) fn origin_of_image(before: DataOrigin, after: Option<DataOrigin>) -> Option<DataOrigin> {
     (after == Some(before) || is_planted("state-origin-precedes-image")).then_some(before)
 }
@@ -65,26 +71,26 @@ pub(super) fn origin_of_image(before: DataOrigin, after: Option<DataOrigin>) -> 
 /// Image (a full copy of the data) that a replica has received and is installing.
 pub(super) struct ReceivedImage {
     pub(super) source: NodeId,
-    /// Result of [`origin_of_image`].
+    /// Where the sender's own data came from, as returned by [`origin_of_image`].
     pub(super) origin: DataOrigin,
     pub(super) index: u64,
-    /// Whether the received data has an earlier version than the receiver's program, so that the receiver converts the
-    /// data.
+    /// Whether the receiver must convert the data, because an earlier version of the program has written it.
     pub(super) is_converted: bool,
 }
 
 impl ReceivedImage {
-    /// Origin of the receiver's new data.
+    /// Returns the `DataOrigin` that the receiver records for the installed image: the node that the data came from,
+    /// and the last hash of the data.
     pub(super) fn origin_of_copy(&self) -> DataOrigin {
-        // The source may itself have copied its data from a third node. Unless that copy was confirmed, record the
-        // third node as the origin.
+        // The sender's data may itself be a copy from a third node, which no comparison of hashes has confirmed yet. In
+        // that case, record the third node as the origin instead of the sender.
         let original = self.origin.copied_from;
         let witness = original
             .filter(|_| !is_planted("state-copy-of-copy-is-witness"))
             .unwrap_or(self.source);
         DataOrigin {
-            // If no command has been applied yet, do not record the data as a copy. Such data cannot have diverged from
-            // the other replicas.
+            // An image with index 0 includes no command, so it cannot have diverged from the other replicas. Such an
+            // image is therefore not marked as a copy.
             copied_from: Some(witness).filter(|_| self.index > 0),
             last_hash: match self.is_converted {
                 true => LastHash::Missing,

@@ -27,7 +27,7 @@ const READINESS_GRACE: Duration = Duration::from_secs(5);
 struct Assessment {
     condition: StateCondition,
     cause: Option<String>,
-    /// Whether the node counts as ready, as far as this replica is concerned.
+    /// Whether this replica allows its node to report as ready.
     is_ready: bool,
 }
 
@@ -140,8 +140,8 @@ impl Replica {
 
     fn assess(&self, view: &View, progress: &Progress, is_founded: bool) -> Assessment {
         if let Phase::Stopped { cause, is_alone, .. } = &progress.phase {
-            // If all replicas have stopped, report the node as ready. Unready nodes would only block the deployment of
-            // a corrected program.
+            // If all replicas have stopped, the fix is to deploy a corrected program. Report the node as ready in that
+            // case, because unready nodes would block the deployment.
             return Assessment::unready(StateCondition::Stopped, cause).ready_if(!is_alone);
         }
         if !is_founded {
@@ -204,7 +204,8 @@ impl Replica {
         Assessment::SERVING
     }
 
-    /// Returns the reason why the state's Raft group has not been created yet, and so accepts no commands.
+    /// Returns a message that explains why the state's Raft group has not been created yet. The state accepts no
+    /// commands until the group exists.
     pub(super) fn founding_cause(&self) -> String {
         let obstacle = lock(&self.notes)
             .unfounded

@@ -19,7 +19,8 @@ use crate::{
     wire::{Answered, Commands, KEY_TIME, MAX_BATCH, MAX_REPLY_BYTES, Submission, Submitted, check_size},
 };
 
-/// Result of the checks in `Replica::admit`. It holds the values that are needed to append an entry to the log.
+/// Values needed to append an entry to the log. `Replica::admit` returns them once it has checked that the replica can
+/// accept commands.
 struct Admitted {
     raft: RaftNode<Sequencer>,
     /// Lowest index that a new command may get.
@@ -134,10 +135,11 @@ impl Replica {
         }
     }
 
-    /// Answers commands that cannot be appended, because the disk is full or the quota is reached.
+    /// Computes the results for commands that cannot be appended, because the disk is full or the quota is reached.
     ///
-    /// A new command gets the `refusal`. If a command's idempotency key shows that it is a retry, the command gets the
-    /// index of its earlier attempt instead. The caller must not be told that an applied command has failed.
+    /// Some commands may be retries of commands that are already in the log. Their idempotency keys identify them. A
+    /// retry gets the index of its earlier attempt, because reporting an applied command as failed would be wrong.
+    /// Every other command gets the error `refusal`.
     async fn find_repeats(
         &self,
         raft: &RaftNode<Sequencer>,
@@ -221,8 +223,10 @@ impl Replica {
         })
     }
 
-    /// Builds the log entry for `submission`. Only an entry that needs a timestamp or a caller uses `Entry::Stamped`,
-    /// which requires feature level 8.
+    /// Builds the log entry for `submission`.
+    ///
+    /// Uses `Entry::Stamped` only if the commands need a timestamp or a caller, because that variant requires feature
+    /// level 8. Otherwise uses `Entry::Commands`.
     async fn entry(
         &self,
         submission: Submission,
@@ -230,9 +234,9 @@ impl Replica {
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
         let level = &self.local.level;
-        // The new version of a program may set `USES_CONTEXT`, which requires feature level 8. Commands of the earlier
-        // version must keep working before the cluster has finalised that level. Until then, they are logged without a
-        // time and a caller.
+        // Logging the time and the caller of a command (`USES_CONTEXT`) requires feature level 8. During an upgrade,
+        // this program may set `USES_CONTEXT` before the cluster has finalised that level. Commands of the earlier
+        // program version must keep working meanwhile, so they are logged without a time and a caller.
         let is_earlier = submission.commands.version() < self.program.version;
         let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {
@@ -278,8 +282,8 @@ impl Replica {
             return Err(error);
         }
         let answers = lock(&self.answers);
-        // If this replica got these commands as part of a copy from another replica, it has not applied them itself and
-        // lacks their answers. The error causes the request to be forwarded to the leader.
+        // A replica can skip commands by copying the data of another replica. It then has no answers for the skipped
+        // commands. A follower returns an error in that case, so that the request is forwarded to the leader.
         let lacks_answers = first.is_some_and(|first| first <= progress.index && !answers.has(first));
         if lacks_answers && self.group.view.borrow().leader != Some(self.local.me()) {
             return Err(self.unavailable("this replica lacks the answers").or_acted(true));

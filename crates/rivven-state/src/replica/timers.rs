@@ -12,7 +12,8 @@ use crate::{
     machine::Timer,
 };
 
-/// Task id that is passed to `note_work` for failures of timers. The tasks that run effects use the ids from 1 upwards.
+/// Id under which the timer task records its failures with `Replica::note_work`. The other background tasks of the
+/// leader, which run effects, use the ids from 1 upwards.
 const WORK: usize = 0;
 
 /// The leader pauses each time it has polled the state for its next timer or its pending effects. The pause is
@@ -21,11 +22,11 @@ const MIN_REST: Duration = Duration::from_millis(10);
 const MAX_REST: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 10;
 
-/// If the same timer fires this many times in a row, the leader reports a failure, because the timer's command does not
-/// seem to remove the timer.
+/// Number of times in a row that the same timer may fire before the leader reports a failure. So many repeats suggest
+/// that the timer's command fails to remove the timer.
 ///
-/// A smaller number of repeats is normal. All commands of one log entry have the same timestamp, so they can set
-/// identical timers.
+/// Fewer repeats can be legitimate. All commands of one log entry have the same timestamp, so each of them may set a
+/// timer with the same due time and the same command.
 const MAX_EQUAL_TIMERS: u32 = 4_096;
 
 /// Backoff after a failure.
@@ -41,7 +42,8 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 enum Step {
     /// Nothing is due now. Check again when the state changes, or after the given time.
     Wait(Option<Duration>),
-    /// The command of this timer was applied. `None` if the leader has started a new version instead.
+    /// The leader has proposed a log entry. `Some` holds the timer whose command was applied. `None` means that the
+    /// entry starts a new version of the state.
     Proposed(Option<Timer>),
 }
 
@@ -73,7 +75,8 @@ pub(super) async fn run(replica: &Arc<Replica>) {
             }
         }
         let failure = step.as_ref().err().filter(|error| !error.is_transient());
-        // Report a failure only if it persists, because an upgrade can cause a single failure.
+        // Report a failure only once the retry backoff has grown to `MAX_REST`. A single failure is not worth
+        // reporting, because an upgrade can cause one.
         if failure.is_none() || pauses.pause() >= MAX_REST {
             replica.note_work(
                 WORK,
@@ -99,14 +102,14 @@ pub(super) async fn run(replica: &Arc<Replica>) {
     }
 }
 
-/// Length of the pause after a poll of the state, given the duration `took` of that poll. The pause keeps the leader
-/// from polling a busy state after every command.
+/// Returns how long the leader pauses after it has asked the state for its next timer or its pending effects. `took` is
+/// the duration of that call. Without the pause, the leader would ask a busy state again after every command.
 pub(super) fn rest(took: Duration) -> Duration {
     (took * REST_FACTOR).clamp(MIN_REST, MAX_REST)
 }
 
-/// Proposes the start of a new version or the command of a timer, if either is due. Sets `took` to the duration of the
-/// call of the program's `next_timer`.
+/// Proposes a log entry if one is due: either the switch to a new version of the state, or the command of a timer.
+/// Stores in `took` how long the program's `next_timer` method ran.
 async fn step(replica: &Arc<Replica>, took: &mut Duration) -> Result<Step, StateError> {
     let local = &replica.local;
     if local.progress.borrow().phase != Phase::Applying {

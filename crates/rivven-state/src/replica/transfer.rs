@@ -41,30 +41,33 @@ const RECEIVED_PIECES: usize = 128;
 /// While it receives an image, the node checks its free disk space each time this many bytes have arrived.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
-/// Timeout for two steps of copying the data of another replica:
+/// Timeout that is used in two places when a replica copies the data of another replica:
 ///
-/// - The request for the copy. Within this time, the sender must catch up and capture its data.
-/// - Each pause of the transfer. Within this time, the program must read or write further bytes.
+/// - As the timeout of the `SendImage` call. During that call, the sender catches up and captures its data.
+/// - As the idle timeout of the transfer. The transfer fails if no bytes are written or read for this long.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout for three steps of copying the data of another replica:
+/// Timeout for each of these three waits when a replica copies the data of another replica:
 ///
-/// - The receiver asks the sender for its types.
-/// - The sender waits until it has applied the requested index.
-/// - The receiver waits for the transfer to begin.
+/// - The receiver waits for the description of the sender's types.
+/// - The sender waits until it has applied the command index that the receiver has requested.
+/// - The receiver waits for the transfer to begin, after the sender has accepted the request.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reason why a replica has failed to get new data.
 pub(super) enum NotRefilled {
     /// The program or the disk of this node has failed.
     Here(Failure),
-    /// The source or the transfer has failed, so another source may succeed.
+    /// The sending node or the transfer has failed. Copying from another node may succeed.
     There(String),
 }
 
 impl Replica {
-    /// Replaces the data by a full copy from `source`, and returns the index of the last command in the copy. The copy
-    /// must belong to the same Raft group as `lowest`, and must include the commands up to `lowest.index`.
+    /// Replaces this replica's data with a full copy from the node `source`. Returns the index of the last command in
+    /// the copy.
+    ///
+    /// `lowest` states which copies are acceptable. A copy must have the same state id and the same Raft group as
+    /// `lowest`, and must include all commands up to `lowest.index`.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         lock(&self.notes).begin_replacement();
         self.check_types_of(source).await?;
@@ -153,9 +156,11 @@ impl Replica {
         }
     }
 
-    /// Requests a copy of the data of `source`, and asks whether `source` has itself copied that data from another
-    /// node. Without that information, a copy of a copy would count as an independent vote when the replicas are
-    /// compared.
+    /// Requests a copy of the data of `source`. Also asks `source` whether it has itself copied that data from another
+    /// node.
+    ///
+    /// The answer matters when the replicas compare their hashes and vote on the correct data. All copies of one node's
+    /// data share that node's faults, so they must count as one vote.
     async fn request_with_origin(
         &self,
         source: NodeId,
@@ -252,8 +257,8 @@ impl Replica {
 
     /// Creates a channel that buffers `pieces` chunks of a transfer.
     ///
-    /// In a simulation, the channel is large enough for the whole transfer. A simulation runs each blocking task to
-    /// completion, so the two ends of the channel cannot run at the same time.
+    /// A simulation runs each blocking task to completion, so the writer finishes before the reader starts. In a
+    /// simulation, the channel therefore ignores `pieces`, and is large enough for the whole transfer.
     fn pipe(&self, pieces: usize) -> (mpsc::Sender<Bytes>, mpsc::Receiver<Bytes>) {
         mpsc::channel(if self.is_simulated() { 1 << 20 } else { pieces })
     }
@@ -282,8 +287,8 @@ impl Read for WithinReserve<'_> {
         if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES {
             return Ok(read);
         }
-        // A state in memory writes the received data to disk only at the end of the transfer, so it still needs disk
-        // space for all bytes read so far. A state on disk has already written those bytes.
+        // Count the received bytes that still need disk space. A state that is kept in memory writes its file only
+        // after the transfer, so all its bytes count. A state that is kept on disk has already written its bytes.
         let unwritten = if self.replica.opener.is_in_memory() {
             self.bytes
         } else {

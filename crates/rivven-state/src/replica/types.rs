@@ -37,7 +37,8 @@ pub(super) fn store(dir: &Path, id: u64, own: &Shapes) {
     }
 }
 
-/// Cause and remedy for a program that has changed the type `what`.
+/// Returns the error message for a program that has changed a type without raising its version. `what` names the
+/// changed type.
 pub(super) fn refusal(what: &str, version: u32) -> String {
     format!(
         "the data of version {version} has another {what} than this program; deploy the earlier program, or raise \

@@ -64,17 +64,17 @@ impl Poll {
         }
     }
 
-    /// Chooses the nodes whose data this replica must copy before a new version comes into use. Returns `None` if this
-    /// replica keeps its data.
+    /// Returns the nodes from which this replica must copy its data before an upgrade can complete. Returns `None` if
+    /// this replica keeps its own data.
     ///
-    /// Each node converts its data to the new version at a different point in the log. The results may therefore
-    /// differ, and are all equally valid.
+    /// Each node converts its data to the new version at a different point in the log, so the results may differ. All
+    /// results are valid, but the replicas must agree on one.
     ///
-    /// Nodes with equal data form a *side*. All replicas copy the data of the side with the most voters. In a tie, the
-    /// side that contains the lowest node id wins.
+    /// Nodes with equal data form a *side*. The side with the most voters wins, and all other replicas copy its data.
+    /// In a tie, the side that contains the lowest node id wins.
     ///
-    /// Copying only makes the chosen side larger. Later comparisons therefore choose the same side, unless a fault
-    /// occurs in between.
+    /// A replica that has copied the data joins the winning side. Later comparisons therefore choose the same side,
+    /// unless a fault occurs in between.
     pub(super) fn side_to_copy(&self) -> Option<Vec<NodeId>> {
         let rank = |side: &Vec<NodeId>| {
             let voters = side.iter().filter(|node| self.voters.contains(node)).count();
@@ -84,13 +84,14 @@ impl Poll {
         chosen.filter(|side| !side.contains(&self.me))
     }
 
-    /// Whether this comparison confirms the data that this replica has copied from another replica. A confirmed copy
-    /// counts as an independent vote from then on.
+    /// Whether this comparison of hashes confirms that the data of this replica is correct, after it was copied from
+    /// another node. Until the copy is confirmed, this replica and that node count as one vote.
     ///
     /// The copy is confirmed in either of two cases:
     ///
-    /// - A replica that does not share the copy's source has the same hash. The source itself does not count.
-    /// - All members have the same hash. The copy's vote can then do no harm, because no replica has different data.
+    /// - An independent replica has the same hash. The node that supplied the copy is not independent, and neither are
+    ///   other unconfirmed copies of that node's data.
+    /// - All members have the same hash. An extra vote can then do no harm, because no replica has different data.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
         let has_other_witness = side
@@ -114,8 +115,9 @@ impl Poll {
     fn is_majority(&self, nodes: &[NodeId]) -> bool {
         let voters = nodes.iter().filter(|node| self.voters.contains(node));
         let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
-        // Require a second independent replica, which may be a learner. After disk losses the group can have a single
-        // voter, and that voter's data is no more trustworthy than a learner's.
+        // A majority must include at least two replicas that have computed their data independently. Learners count for
+        // this rule. After disk losses the group can have a single voter, which must not outvote a learner on its own:
+        // its data is no more trustworthy than the learner's data.
         let with_learners: BTreeSet<NodeId> = nodes.iter().map(|node| self.witness(*node)).collect();
         let is_seconded = with_learners.len() > 1 || is_planted("state-one-witness-outvotes");
         (witnesses.len() > self.voters.len() / 2 && is_seconded) || is_planted("state-any-side-is-majority")
@@ -136,11 +138,12 @@ impl Poll {
     }
 }
 
-/// Whether the hash of the replica that sent `report` may be compared with the local hash. `version` and `generation`
-/// are those of the local replica.
+/// Whether the hash of the replica that sent `report` may be compared with the local hash. That replica must have the
+/// local program `version`, and must belong to the local Raft group, which `generation` identifies.
 ///
-/// `is_alignment` is set during an upgrade, when the comparison chooses the data that all replicas copy. A replica that
-/// is already copying then still counts, so that slower replicas see the same hashes and make the same choice.
+/// Normally the replica must also be applying commands. The exception is `is_alignment`, which marks the comparison
+/// that chooses the data that all replicas copy during an upgrade. There, a replica still counts after it has begun to
+/// copy. Slower replicas thus see the same set of hashes, and choose the same data.
 pub(super) fn is_comparable(report: &Report, version: u32, generation: u64, is_alignment: bool) -> bool {
     let takes_part = report.index.is_some() || (is_alignment && !report.is_stopped);
     (report.version, report.generation) == (version, generation) && takes_part

@@ -12,10 +12,10 @@ pub trait TlsCredentials {
     /// Certificates of the trusted authorities.
     fn anchors(&self) -> &[CertificateDer<'static>];
 
-    /// Certificate of the holder, followed by those of intermediate authorities.
+    /// Certificate of this identity, followed by the certificates of any intermediate authorities.
     fn chain(&self) -> Vec<CertificateDer<'static>>;
 
-    /// Private key of the holder.
+    /// Private key of this identity.
     fn key(&self) -> PrivateKeyDer<'static>;
 
     /// Whether `self` and `other` are clones of the same identity.

@@ -17,7 +17,7 @@ type Check = Box<dyn Fn(&Caller, &'static str) -> PeerVerdict<Rejection> + Send 
 
 type Answer = BoxFuture<'static, Result<Bytes, Rejection>>;
 
-/// Check of the callers of a router. Clones share it.
+/// Optional check that a router runs on the caller before it handles a call. All clones refer to the same check.
 #[derive(Clone, Default)]
 pub(crate) struct CallerCheck(Arc<ArcSwapOption<Check>>);
 

@@ -39,7 +39,7 @@ pub fn shut_down() -> CallError {
     }
 }
 
-/// Error for a deadline that passed before any byte of the request was written.
+/// Returns the error for a call whose deadline passed before any byte of its request was written.
 pub fn unsent_in_time() -> CallError {
     CallError::NotSent {
         cause: "its deadline passed before it could leave this node".into(),

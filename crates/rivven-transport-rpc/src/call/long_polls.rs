@@ -14,8 +14,8 @@ const MAX_HELD: usize = 160;
 /// Maximum number of long polls of one method that wait at one peer.
 const MAX_HELD_OF_METHOD: usize = 128;
 
-/// A long poll that exceeds the limits is replaced by a call that does not wait at the peer. This is the maximum number
-/// of such calls in flight, for each peer and method.
+/// Maximum number of replacement calls in flight, for each peer and method. When the limit on long polls is reached, a
+/// further long poll is sent as a *replacement call*, which the peer answers at once.
 const MAX_REPLACEMENTS: usize = 32;
 
 /// Limits on the outgoing long polls, for each peer and for each method at a peer.

@@ -13,11 +13,14 @@ use crate::mutex::lock;
 /// Bytes that may be in flight even if no message has completed recently.
 const MIN_WINDOW: u64 = 64 << 10;
 
-/// Limits how long smaller messages may overtake a larger message that is waiting. The larger message can be overtaken
-/// for this long per byte by which it is larger. A difference of one megabyte thus allows 4 s.
+/// Time penalty of a waiting message, per byte of its size. Messages are ordered by arrival time plus penalty, so small
+/// messages overtake large messages, but only for a bounded time.
+///
+/// For example, a message of 1 MB can be overtaken by tiny messages that arrive up to 4 s after it.
 const WAIT_PER_BYTE: Duration = Duration::from_micros(4);
 
-/// Completions within this interval are summed in one record, which bounds the number of records.
+/// Messages that complete within this time of each other share one entry of `Window::completed`. This bounds the number
+/// of entries.
 const RECORD_TIME: Duration = Duration::from_millis(10);
 
 /// Number of queues for waiting messages. A sender uses the queue `sender % QUEUES`, so several senders may share a
@@ -83,13 +86,16 @@ struct Window {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: BTreeMap<QueuePosition, (u32, oneshot::Sender<FlowPermit>)>,
-    /// Estimated time at which the last admitted message of this queue completes. The queue's next message is treated
-    /// as if it had not arrived before this time, so that other senders get their turn.
+    /// Estimated time at which the message last admitted from this queue will complete.
+    ///
+    /// When the queues compete for the next admission, this queue's next message counts as having arrived no earlier
+    /// than this time. Messages of other senders can therefore go first.
     busy_until: Option<Instant>,
 }
 
 impl Window {
-    /// Takes the next message, if the limit allows that.
+    /// Removes the waiting message whose turn is next, and counts its bytes as in flight. Returns `None` if no message
+    /// waits, or if that message would exceed the limit on bytes in flight.
     fn next(&mut self, now: Instant) -> Option<(u32, oneshot::Sender<FlowPermit>)> {
         let first = |(number, queue): (&u64, &Queue)| {
             let (position, (bytes, _)) = queue.waiting.first_key_value()?;
@@ -125,8 +131,8 @@ impl Window {
 
     /// Records that a message of `bytes` has completed. `self.latency` must already be the latency of that message.
     fn record(&mut self, bytes: u64, now: Instant) {
-        // A message may take longer than one period, but all its bytes complete at the same moment. Spread the bytes
-        // evenly over the message's latency, and count only the share of the last period.
+        // The limit must reflect only the bytes that were transferred during the last period. If the message took
+        // longer than a period, count only a proportional share: half of its bytes if it took two periods.
         let share = u128::from(bytes) * self.period.as_micros() / self.latency.as_micros().max(1);
         let bytes = bytes.min(share.try_into().unwrap_or(bytes));
         match self.completed.back_mut() {
@@ -137,10 +143,12 @@ impl Window {
 }
 
 impl FlowControl {
-    /// Waits until a message of `bytes` may be sent. Choose a `period` that is longer than the usual latency of one
-    /// message.
+    /// Waits until a message of `bytes` may be sent.
     ///
-    /// Cancel safe: a dropped call leaves the queue.
+    /// The bytes in flight are limited to roughly the amount that has completed within the last `period`. Choose a
+    /// `period` that is longer than the usual latency of one message.
+    ///
+    /// Cancel safe: dropping the future removes the message from the queue.
     pub async fn admit(&self, bytes: usize, period: Duration) -> FlowPermit {
         self.admit_from(0, bytes, period).await
     }
@@ -165,8 +173,8 @@ impl FlowControl {
         };
         let _waiting = Waiting(self, number, position);
         self.admit_waiting();
-        // The fallback is never used, because the channel always delivers a permit. The channel's sender is dropped
-        // unused only when `_waiting` is dropped, and `_waiting` outlives this `await`.
+        // The `await` cannot fail, so the empty fallback permit is never used. It would fail only if the message were
+        // removed from the queue without a permit. Only dropping `_waiting` does that, which happens later.
         admitted.await.unwrap_or_else(|_| self.permit(0))
     }
 
@@ -224,8 +232,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl FlowPermit {
-    /// Reports that the message has arrived, which raises the limit for one period. If the message has failed, drop the
-    /// permit instead.
+    /// Reports that the message was delivered. Its bytes are then added to the limit on bytes in flight, for the length
+    /// of one `period`. If the message has failed, drop the permit instead.
     pub fn complete(mut self) {
         self.is_complete = self.bytes < PAUSE_BYTES;
     }

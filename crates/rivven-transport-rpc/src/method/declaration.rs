@@ -25,8 +25,8 @@ struct Grant<Request, Response> {
 type Refuse<Request, Response> = fn(&Request, &Principal) -> Result<Response, Rejection>;
 
 impl<Request, Response> Declaration<Request, Response> {
-    /// Declares a call that neither reveals nor changes data of clients, and therefore needs no grant (permission for
-    /// keys).
+    /// Declares a call that needs no permission for any key. Use this only for a call that neither reveals nor changes
+    /// the data of clients.
     #[must_use]
     pub const fn open(cost: Cost) -> Option<Self> {
         Some(Self { grant: None, cost })
@@ -108,7 +108,8 @@ pub struct Cost {
 pub(crate) enum Tier {
     /// Keys, leases, heartbeats and administration.
     Core,
-    /// Calls of the services that are built on top of the core. These calls are slowed and refused first.
+    /// Calls to services, such as records and states. When memory is short, these calls are delayed and refused before
+    /// the calls of the `Core` tier.
     Service,
 }
 
@@ -124,11 +125,13 @@ pub enum Quota {
 }
 
 impl Cost {
-    /// Cost of a call to the core that may change something. The core serves keys, leases, heartbeats and
-    /// administration. Small calls to the core never wait.
+    /// Cost of a call to the core that may change something. The *core* is the part of a node that serves keys, leases,
+    /// heartbeats and administration.
     ///
-    /// Calls to the core count against no `Quota`, so a client that is throttled in a service can still renew its
-    /// leases. The handlers for keys enforce a separate rate limit.
+    /// Small calls to the core never wait for admission.
+    ///
+    /// Calls to the core count against no `Quota`. A client that has exhausted its quota with calls to services can
+    /// therefore still renew its leases. Calls for keys have a separate rate limit, which their handlers enforce.
     pub const CORE_WRITE: Self = Self {
         tier: Tier::Core,
         quota: None,
@@ -138,27 +141,31 @@ impl Cost {
         answer_bytes: 0,
     };
 
-    /// Cost of a read-only call to the core, which serves keys, leases, heartbeats and administration. If no memory is
-    /// free for the answer, the call waits for memory, and its handler then runs a second time.
+    /// Cost of a read-only call to the core, which serves keys, leases, heartbeats and administration.
+    ///
+    /// If the handler's answer does not fit into the memory budget, the router discards the answer. The router then
+    /// waits for free memory, and runs the handler again.
     pub const CORE_READ: Self = Self {
         is_read: true,
         ..Self::CORE_WRITE
     };
 
-    /// Cost of a call to a service that counts against the memory budget, but against no rate limit.
+    /// Cost of a service call without a rate limit. The call still counts against the memory budget.
     pub const UNMETERED: Self = Self {
         tier: Tier::Service,
         ..Self::CORE_WRITE
     };
 
-    /// Call of a service that may change something. Counts against [`Quota::Requests`].
+    /// Cost of a service call that may change data. Counts against [`Quota::Requests`].
     pub const WRITE: Self = Self {
         quota: Some(Quota::Requests),
         ..Self::UNMETERED
     };
 
-    /// Cost of a read-only call to a service. Counts against [`Quota::Requests`]. If no memory is free for the answer,
-    /// the call waits for memory, and its handler then runs a second time.
+    /// Cost of a read-only service call. Counts against [`Quota::Requests`].
+    ///
+    /// If the handler's answer does not fit into the memory budget, the router discards the answer. The router then
+    /// waits for free memory, and runs the handler again.
     pub const READ: Self = Self {
         is_read: true,
         ..Self::WRITE
@@ -170,9 +177,9 @@ impl Cost {
         ..Self::UNMETERED
     };
 
-    /// Returns this cost for a handler that needs up to `bytes` of memory to build its answer. Default: 0.
+    /// Sets how many `bytes` of memory the handler needs at most to build its answer. Default: 0.
     ///
-    /// The memory is reserved before the handler runs. A handler that waits for new data should therefore wait inside
+    /// The memory is reserved before the handler runs. If the handler waits for new data, it should wait inside
     /// [`idle`](crate::admission::idle), which releases the memory during the wait.
     #[must_use]
     pub const fn building(mut self, bytes: usize) -> Self {
@@ -180,8 +187,7 @@ impl Cost {
         self
     }
 
-    /// Returns this cost for a request that needs `factor` times its encoded length in memory, once it is decoded.
-    /// Default: 2.
+    /// Sets how much memory a request needs once it is decoded: `factor` times its encoded length. Default: 2.
     #[must_use]
     pub const fn expanding(mut self, factor: usize) -> Self {
         self.request_factor = factor;

@@ -1,4 +1,4 @@
-//! [`Claim`]: exclusive use of a transport and a router by one instance of a service.
+//! [`Claim`]: ensures that only one instance of a service runs on a transport and its router.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,8 @@ impl Claim {
     }
 }
 
-/// Claims on one transport or router, by the name of the service. Clones share the table.
+/// Table of the services that are running on one transport or router. Maps the name of each service to the `Claim` that
+/// gives one instance the exclusive right to run it. Clones share the table.
 #[derive(Clone, Default)]
 pub(crate) struct Claims(Arc<Mutex<BTreeMap<&'static str, Weak<()>>>>);
 

@@ -37,10 +37,10 @@ use super::{
     source_pace::SourcePace,
 };
 
-/// Number of source addresses that can hold their maximum number of handshake permits at the same time.
+/// Maximum number of source addresses that can be at their per-source limit of handshake permits at the same time.
 ///
-/// If more sources than this are refused a permit, the cause cannot be the limit per source alone. All permits must be
-/// taken, so `begin_waiting` stops trying further sources.
+/// `begin_waiting` stops once more sources than this were refused a permit. At least one of those sources is below its
+/// own limit, so the node must have run out of permits altogether.
 const MAX_FULL_SOURCES: usize = HANDSHAKES.permits / HANDSHAKES.per_source;
 
 /// Accepts connections until the endpoint is closed.
@@ -142,8 +142,10 @@ impl Admission {
         }
     }
 
-    /// Takes a permit for a handshake from `source`. If the permit had to be revoked from a running handshake, also
-    /// drops all waiting handshakes.
+    /// Takes a permit for a handshake from `source`.
+    ///
+    /// If no permit is free, the permit of a stalled handshake may be revoked and reused. In that case, this method
+    /// also drops all queued handshakes, so that an attacker cannot build up a long queue.
     fn permit(&mut self, source: Source) -> Option<FairPermit> {
         let handshakes = &self.shared.incoming.handshakes;
         let before = handshakes.in_use();
@@ -204,9 +206,11 @@ impl Admission {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
     Quiet,
-    /// The node is busy, but the peer is a member. Lost packets are still retransmitted quickly.
+    /// The node is busy, and the peer is a member of the cluster. The handshake gets the long `BUSY_HANDSHAKE_TIMEOUT`,
+    /// but retransmits its packets as quickly as usual.
     BusyWithOthers,
-    /// The node is busy, and the peer may be one of many clients that connect at once. Packets are retransmitted later
-    /// than usual.
+    /// The node is busy, and the peer may be one of many clients that connect at once. The handshake gets the long
+    /// `BUSY_HANDSHAKE_TIMEOUT`. It also waits longer before it retransmits, because a late answer is more likely than
+    /// a lost packet.
     Crowded,
 }

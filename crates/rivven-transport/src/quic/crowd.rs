@@ -13,7 +13,7 @@ const TIME_PER_CONNECTION: Duration = Duration::from_millis(1);
 /// A node with at most this many connections tells its clients to expect no queueing delay.
 const FEW: usize = 32;
 
-/// Longest queueing delay that a client allows for, even if the node announces a longer delay.
+/// Upper limit on the queueing delay that a client accepts from a node. A longer announced delay is cut to this value.
 const MAX_QUEUE: Duration = Duration::from_secs(16);
 
 /// Flag in the 64-bit value of a pong. If it is set, the pong announces the node's queueing delay instead of answering
@@ -39,19 +39,21 @@ impl Crowd {
         });
     }
 
-    /// Subscribes one connection to the changes of the node's queueing delay.
+    /// Returns a subscription for one client connection. It yields the node's estimated queueing delay whenever that
+    /// estimate changes.
     pub(super) fn notices(&self) -> Notices {
         Notices(self.0.subscribe(), 0)
     }
 }
 
-/// Subscription of one client to a [`Crowd`]. The second field is the connection count from which the node computed the
-/// last delay that it announced to this client.
+/// Subscription through which one client learns of changes in the node's queueing delay. A [`Crowd`] derives that delay
+/// from the node's connection count. The second field is the count at the last announcement to this client.
 pub(super) struct Notices(watch::Receiver<usize>, usize);
 
 impl Notices {
-    /// Waits until the node's rounded connection count changes. Returns the new queueing delay, encoded as the value of
-    /// a pong. Cancel safe.
+    /// Waits until the node's estimated queueing delay changes. The estimate follows the number of connections.
+    ///
+    /// Returns the number to send in a pong message, which announces the new delay to the client. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<u64> {
         let known = self.1;
         self.1 = *self.0.wait_for(|count| *count != known).await.ok()?;

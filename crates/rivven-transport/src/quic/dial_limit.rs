@@ -1,9 +1,12 @@
-//! Limits how many QUIC clients of one process dial at the same time, after they have lost a node with many clients.
+//! Limits how many QUIC clients of one process dial at the same time. The limit applies when the clients reconnect
+//! after losing a node that had many clients.
 //!
-//! A handshake costs the client about as much as the node. If thousands of clients in one process dialled at once, the
-//! process would read the nodes' answers seconds late. The nodes would then give up handshakes that they had already
-//! paid for, and the clients would begin them again. So the clients wait for a permit, in order of arrival. A client
-//! that waits sends no packets.
+//! A handshake takes about as much CPU time on the client as on the node. If thousands of clients in one process
+//! dialled at once, the process would read the nodes' answers seconds late. The nodes would abort the late handshakes,
+//! and their work on them would be wasted. The clients would then have to start over.
+//!
+//! Each client therefore waits for a permit before it dials, and sends no packets while it waits. Permits are granted
+//! in order of arrival.
 
 use std::{pin::pin, time::Duration};
 
@@ -14,19 +17,19 @@ use tokio::{
 
 use super::{route::Route, shared::Shared};
 
-/// Maximum number of permits in use.
+/// Maximum number of dial permits that the clients of one process may hold at the same time.
 pub(super) const MAX_DIALS: usize = 32;
 
-/// After this time a dial continues without its permit. A node that is dead or busy therefore cannot stop the dials to
-/// other nodes.
+/// Longest time for which a dial holds its permit. A slower dial releases the permit and keeps running. Dials to a dead
+/// or busy node therefore cannot tie up all permits, and block the dials to other nodes.
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(500);
 
-/// One limit for the whole process, because all its clients share the same processors.
+/// Permits for dialling. All clients of the process share this semaphore, because they also share the processors.
 static PERMITS: Semaphore = Semaphore::const_new(MAX_DIALS);
 
-/// Permission to begin a dial.
+/// Permit to dial a node. It limits how many clients of this process dial at the same time.
 pub(super) struct DialPermit {
-    /// `None` if the limit does not apply to the endpoint.
+    /// Slot in the process-wide limit on concurrent dials. `None` if this endpoint may dial without that limit.
     permit: Option<SemaphorePermit<'static>>,
     has_waited: bool,
 }
@@ -34,12 +37,14 @@ pub(super) struct DialPermit {
 impl DialPermit {
     /// Waits until the endpoint may dial on `route`.
     pub(super) async fn acquire(shared: &Shared, route: &Route) -> Self {
-        // A handshake over TCP waits in the node's listen queue, where it costs neither side anything.
+        // TCP clients need no permit: their handshakes wait in the node's listen queue, which costs neither side
+        // anything. QUIC clients need a permit only if a node has announced that its many clients cause delays.
         let is_limited = shared.tcp_client.is_none() && !shared.handshake_delay().is_zero();
         let mut permit = is_limited.then(|| PERMITS.try_acquire().ok()).flatten();
         let has_waited = is_limited && permit.is_none();
         if has_waited {
-            // Forget the last failure, so that callers keep waiting instead of taking the node for dead.
+            // Clear the error of the previous dial. Otherwise, callers that wait for this connection would conclude
+            // that the node is dead, although this dial is only waiting for a permit.
             route.begin_attempt(None);
             permit = PERMITS.acquire().await.ok();
         }
@@ -50,7 +55,7 @@ impl DialPermit {
         self.has_waited
     }
 
-    /// Runs `dial`, and gives the permit back when it ends or after [`MAX_HOLD`].
+    /// Runs `dial` to completion. Releases the permit when `dial` ends, or after [`MAX_HOLD`] if that comes first.
     pub(super) async fn run<T>(self, dial: impl Future<Output = T>) -> T {
         let mut dial = pin!(dial);
         if let Some(permit) = self.permit {

@@ -152,8 +152,8 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
                 end(Ended { outcome, kept });
             }
         }
-        // If calls are still queued, wake this task again. A call that was queued before the task registered its waker
-        // has not woken the task.
+        // If calls remain in the queue, schedule another poll. No wake-up may be pending for them, because they may
+        // have been queued before this task registered its waker.
         if !lock(&self.woken.calls).is_empty() {
             cx.waker().wake_by_ref();
         }
@@ -177,8 +177,8 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
 
 impl<F: Future + Unpin, T> Handler<F, T> {
     fn poll(&mut self) -> Poll<thread::Result<F::Output>> {
-        // Use `swap` to synchronise with the thread that has woken the handler. The poll below then sees everything
-        // that this thread wrote before the wake-up.
+        // Use `swap` instead of `store`, to synchronise with the thread that woke the handler. The poll below then sees
+        // everything that the waking thread wrote before the wake-up.
         self.waker.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(Arc::clone(&self.waker));
         let polling = AssertUnwindSafe(|| self.future.poll_unpin(&mut Context::from_waker(&waker)));

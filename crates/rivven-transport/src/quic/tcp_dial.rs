@@ -51,8 +51,9 @@ pub(super) async fn reach_peer(
 ) -> Result<Connection, DialError> {
     let entries = lock(&client.entries).all().to_vec();
     let mut addrs = peer.addrs();
-    // Try no relay if the node has only one address, and the client has reached that address before. If the address
-    // fails now, a relay would only find that the node is down.
+    // Normally, also try the addresses at which any node has answered before, because those nodes can relay the
+    // connection. Skip the relays if the target node has a single address that this client has reached before. If that
+    // address fails now, the target node is down, and a relay could not reach it either.
     if !matches!(addrs.as_slice(), [only] if entries.contains(only)) {
         addrs.retain(|addr| !entries.contains(addr));
         let (own, others): (Vec<_>, Vec<_>) = entries

@@ -175,8 +175,8 @@ impl Listener {
         let mut onward = self.connect(node).await.ok_or(io::ErrorKind::HostUnreachable)?;
         onward.set_nodelay(true)?;
         onward.write_all(&[&[RELAYED], bytes.as_slice()].concat()).await?;
-        // Keep this node's handshake permit until the target node sends its first byte. From then on, the connection
-        // counts against the handshake limit of the target node.
+        // Wait for the first byte from the target node, so that the connection counts against this node's handshake
+        // limit until then. Once the target node answers, the connection counts against the target node's limit.
         onward.peek(&mut [0]).await?;
         // Run the relay outside the transport's own thread, because that thread must stay free for the pings of
         // members.

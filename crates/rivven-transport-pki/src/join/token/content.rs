@@ -1,4 +1,4 @@
-//! [`TokenContent`]: a join token as the joining node uses it.
+//! [`TokenContent`]: the operations that a new node performs with its join token to get its first certificate.
 
 use rivven_crypto::{SigningKey, boundaries_on_lines, sha256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
@@ -9,24 +9,27 @@ use crate::{
     join::JoinRequest,
 };
 
-/// Parts and uses of a [`JoinToken`] that concern only the joining node.
+/// Methods of a [`JoinToken`] that only the joining node needs.
 pub trait TokenContent {
-    /// Fingerprint of the authority that must have certified the issuer.
+    /// SHA-256 fingerprint of the certificate authority that the joining node trusts. The issuer (the member that signs
+    /// the new node's certificate) must present a certificate from this authority.
     fn authority(&self) -> &[u8; 32];
 
-    /// Secret that the issuer spends.
+    /// One-time secret that the joining node presents in exchange for its certificate.
     fn secret(&self) -> &JoinSecret;
 
-    /// Request that spends the token on a certificate for `key`.
+    /// Builds the request that redeems this token for a certificate. The certificate is requested for `key`.
     ///
     /// # Errors
     /// The key cannot sign.
     fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError>;
 
-    /// Finds the token's authority among those of an answer, PEM.
+    /// Searches `authorities`, a list of CA certificates in PEM format, for the certificate whose fingerprint is in the
+    /// token.
     ///
-    /// Ignores the others: the issuer has proven its membership under this authority only, which does not entitle it to
-    /// choose further authorities for the joining node.
+    /// The list comes from the member that has answered the join request. That member was authenticated only against
+    /// the token's CA, so it may not make the joining node trust further CAs. All other certificates in the list are
+    /// therefore ignored.
     fn pinned<'a>(&self, authorities: &'a str) -> Option<&'a str>;
 }
 

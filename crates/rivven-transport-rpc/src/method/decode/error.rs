@@ -7,7 +7,7 @@ pub const MAX_DEPTH: usize = 512;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The value has more than [`MAX_DEPTH`] levels, or its levels are so large that they need 512 KiB of stack.
+    /// The value is nested more than [`MAX_DEPTH`] levels deep, or decoding it needs more than 512 KiB of stack.
     #[error(
         "it is nested deeper than the fixed limit of {MAX_DEPTH} levels or 512 KiB of stack; use a list instead of \
          a chain"

@@ -126,10 +126,11 @@ impl Budget {
             queue.insert(number, Waiter { bytes, granted });
             permit.bytes = bytes;
             permit.waiter = Some(number);
-            // Memory may have been released since the first try.
+            // Check the queue now, because memory may have been released since `try_grow_to` failed above.
             state.grant();
         }
-        // The result can be ignored: the channel closes without a grant only when `permit` is dropped.
+        // Waiting cannot fail. The sender is dropped without sending only if `permit` is dropped, and `permit` is still
+        // alive here.
         let _ = is_granted.await;
         permit.waiter = None;
         permit

@@ -6,14 +6,14 @@ use tokio::time::Instant;
 
 use crate::mutex::lock;
 
-/// Size of a burst. After a pause, a client may make at once as many calls as its rate allows in this time.
+/// Limits the size of a burst. A client that has been idle may make `rate * BURST` calls at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Upper limit of the time for which a client's earlier calls can delay its next call.
 const MAX_DEBT: Duration = Duration::from_secs(3_600);
 
-/// Size of the table at which idle clients are removed. A client is idle if its past calls no longer count against its
-/// rate. The removal runs when a new client is added.
+/// Threshold for cleaning up the table of clients. If a client is added while the table has at least this many entries,
+/// all idle clients are removed first. A client is idle if its past calls no longer count against its rate.
 const MAX_IDLE_CLIENTS: usize = 1_024;
 
 /// State of the rate limit for each client: the time at which the client's past calls stop counting against its rate.
@@ -62,7 +62,8 @@ impl Rates {
         })
     }
 
-    /// Counts `amount` against the rate of `client` after the fact, for something that the client has already received.
+    /// Counts `amount` against the rate of `client`, without delaying the current call. Use this for a cost that is
+    /// known only after the call, such as the size of the answer.
     pub(super) fn charge(&self, client: &str, amount: usize, per_second: u64) {
         self.take_turn(client, amount, per_second, MAX_DEBT);
     }

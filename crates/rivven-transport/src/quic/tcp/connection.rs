@@ -255,7 +255,9 @@ struct State {
     tls: rustls::Connection,
     /// Sending half of the socket. `None` before the driver task has started, and after the last write.
     output: Option<Output>,
-    /// Waker of the driver task. `None` while the driver already waits for the socket to become writable.
+    /// Waker of the task that drives the socket. A writer uses it when the socket's buffer is full, so that the driver
+    /// sends the rest. `None` if no wake-up is needed, because the driver already waits for the socket to become
+    /// writable.
     driver: Option<Waker>,
     reads: u64,
 }
@@ -361,7 +363,8 @@ impl State {
     }
 }
 
-/// Sending half of the socket, which never waits.
+/// Non-blocking writer for the sending half of the socket. A write fails with `WouldBlock` if the socket's buffer is
+/// full.
 struct Output(OwnedWriteHalf);
 
 impl Write for Output {

@@ -20,8 +20,8 @@ use crate::quic::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
 /// A write to a stream waits while the connection has at least this many unsent bytes.
 const MAX_UNSENT: usize = 64 << 10;
 
-/// A write of at most this many bytes may fill the send buffer up to twice `MAX_UNSENT`. This keeps a ping from
-/// competing with large answers for buffer space.
+/// Size in bytes up to which a write counts as small. A small write waits only once the connection has twice
+/// `MAX_UNSENT` unsent bytes. A ping therefore finds room even when large answers have filled the send buffer.
 const SMALL_WRITE: usize = 64;
 
 /// The connection is closed if it has more unsent bytes than this. That happens only if the peer keeps sending frames
@@ -76,8 +76,8 @@ struct Stream {
     incoming: Incoming,
     /// Bytes that were sent, and for which the peer has given no credit yet.
     in_flight: u32,
-    /// `is_stopped`: the peer has stopped reading the stream. `is_ended`: this side has finished or reset its sending
-    /// direction.
+    /// `is_stopped` is set once the peer has stopped reading the stream. `is_ended`, below, is set once this side has
+    /// finished or reset its sending direction.
     is_stopped: bool,
     is_ended: bool,
     reader: Option<Waker>,
@@ -145,7 +145,8 @@ impl Mux {
         Ok(())
     }
 
-    /// Lets the writers continue, after bytes were removed from [`Self::unsent`].
+    /// Wakes the tasks that wait to write to a stream, if their stream has flow-control credit. Call this after
+    /// removing bytes from [`Self::unsent`], which frees room in the send buffer.
     pub(super) fn handle_sent(&mut self) {
         let with_credit = self
             .streams
