@@ -1,5 +1,7 @@
 //! Commands over TCP.
 
+mod forwarded_port;
+
 use std::process::Command;
 
 use rivven_cluster::ClusterConfig;
