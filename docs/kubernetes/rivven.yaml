@@ -31,6 +31,7 @@ spec:
   selector: { app.kubernetes.io/name: rivven }
   ports:
     - { name: rivven, port: 9093, protocol: UDP }
+    - { name: clients, port: 9093, protocol: TCP } # for clients over TCP, as behind a load balancer
     - { name: gossip, port: 7946, protocol: UDP }
     - { name: health, port: 9641, protocol: TCP }
 ---
@@ -88,6 +89,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
           ports:
             - { name: rivven, containerPort: 9093, protocol: UDP }
+            - { name: clients, containerPort: 9093, protocol: TCP }
             - { name: gossip, containerPort: 7946, protocol: UDP }
             - { name: health, containerPort: 9641 }
           livenessProbe: { httpGet: { path: /livez, port: health }, timeoutSeconds: 5 }

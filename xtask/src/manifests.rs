@@ -100,6 +100,23 @@ mod tests {
         }
     }
 
+    /// `kubectl port-forward` refuses a port that a pod declares only for UDP.
+    #[test]
+    fn the_port_of_clients_is_declared_for_udp_and_tcp() {
+        let config = ClusterConfig::from_yaml_str(&configuration(), "rivven.yaml").unwrap();
+        assert_eq!(config.tcp_clients, Some(true));
+        let check = |ports: &Value, number: &str| {
+            let ports = ports.as_array().unwrap().iter();
+            let of_clients = ports.filter(|port| port[number] == config.bind_address.port());
+            let protocols: Vec<_> = of_clients.map(|port| port["protocol"].as_str()).collect();
+            assert_eq!(protocols, [Some("UDP"), Some("TCP")], "{number}");
+        };
+        check(&object("Service")["spec"]["ports"], "port");
+        let set = object("StatefulSet");
+        let container = &set["spec"]["template"]["spec"]["containers"][0];
+        check(&container["ports"], "containerPort");
+    }
+
     #[test]
     fn the_first_pods_found_the_cluster() {
         let founders = object("StatefulSet")["spec"]["replicas"].as_u64().unwrap();
