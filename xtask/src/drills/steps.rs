@@ -11,6 +11,8 @@ use super::machine::Machine;
 pub(super) enum Step {
     /// The next block of the page, with a name and the texts that it must print.
     Page(&'static str, &'static [&'static str]),
+    /// The next block of the page, with a name. The reader may repeat it, so it must succeed twice.
+    PageTwice(&'static str),
     /// Commands that the page shows in its text, separated as there.
     Inline(&'static str),
     /// Script of the test, with a name.
@@ -35,6 +37,11 @@ pub(super) fn run<'a>(
                 for text in texts {
                     ensure!(said.contains(text), "{name} does not print `{text}`:\n{said}");
                 }
+            }
+            Step::PageTwice(name) => {
+                let block = blocks.next().with_context(|| format!("the page lacks: {name}"))?;
+                run(name, block)?;
+                run(name, block)?;
             }
             Step::Inline(commands) => {
                 ensure!(page.contains(commands), "the page has no `{commands}`");

@@ -13,7 +13,7 @@ use super::{
     machine::Machine,
     steps::{
         self,
-        Step::{self, Page, Script},
+        Step::{self, Page, PageTwice, Script},
     },
     systemd::{BOOTED, HOSTS, SYSTEMD},
 };
@@ -54,7 +54,7 @@ const STEPS: &[Step] = &[
     Page("the job moves", &["by node1", "node 1 is dead", "by node2"]),
     Page("write the service", &[]),
     Page("build", &[VERSION]),
-    Page("certificates and configuration", &[]),
+    PageTwice("certificates and configuration"),
     Page("start three hosts", &["survives 1 more", VERSION, "with token"]),
     Script("a command over TCP", "rivven-node kv get ticks --carrier tcp"),
     Page("forbid another founding", &[]),
