@@ -14,6 +14,8 @@ mod tests;
 #[doc(hidden)]
 pub mod internal {
     pub use rivven_transport_pki::internal::{AuthorityRecord, IdentityDetails};
+
+    pub use crate::quic::causes;
 }
 
 pub use quic::{

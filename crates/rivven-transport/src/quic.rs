@@ -26,6 +26,7 @@ mod buffers;
 mod call_stream;
 mod callers_runtime;
 mod carrier;
+pub mod causes;
 mod class;
 mod close;
 mod config;

@@ -1,6 +1,9 @@
 //! Findings of a survey: what is wrong, and the command that resolves it.
 
 use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Starts};
+use rivven_transport::internal::causes::{
+    says_certificate_expired, says_other_authority, says_peer_rolled_back,
+};
 use rivven_types::NodeId;
 
 use super::{
@@ -255,14 +258,6 @@ fn lone_founders(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     findings.collect()
 }
 
-/// Texts of a handshake that one side has refused because it does not trust the issuer of the other.
-const OTHER_AUTHORITY: [&str; 4] = [
-    "UnknownIssuer",
-    "BadSignature",
-    "UnsupportedSignatureAlgorithmForPublicKey",
-    "does not know the authority",
-];
-
 /// Findings about members that answer nobody.
 fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
     let silent = survey
@@ -273,7 +268,7 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::CutOff(_)) => None,
         });
     let findings = silent.map(|(node, cause)| {
-        if Starts::refuses_peer(cause) {
+        if says_peer_rolled_back(cause) {
             return survey
                 .finding(ProblemKind::Superseded, &[node])
                 .title(format!("node {node} runs on an old copy of its data directory"))
@@ -295,14 +290,13 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             let finding = reported::with_cause_of_stop(finding, node, reason);
             return finding.title(format!("node {node} has stopped by itself")).message(format!("Its error was: {reason}."));
         }
-        // The transport has only the text of a refused handshake.
-        if cause.contains("certificate") && cause.contains("expired") {
+        if says_certificate_expired(cause) {
             return finding
                 .title(format!("node {node} has an expired certificate"))
                 .message(format!("{cause}. Issue a new certificate, and replace `node.pem` of the node with it."))
                 .remedy_of(ProblemKind::CertificateExpired, node);
         }
-        if OTHER_AUTHORITY.iter().any(|sign| cause.contains(sign)) {
+        if says_other_authority(cause) {
             return finding
                 .title(format!("node {node} runs with a certificate of another authority"))
                 .message(format!(

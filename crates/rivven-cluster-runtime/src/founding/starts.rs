@@ -29,11 +29,6 @@ const FILE: &str = "starts";
 /// Length of the file in bytes: three numbers and a SHA-256.
 const FILE_BYTES: u64 = 3 * 8 + 32;
 
-/// Substrings that identify a handshake error about a node whose boot epoch has gone backwards. The transport reports
-/// this error only as text.
-const ROLLED_BACK: &str = "its disk was rolled back";
-const BY_PEER: &str = "refused this node";
-
 /// Content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Record {
@@ -184,18 +179,6 @@ impl Starts {
              it, run `rivven-node reset --data-dir DIR`, which keeps its records, start it, and run \
              `rivven-node member replace {node}`"
         )
-    }
-
-    /// Whether the connection error `cause` says that the peer has refused this node, because the peer has already seen
-    /// this node with a higher boot epoch.
-    pub(crate) fn is_refused_by_peer(cause: &str) -> bool {
-        cause.contains(ROLLED_BACK) && cause.contains(BY_PEER)
-    }
-
-    /// Whether the connection error `cause` says that this node has refused the peer, because this node has already
-    /// seen the peer with a higher boot epoch.
-    pub fn refuses_peer(cause: &str) -> bool {
-        cause.contains(ROLLED_BACK) && !cause.contains(BY_PEER)
     }
 
     pub(crate) fn problem(&self) -> Option<Problem> {

@@ -6,6 +6,8 @@ use der::DateTime;
 use quinn::{ConnectionError, TransportErrorCode};
 use rivven_transport_pki::internal::WallClock;
 
+use super::causes::{BY_PEER, EXPIRED, REVOKED, UNKNOWN_AUTHORITY};
+
 /// Longest text from a peer that is quoted in a message, in characters.
 const MAX_QUOTE: usize = 400;
 
@@ -51,7 +53,7 @@ pub(super) fn explain(error: &ConnectionError) -> Explained {
 
 /// Whether one side refused the other, and the explanation.
 fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
-    let refused_by_peer = |why: &str| (true, format!("the peer refused this node: {why}").into());
+    let refused_by_peer = |why: &str| (true, format!("the peer {BY_PEER}: {why}").into());
     let text = match error {
         // The end of a TCP connection.
         ConnectionError::TransportError(error) if error.code == TransportErrorCode::NO_ERROR => {
@@ -112,7 +114,7 @@ fn alert(code: u64) -> Option<u8> {
 fn refused(alert: u8, reason: &str) -> String {
     if alert == CERTIFICATE_EXPIRED {
         return format!(
-            "this node refused the peer: its certificate has expired or is not yet valid by the clock of this machine, \
+            "this node refused the peer: its certificate has {EXPIRED} or is not yet valid by the clock of this machine, \
              which says {}; if that is wrong correct it, else replace the certificate",
             current_date()
         );
@@ -140,12 +142,13 @@ fn describe_alert(alert: u8) -> Cow<'static, str> {
         42 | 43 | 46 | 51 => {
             "it finds this node's certificate unusable; the two may belong to different clusters".into()
         }
-        44 => "this node's certificate is revoked".into(),
+        44 => format!("this node's certificate is {REVOKED}").into(),
         CERTIFICATE_EXPIRED => {
-            "this node's certificate has expired or is not yet valid; check the peer's clock too".into()
+            format!("this node's certificate has {EXPIRED} or is not yet valid; check the peer's clock too")
+                .into()
         }
         48 => {
-            "it does not know the authority of this node's certificate; the two belong to different clusters"
+            format!("it {UNKNOWN_AUTHORITY} of this node's certificate; the two belong to different clusters")
                 .into()
         }
         116 => "it requires a certificate".into(),
@@ -164,4 +167,18 @@ fn quote(text: &str) -> String {
         .map(|c| if c.is_control() { ' ' } else { c })
         .take(MAX_QUOTE)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quic::causes::{says_certificate_expired, says_certificate_revoked, says_other_authority};
+
+    #[test]
+    fn the_cause_of_a_tls_alert_is_recognised_in_its_explanation() {
+        assert!(says_certificate_expired(&refused(CERTIFICATE_EXPIRED, "")));
+        assert!(says_certificate_expired(&describe_alert(CERTIFICATE_EXPIRED)));
+        assert!(says_certificate_revoked(&describe_alert(44)));
+        assert!(says_other_authority(&describe_alert(48)));
+    }
 }

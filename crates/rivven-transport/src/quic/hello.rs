@@ -13,6 +13,7 @@ use tokio::io::AsyncReadExt as _;
 
 use super::{
     carrier::{RecvStream, SendStream},
+    causes::{EXPIRED, REVOKED, ROLLED_BACK},
     close,
 };
 use crate::identity::{RevokedBy, Subject};
@@ -78,7 +79,7 @@ pub(super) enum Refusal {
     WrongNode { claimed: u64, certified: u64 },
     #[error("node {found} answered where node {expected} was expected")]
     Unexpected { found: u64, expected: u64 },
-    #[error("the peer's boot epoch went back from {latest} to {claimed}: its disk was rolled back")]
+    #[error("the peer's boot epoch went back from {latest} to {claimed}: {ROLLED_BACK}")]
     StaleEpoch { claimed: BootEpoch, latest: BootEpoch },
     #[error("duplicate node id: node {0} is connected with another data directory")]
     DuplicateNode(u64),
@@ -88,9 +89,9 @@ pub(super) enum Refusal {
     TooManyConnections(Subject, String),
     #[error("{0} has been removed from the cluster; add it again, or stop it")]
     Removed(Subject),
-    #[error("the certificate of {0} is revoked; use a new one with a new key{1}")]
+    #[error("the certificate of {0} is {REVOKED}; use a new one with a new key{1}")]
     Revoked(Subject, RevokedBy),
-    #[error("the certificate of {0} has expired; replace it with a new one of the same authority")]
+    #[error("the certificate of {0} has {EXPIRED}; replace it with a new one of the same authority")]
     Expired(Subject),
     #[error(
         "the authority of the certificate of {0} is no longer in ca.pem; use a certificate of the new one"

@@ -12,7 +12,7 @@ use quinn::udp::UdpSocketState;
 use rivven_transport_rpc::connect_udp_from;
 use tokio::time::sleep;
 
-use super::version_probe::count_answers;
+use super::{causes::PATH_MTU, version_probe::count_answers};
 
 /// The probe starts if a handshake has not completed within this time.
 const DELAY: Duration = Duration::from_millis(400);
@@ -49,7 +49,5 @@ pub(super) fn cause(remote: SocketAddr) -> String {
     } else {
         "1,280"
     };
-    format!(
-        "the MTU of the path to {remote} is too small: a node runs there, but QUIC needs an MTU of {needed} bytes"
-    )
+    format!("{PATH_MTU} to {remote} is too small: a node runs there, but QUIC needs an MTU of {needed} bytes")
 }

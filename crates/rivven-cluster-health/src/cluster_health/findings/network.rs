@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_transport::internal::causes::says_mtu_too_small;
 use rivven_types::NodeId;
 
 use super::speed::slowness;
@@ -22,10 +23,7 @@ const RESTART_GRACE_S: u64 = 3;
 /// Time without an answer after which gossip has found a node dead, if it is.
 const GOSSIP_VERDICT_MS: u64 = 8_000;
 
-/// Text of a handshake that has failed because packets were too large. The transport has no other sign of it.
-const MTU_TOO_SMALL: &str = "the MTU of the path";
-
-/// Remedy for that.
+/// Remedy for a path whose MTU is too small.
 const RAISE_MTU: &str =
     "Raise the MTU of the interfaces and tunnels between the nodes to 1,280 bytes or more.";
 
@@ -37,7 +35,7 @@ pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Optio
         .reports()
         .filter_map(|(_, report)| report.silent.get(&node));
     let mut causes = [cause].into_iter().chain(causes.map(String::as_str));
-    if let Some(cause) = causes.find(|cause| cause.contains(MTU_TOO_SMALL)) {
+    if let Some(cause) = causes.find(|cause| says_mtu_too_small(cause)) {
         // A node that reaches nobody has the small MTU itself.
         let is_alone = survey.reports().count() == 1 && survey.answers.len() > 2;
         let at = if is_alone { survey.asked } else { node };
@@ -100,7 +98,7 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         });
         let (_, caller, called, cause) = calls.min().unwrap_or_default();
         let peers: Vec<NodeId> = peers.into_keys().collect();
-        let remedy = match cause.contains(MTU_TOO_SMALL) {
+        let remedy = match says_mtu_too_small(cause) {
             true => RAISE_MTU,
             false => "Let UDP pass between them in both directions.",
         };

@@ -7,7 +7,10 @@ use comfy_table::Table;
 use rivven_admin::{
     CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevokeBody, RevokedBody,
 };
-use rivven_transport::identity::{CertificateRecord, Holder, date_text};
+use rivven_transport::{
+    identity::{CertificateRecord, Holder, date_text},
+    internal::causes::says_certificate_revoked,
+};
 use serde::Serialize;
 
 use super::holder::HolderArgs;
@@ -55,7 +58,9 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
         Ok(done) => Ok(Some((done, client.certificates().await?))),
         // The members have closed the connection before the answer.
         Err(error) if own.is_some() && error.may_have_happened() => match client.certificates().await {
-            Err(refused) if refused.to_string().contains("revoked") => Ok(None),
+            // The code of the error does not tell: it is `no-answer` if the revocation interrupts this call too, and
+            // over HTTPS a removed member gets the same code as the holder of a revoked certificate.
+            Err(refused) if says_certificate_revoked(&refused.to_string()) => Ok(None),
             _ => Err(error),
         },
         Err(error) => Err(error),

@@ -7,8 +7,8 @@ use rivven_types::PeerAddr;
 use super::*;
 use crate::{identity::Validity, tests::warnings::Warnings};
 
-/// Checks that node 1 refuses `other`, and that both sides log the reason.
-async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reasons: &[&str]) {
+/// Checks that node 1 refuses `other`, and that both sides log the reason. Returns the error of `other`.
+async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reasons: &[&str]) -> String {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let host = start(host);
@@ -28,6 +28,7 @@ async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reas
     assert!(refusals >= 2, "not both sides have logged it:\n{text}");
     assert!(error.to_string().contains(reasons[0]), "{error}");
     assert_eq!(host.peer(2), None);
+    error.to_string()
 }
 
 fn forged(ca: &CertificateAuthority, cluster: u8, node: NodeId, validity: Validity) -> NodeIdentity {
@@ -65,7 +66,12 @@ async fn a_node_of_another_authority_or_cluster_is_refused_with_its_reason() {
             ["another cluster (01010101-", "refused"],
         ),
     ] {
-        check_refused(identity(&ca, 1), other, code, &reasons).await;
+        let error = check_refused(identity(&ca, 1), other, code, &reasons).await;
+        assert_eq!(
+            causes::says_other_authority(&error),
+            code == "unreachable",
+            "{error}"
+        );
     }
 }
 
@@ -133,7 +139,8 @@ async fn a_certificate_that_is_not_valid_now_is_refused_with_its_reason() {
             not_after: Duration::from_secs(start + 3_600),
         };
         let other = forged(&ca, 1, 2, hour);
-        check_refused(identity(&ca, 1), other, "unreachable", &[reason, "refused"]).await;
+        let error = check_refused(identity(&ca, 1), other, "unreachable", &[reason, "refused"]).await;
+        assert!(causes::says_certificate_expired(&error), "{error}");
     }
 }
 
