@@ -12,9 +12,12 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::RaftNode;
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
-pub use crate::service::lost_entries::KEEPS_ENTRIES;
+pub use crate::service::lost_entries::says_node_keeps_entries;
 pub use crate::{
-    backup::attachments::{Attachment, WithAttachments, restored_path, service_attachment},
+    backup::{
+        attachments::{Attachment, WithAttachments, restored_path, service_attachment},
+        missing_directory::{MISSING_DIRECTORY_REMEDY, says_directory_missing},
+    },
     state::applied::Consumer,
 };
 pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};

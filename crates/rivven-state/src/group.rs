@@ -17,7 +17,7 @@ use rivven_cluster::{
     RaftConfig, RaftNode,
     raft::{
         NodeDir,
-        internal::{Attach as _, KEEPS_ENTRIES},
+        internal::{Attach as _, says_node_keeps_entries},
     },
     transport::CallCtx,
 };
@@ -121,7 +121,7 @@ impl Group {
                 AttemptEnd::Stopped => true,
                 // This node's log has entries that the leader lacks. Keep the log, because it may be the last copy of
                 // acknowledged commands.
-                AttemptEnd::Failed(cause) if cause.contains(KEEPS_ENTRIES) => {
+                AttemptEnd::Failed(cause) if says_node_keeps_entries(&cause) => {
                     self.view.send_modify(|view| view.contradiction = Some(cause));
                     return local.replaced(record.generation).await;
                 }

@@ -10,7 +10,7 @@ use std::{
 use futures_util::TryFutureExt as _;
 use rivven_cluster_config::validate::BackupConfig;
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{Backup, verify_backup};
+use rivven_raft::{Backup, internal::MISSING_DIRECTORY_REMEDY, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::{
@@ -333,7 +333,7 @@ impl Directory {
         let done = self.tasks.blocking(work).await.map_err(io::Error::other);
         done.flatten().map_err(|error| {
             let remedy = match error.kind() {
-                io::ErrorKind::NotFound => "create the directory, or mount its disk",
+                io::ErrorKind::NotFound => MISSING_DIRECTORY_REMEDY,
                 io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
                     "let the user of this process write there"
                 }

@@ -5,6 +5,7 @@
 
 use openraft::{async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest};
 use rivven_transport_rpc::Rejection;
+use rivven_types::NodeId;
 
 use super::reject::stopped;
 use crate::{
@@ -13,7 +14,10 @@ use crate::{
 };
 
 /// Part of the reason of a node that has stopped because its log is better than that of the leader.
-pub const KEEPS_ENTRIES: &str = "This node is intact and stops to keep them";
+///
+/// The reason exists only as text: in `RaftStatus::stopped`, and in the reports that nodes send each other. Nodes of
+/// earlier releases write and search for this sentence, so it is part of the protocol and must not change.
+const KEEPS_ENTRIES: &str = "This node is intact and stops to keep them";
 
 /// Stops the node if the request of a current leader contradicts an entry that it knows to be committed.
 pub(super) fn check_leader(
@@ -37,14 +41,7 @@ pub(super) fn check_leader(
     {
         return Ok(());
     }
-    let cause = format!(
-        "node {}, the leader, lacks entry {} of term {}, which is committed: another node has lost acknowledged writes. \
-         {KEEPS_ENTRIES}. To continue with them, and without the writes since, stop all nodes \
-         and run `rivven-node recover` here; to give them up, rebuild this node with `rivven-node member replace`",
-        leader.voted_for,
-        committed.index,
-        term_of(&committed),
-    );
+    let cause = stop_reason(leader.voted_for, committed);
     tracing::error!(
         node_id = node.node_id,
         cause,
@@ -52,6 +49,23 @@ pub(super) fn check_leader(
     );
     node.source.stop(cause.clone());
     Err(stopped(cause))
+}
+
+/// Reason for which a node stops if its `leader` lacks the entry `committed`.
+fn stop_reason(leader: NodeId, committed: LogId) -> String {
+    format!(
+        "node {leader}, the leader, lacks entry {} of term {}, which is committed: another node has lost acknowledged \
+         writes. {KEEPS_ENTRIES}. To continue with them, and without the writes since, stop all nodes \
+         and run `rivven-node recover` here; to give them up, rebuild this node with `rivven-node member replace`",
+        committed.index,
+        term_of(&committed),
+    )
+}
+
+/// Whether `reason` says that a node has stopped to keep committed entries which its leader lacks.
+#[must_use]
+pub fn says_node_keeps_entries(reason: &str) -> bool {
+    reason.contains(KEEPS_ENTRIES)
 }
 
 /// Returns whether no log can contain both entries: terms never fall along a log.
@@ -66,6 +80,15 @@ fn contradicts(id: LogId, committed: LogId) -> bool {
 mod tests {
     use super::*;
     use crate::types::log_id;
+
+    #[test]
+    fn the_stop_is_recognised_in_the_reasons_of_this_and_earlier_releases() {
+        assert!(says_node_keeps_entries(&stop_reason(2, log_id(5, 50))));
+        assert!(says_node_keeps_entries(
+            "This node is intact and stops to keep them"
+        ));
+        assert!(!says_node_keeps_entries("the log failed"));
+    }
 
     #[test]
     fn an_entry_contradicts_a_committed_one_if_their_terms_would_fall() {

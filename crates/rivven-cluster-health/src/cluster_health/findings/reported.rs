@@ -1,7 +1,7 @@
 //! Findings from the problems that nodes report about themselves.
 
 use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, actions_of};
-use rivven_raft::internal::KEEPS_ENTRIES;
+use rivven_raft::internal::{says_directory_missing, says_node_keeps_entries};
 use rivven_types::NodeId;
 
 use crate::{
@@ -80,7 +80,7 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
             let finding = survey.finding(kind, &[node]);
             with_cause_of_stop(finding, node, &problem.message)
         }
-        Some(kind @ ProblemKind::BackupFailed) if problem.message.contains("create the directory") => {
+        Some(kind @ ProblemKind::BackupFailed) if says_directory_missing(&problem.message) => {
             let finding = survey.finding(kind, &[node]);
             match create_backup_dir(survey, node) {
                 Some(command) => HealthFinding { command, ..finding },
@@ -124,7 +124,7 @@ fn with_advice_of_service(
 
 /// Adds the recovery to a finding about a node that has stopped to keep entries which its leader lacks.
 pub(super) fn with_cause_of_stop(mut finding: HealthFinding, node: NodeId, cause: &str) -> HealthFinding {
-    if cause.contains(KEEPS_ENTRIES) {
+    if says_node_keeps_entries(cause) {
         let recover = Action::new(ActionKind::Recover).on(node);
         finding.actions.push(recover.as_last_resort());
     }
