@@ -23,6 +23,10 @@ use crate::{
     server::{self, Accepted, Connect, ConnectionPolicy},
 };
 
+/// Start of the line of a failed check in the answer of `livez` or `readyz`. Commands of other releases count these
+/// lines to choose the fittest node, so the mark must not change.
+pub const FAILED_CHECK_MARK: &str = "[-]";
+
 /// Media type of the Prometheus text format.
 pub(crate) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -238,9 +242,13 @@ pub(crate) fn checks(endpoint: &str, checks: &[Check], name: Option<&str>) -> Re
     let healthy = asked.iter().all(|check| check.ok);
     let mut text = String::new();
     for check in asked {
-        let (sign, word) = if check.ok { ('+', "ok") } else { ('-', "failed") };
+        let (mark, word) = if check.ok {
+            ("[+]", "ok")
+        } else {
+            (FAILED_CHECK_MARK, "failed")
+        };
         // Writing to a String cannot fail.
-        let _ = write!(text, "[{sign}]{} {word}", check.name);
+        let _ = write!(text, "{mark}{} {word}", check.name);
         let _ = match check.detail.as_str() {
             "" => writeln!(text),
             detail => writeln!(text, ": {detail}"),

@@ -50,6 +50,7 @@ pub mod internal {
     pub use crate::query::date::{checked_ms, date_ms};
     pub use crate::{
         handlers::Raw,
+        health::FAILED_CHECK_MARK,
         routing::{endpoint::Endpoint, endpoints},
     };
 }

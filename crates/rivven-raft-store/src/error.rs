@@ -23,6 +23,9 @@ const REBUILD: &str = "if other voters have a quorum, run `rivven-node reset --d
     rebuild this node with `rivven-node member replace`; otherwise continue with what is readable by \
     `rivven-node recover`, or restore a backup";
 
+/// Start of the recovery advice in errors of a log that another release may have written.
+const RUN_OTHER_RELEASE: &str = "run the release that wrote it";
+
 /// Error of opening, reading or writing the log.
 ///
 /// Any error of the log file *poisons* the store: every later call fails with [`StoreError::Poisoned`] and the first
@@ -62,7 +65,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// A newer release wrote the record. Nothing was changed; a retry cannot succeed.
-    #[error("{record} of the log {} has {what} {found}, which this build does not know; run the release that wrote it, or a newer one", path.display())]
+    #[error("{record} of the log {} has {what} {found}, which this build does not know; {RUN_OTHER_RELEASE}, or a newer one", path.display())]
     NewerFormat {
         /// Path of the log.
         path: PathBuf,
@@ -74,7 +77,7 @@ pub enum StoreError {
         found: u64,
     },
     /// redb does not support the format of the file. Nothing was changed; a retry cannot succeed.
-    #[error("the log {} is of another file format, or its first page is damaged: {detail}; run the release that wrote it; if no other release ever did, {REPLACE}", path.display())]
+    #[error("the log {} is of another file format, or its first page is damaged: {detail}; {RUN_OTHER_RELEASE}; if no other release ever did, {REPLACE}", path.display())]
     OtherFormat {
         /// Path of the log.
         path: PathBuf,
@@ -213,7 +216,7 @@ impl StoreError {
     #[must_use]
     pub fn without_remedy(&self) -> String {
         let text = self.to_string();
-        let remedy = text.rfind(REBUILD).or_else(|| text.find("; run the release"));
+        let remedy = text.rfind(REBUILD).or_else(|| text.find(RUN_OTHER_RELEASE));
         let cause = remedy.and_then(|at| text.get(..at)).unwrap_or(&text);
         cause.trim_end_matches("; ").to_owned()
     }
@@ -365,5 +368,20 @@ impl From<StoreError> for io::Error {
             | StoreError::Closed { .. } => ErrorKind::Other,
         };
         Self::new(kind, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damage_without_its_remedy_ends_with_its_cause() {
+        let path = PathBuf::from("log");
+        let missing = StoreError::Missing { path: path.clone() };
+        assert_eq!(missing.without_remedy(), "the log log is missing");
+        let detail = "version 9".to_owned();
+        let cause = StoreError::OtherFormat { path, detail }.without_remedy();
+        assert!(cause.ends_with(": version 9"), "{cause}");
     }
 }

@@ -7,6 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::BoxError;
 
+/// Separator between the name of the state and the cause in a message. No name of a state contains it.
+///
+/// On the wire, an error has one message and no separate cause. [`StateError::cause`] therefore splits the message that
+/// [`StateError::new`] has built, possibly on a node of an earlier release.
+const BEFORE_CAUSE: &str = ": ";
+
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
 ///
 /// If the failure occurred in the handle, [`Error::source`] returns the underlying error, such as a [`CallError`]. An
@@ -43,7 +49,7 @@ impl StateError {
     pub(crate) fn new(kind: StateErrorKind, name: &str, cause: impl fmt::Display) -> Self {
         Self {
             kind,
-            message: format!("state {name}: {cause}"),
+            message: format!("state {name}{BEFORE_CAUSE}{cause}"),
             may_have_acted: false,
             source: Source::default(),
         }
@@ -132,7 +138,7 @@ impl StateError {
     /// The message without the name of the state.
     pub(crate) fn cause(&self) -> &str {
         self.message
-            .split_once(": ")
+            .split_once(BEFORE_CAUSE)
             .map_or(&self.message, |(_, cause)| cause)
     }
 }
@@ -303,6 +309,13 @@ mod tests {
             assert_eq!(bytes, encode(&(error.code(), "state bank: cause", true)).unwrap());
             assert_eq!(decode::<StateError>(&bytes).unwrap(), error);
         }
+    }
+
+    #[test]
+    fn a_received_error_returns_its_whole_cause() {
+        let error = StateError::unavailable("bank", "the log failed: disk full");
+        let received = decode::<StateError>(&encode(&error).unwrap()).unwrap();
+        assert_eq!(received.cause(), "the log failed: disk full");
     }
 
     #[test]

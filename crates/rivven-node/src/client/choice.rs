@@ -6,7 +6,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use rivven_admin::{AdminRequest, RemoteRequest, internal::endpoints};
+use rivven_admin::{
+    AdminRequest, RemoteRequest,
+    internal::{FAILED_CHECK_MARK, endpoints},
+};
 use rivven_cluster::{NodeId, PeerAddr};
 use rivven_transport::{CallCtx, CallError, Transport};
 use tokio::{
@@ -169,7 +172,8 @@ async fn fitness(transport: &Transport, node: NodeId, ctx: CallCtx) -> Fitness {
         Ok(answer) if answer.status == 200 => Fitness::Ready,
         Ok(answer) if answer.status == 503 => {
             let lines = answer.part.bytes.split(|byte| *byte == b'\n');
-            Fitness::Unready(lines.filter(|line| line.starts_with(b"[-]")).count())
+            let failed = lines.filter(|line| line.starts_with(FAILED_CHECK_MARK.as_bytes()));
+            Fitness::Unready(failed.count())
         }
         Ok(_) | Err(_) => Fitness::Unknown,
     }

@@ -33,11 +33,24 @@ use crate::{
 /// turn of a task.
 const CORE_END_GRACE: Duration = Duration::from_secs(1);
 
-/// Cause of an unknown outcome: the core may have written the entry before it ended.
-const CORE_ENDED: &str = "the node stopped before a quorum had stored the command";
-
 /// Longest sync that lets more bulk proposals be in flight. Their size may be the reason why it is slow.
 const MAX_SYNC: Duration = Duration::from_secs(1);
+
+/// Reason why a proposed command has no response. The core may have written its entry, so the outcome is unknown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NoResponse {
+    CoreEnded,
+    DeadlinePassed,
+}
+
+impl NoResponse {
+    const fn message(self) -> &'static str {
+        match self {
+            Self::CoreEnded => "the node stopped before a quorum had stored the command",
+            Self::DeadlinePassed => "the deadline passed before a quorum had stored the command",
+        }
+    }
+}
 
 impl<S: StateMachine> RaftNode<S> {
     /// Applies `command` on every node and returns the response.
@@ -225,20 +238,16 @@ impl Inner {
         await_renewal(&self.source, self.timing.lease(), deadline).await;
         let proposed = Instant::now();
         let (written, last, cause) = match timeout_at(deadline, raft.rounds.write(commands)).await {
-            Ok(Some(written)) => (written.responses, written.last, CORE_ENDED),
-            Ok(None) => (Vec::new(), None, CORE_ENDED),
-            Err(_late) => (
-                Vec::new(),
-                None,
-                "the deadline passed before a quorum had stored the command",
-            ),
+            Ok(Some(written)) => (written.responses, written.last, NoResponse::CoreEnded),
+            Ok(None) => (Vec::new(), None, NoResponse::CoreEnded),
+            Err(_late) => (Vec::new(), None, NoResponse::DeadlinePassed),
         };
         let mut written = written.into_iter();
         let mut core_ended = false;
         for response in responses.iter_mut().filter(|response| response.is_none()) {
             *response = written.next().or_else(|| {
-                core_ended = cause == CORE_ENDED;
-                Some(unknown(cause))
+                core_ended = cause == NoResponse::CoreEnded;
+                Some(unknown(cause.message()))
             });
         }
         // The entries are written together, so the time of the last one stands for all.
