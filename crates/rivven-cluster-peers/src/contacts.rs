@@ -338,7 +338,7 @@ async fn ask(
     clocks: &Mutex<Clocks>,
 ) -> Result<Option<i64>, String> {
     let mut asked = unix_ms();
-    let limit = transport.patience(member, ASK_TIMEOUT);
+    let limit = transport.answer_timeout(member, ASK_TIMEOUT);
     let mut answer = None;
     if size == CallSize::FullPacket {
         let padding = Bytes::from_static(&PADDING);

@@ -75,7 +75,7 @@ pub(crate) async fn near_a_quorum(peers: &Peers, voters: Vec<NodeId>) -> Vec<Nod
     let transport = &peers.context.transport;
     let near_ms = peers.context.config.max_round_trip_ms() * 2 / 3;
     let ask = |voter| async move {
-        let ctx = CallCtx::timeout(transport.patience(voter, call_back_timeout(&peers.published)));
+        let ctx = CallCtx::timeout(transport.answer_timeout(voter, call_back_timeout(&peers.published)));
         let distance = transport.call::<AskDistance>(voter, &(), ctx).await.ok()??;
         (distance.round_trip_ms <= near_ms).then_some((distance.round_trip_ms, voter))
     };

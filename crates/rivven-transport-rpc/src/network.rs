@@ -409,11 +409,17 @@ impl Transport {
         self.network.traffic()
     }
 
-    /// Time limit for a small call that `node` answers within `base`: [`LinkEstimate::patience`], or `base` if the
-    /// link is not measured.
+    /// Time limit for a small call that `node` answers within `base`: [`LinkEstimate::answer_timeout`], or `base` if
+    /// the link is not measured.
+    #[must_use]
+    pub fn answer_timeout(&self, node: NodeId, base: Duration) -> Duration {
+        self.link(node).map_or(base, |link| link.answer_timeout(base))
+    }
+
+    /// Former name of [`Self::answer_timeout`].
     #[must_use]
     pub fn patience(&self, node: NodeId, base: Duration) -> Duration {
-        self.link(node).map_or(base, |link| link.patience(base))
+        self.answer_timeout(node, base)
     }
 
     /// See [`Network::peer`].

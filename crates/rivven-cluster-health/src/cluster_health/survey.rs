@@ -109,7 +109,10 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
     let others = known(monitor).into_iter().filter(|node| *node != local.node);
     let asked = others.map(|node| async move {
         let limit = if monitor.peers.is_gone(node) {
-            context.transport.patience(node, GONE_TIMEOUT).min(ASK_TIMEOUT)
+            context
+                .transport
+                .answer_timeout(node, GONE_TIMEOUT)
+                .min(ASK_TIMEOUT)
         } else {
             ASK_TIMEOUT
         };

@@ -260,7 +260,7 @@ async fn path(transport: &Transport, node: NodeId) -> PeerPath {
             .call::<Clock>(
                 node,
                 &(),
-                CallCtx::timeout(transport.patience(node, CALL_TIMEOUT)),
+                CallCtx::timeout(transport.answer_timeout(node, CALL_TIMEOUT)),
             )
             .await;
         let elapsed = start.elapsed();

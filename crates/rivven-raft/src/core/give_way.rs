@@ -103,7 +103,7 @@ async fn ask_voters(
     // A far voter counts for a short time only, in which a burst of traffic would pass.
     let answer_timeout = |voter| match is_far(voter) {
         true => step * 3,
-        false => transport.patience(voter, step * 2),
+        false => transport.answer_timeout(voter, step * 2),
     };
     let ask = |voter| async move {
         let ctx = CallCtx::timeout(answer_timeout(voter));

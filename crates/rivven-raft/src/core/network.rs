@@ -248,7 +248,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // A grant counts for the next attempt too, so it is awaited for the handshake that a first call may need.
         let timeout = self
             .transport
-            .patience(self.to, option.hard_ttl().max(self.timing.lease()));
+            .answer_timeout(self.to, option.hard_ttl().max(self.timing.lease()));
         let response = self
             .call::<RequestPreVote>(&request.into(), timeout, RPCTypes::Vote)
             .await?;
@@ -279,7 +279,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             to: *request.to_node_id(),
             last_log_id: request.last_log_id().map(|id| (*id).into()),
         };
-        let timeout = self.transport.patience(self.to, option.soft_ttl());
+        let timeout = self.transport.answer_timeout(self.to, option.soft_ttl());
         let response = self
             .call::<TransferLeader>(&wire, timeout, RPCTypes::TransferLeader)
             .await?;

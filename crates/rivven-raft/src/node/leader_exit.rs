@@ -77,8 +77,8 @@ async fn has_exited(node: &Inner, leader: ExitedLeader) -> bool {
         return false;
     }
     let heard = signs.heard();
-    let until =
-        (heard + overdue_after(node)).max(Instant::now() + transport.patience(leader.node, ANSWER_TIME));
+    let until = (heard + overdue_after(node))
+        .max(Instant::now() + transport.answer_timeout(leader.node, ANSWER_TIME));
     let answer = transport
         .call::<QuorumAge>(leader.node, &(), CallCtx::until(until))
         .await;
@@ -181,7 +181,7 @@ async fn others_that_are_refused(node: &Inner, exited: ExitedLeader) -> Vec<(u64
     let ask = |other| async move {
         let ctx = CallCtx::timeout(
             node.transport
-                .patience(other, CONFIRM_TIMEOUT + overdue_after(node)),
+                .answer_timeout(other, CONFIRM_TIMEOUT + overdue_after(node)),
         );
         let answer = node.transport.call::<ConfirmExit>(other, &exited, ctx).await;
         Some((answer.ok()??, other))

@@ -172,7 +172,7 @@ impl Inner {
     /// connection.
     pub(crate) async fn replaced(&self, leader: NodeId) {
         self.source.superseded(leader).await;
-        tokio::time::sleep(self.transport.patience(leader, SUPERSEDED_GRACE)).await;
+        tokio::time::sleep(self.transport.answer_timeout(leader, SUPERSEDED_GRACE)).await;
     }
 
     /// Proposes the commands of `sender` as the leader, and returns the response to each. Those that reach the log are

@@ -74,7 +74,10 @@ async fn ask(node: &Inner) -> Result<Instant, String> {
         let age = node.source.quorum_age();
         return ago(age.ok_or("this node does not lead any more")?);
     }
-    let timeout = node.transport.patience(leader, RETRY_INTERVAL).max(ASK_TIMEOUT);
+    let timeout = node
+        .transport
+        .answer_timeout(leader, RETRY_INTERVAL)
+        .max(ASK_TIMEOUT);
     let ctx = CallCtx::timeout(timeout);
     match node.transport.call::<QuorumAge>(leader, &(), ctx).await {
         Ok(Some(age)) => ago(Duration::from_millis(age)),

@@ -36,7 +36,7 @@ pub(super) fn append_bytes(link: Option<LinkEstimate>) -> usize {
 pub(super) fn append_timeout(link: Option<LinkEstimate>, bytes: usize) -> Duration {
     let Some(link) = link else { return APPEND_TIMEOUT };
     let seconds = |rate: u64| RATE_MARGIN * bytes as f64 / rate.max(1) as f64;
-    link.patience(APPEND_TIMEOUT) + Duration::from_secs_f64(link.bytes_per_second.map_or(0.0, seconds))
+    link.answer_timeout(APPEND_TIMEOUT) + Duration::from_secs_f64(link.bytes_per_second.map_or(0.0, seconds))
 }
 
 /// Time limit for the answer to a heartbeat, of which the follower may take `base`.
@@ -46,7 +46,7 @@ pub(super) fn append_timeout(link: Option<LinkEstimate>, bytes: usize) -> Durati
 /// disk.
 pub(super) fn heartbeat_timeout(link: Option<LinkEstimate>, base: Duration, lease: Duration) -> Duration {
     let longest = lease * 2;
-    link.map_or(longest, |link| link.patience(base).min(longest))
+    link.map_or(longest, |link| link.answer_timeout(base).min(longest))
 }
 
 #[cfg(test)]
