@@ -1,7 +1,7 @@
 # Alert rules for Prometheus. Each description names the command or the page that mends the cause.
 #
-# Nodes see the cluster differently after a failure, and one that is cut off sees nothing but trouble. Rules about the
-# whole cluster therefore use the best value of all nodes.
+# Nodes see the cluster differently after a failure, and a node that is cut off reports all others as failed. Rules
+# about the whole cluster therefore use the best value of all nodes.
 groups:
   - name: rivven-cluster
     rules:

@@ -56,9 +56,9 @@ pub enum KvWatchError {
     /// The node has stopped. Continue on another node, from the revision after the last one received.
     #[error("the node has stopped; continue the watch on another node")]
     Stopped,
-    /// Changes may be committed that the watch does not receive: its node has had no quorum or has applied nothing for
-    /// about 6 s, or a client has found no node with a quorum in time. Call again to resume at the same position, or
-    /// continue on another node.
+    /// Changes may be committed that the watch does not receive: its node has had no quorum for about 6 s, or has
+    /// applied none of the waiting committed entries for 3 s, or a client has found no node with a quorum in time. Call
+    /// again to resume at the same position, or continue on another node.
     #[error("the watch receives no changes: {cause}; call it again to resume")]
     Lost {
         /// State of the node, or of those that a client has asked.

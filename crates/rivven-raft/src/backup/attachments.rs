@@ -2,7 +2,7 @@
 //! files. An attachment is either the content of an additional (*attached*) Raft group, or a part of a service's data.
 //!
 //! The attachments precede the cluster state in the backup, so a release that does not know attachments refuses the
-//! backup. `docs/formats/raft.md` describes the format.
+//! backup. `docs/formats/state.md` describes the format.
 
 use std::{
     collections::BTreeMap,
