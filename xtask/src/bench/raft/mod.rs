@@ -1,14 +1,11 @@
 //! `cargo xtask bench raft`: three Raft nodes under external load, beside a baseline without consensus.
 
-pub(super) mod etcd;
 mod floor;
 mod group;
-pub(super) mod installed;
 pub(super) mod node;
 pub(super) mod reference;
 mod slow;
 pub(super) mod writes;
-pub(super) mod zookeeper;
 
 use std::{path::PathBuf, time::Duration};
 

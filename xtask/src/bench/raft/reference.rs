@@ -43,14 +43,14 @@ pub(in crate::bench) struct Reference {
     /// Addresses for clients.
     pub(in crate::bench) members: Vec<SocketAddr>,
     /// Output of a member.
-    pub(super) log: PathBuf,
+    pub(in crate::bench) log: PathBuf,
     pub(in crate::bench) tls: Option<PeerTls>,
     /// Port without TLS at which a member tells its role, by its port for clients. Default: that one.
-    pub(super) plain_ports: BTreeMap<u16, u16>,
+    pub(in crate::bench) plain_ports: BTreeMap<u16, u16>,
 }
 
 impl System {
-    pub(super) const fn name(self, has_tls: bool) -> &'static str {
+    pub(in crate::bench) const fn name(self, has_tls: bool) -> &'static str {
         match (self, has_tls) {
             (Self::Floor, _) => "floor",
             (Self::Etcd, false) => "etcd",

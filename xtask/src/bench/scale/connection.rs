@@ -8,11 +8,11 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::FuturesUno
 use rivven_cluster::{Client, KeyRange, LeaseId, Lifetime, WatchFrom};
 use rivven_transport::TaskGroup;
 
-use super::trial::Task;
-use crate::bench::raft::{
+use super::{
     etcd::{self, Message},
-    writes::{Counter, VALUE_BYTES},
+    trial::Task,
 };
+use crate::bench::raft::writes::{Counter, VALUE_BYTES};
 
 pub(super) const VALUE: Bytes = Bytes::from_static(&[7; VALUE_BYTES]);
 

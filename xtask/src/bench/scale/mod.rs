@@ -2,7 +2,9 @@
 
 mod connection;
 mod delete;
+mod etcd;
 mod idle;
+mod installed;
 mod nodes;
 mod partitions;
 mod requests;
@@ -11,6 +13,7 @@ mod servers;
 mod trial;
 mod wan;
 mod work;
+mod zookeeper;
 
 use std::{
     path::{Path, PathBuf},
@@ -22,14 +25,12 @@ use clap::ValueEnum as _;
 use tokio::time::timeout;
 
 use self::{
+    installed::{Installed, ReferenceArgs},
     requests::{Comparison, Pace, Requests, Shape},
     trial::{Figures, Setup, Trial, report_beside},
 };
 use super::{
-    raft::{
-        installed::{Installed, ReferenceArgs},
-        reference::System,
-    },
+    raft::reference::System,
     report::{CommonArgs, Report},
     usage,
 };

@@ -10,13 +10,14 @@ use tokio::time::sleep;
 
 use self::session::Sessions;
 use super::{
+    installed::Installed,
     nodes::{FOUNDERS, Nodes},
     servers::Servers,
     trial::{Figures, Setup, Trial, report_beside},
 };
 use crate::bench::{
     load::{self, LoadResults, WARM_UP},
-    raft::{installed::Installed, reference::System},
+    raft::reference::System,
     report::Report,
 };
 

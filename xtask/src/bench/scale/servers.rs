@@ -15,15 +15,13 @@ use tokio::net::TcpStream;
 
 use super::{
     connection::Connection,
+    etcd,
     nodes::Nodes,
     trial::{STEP_LIMIT, Trial},
 };
 use crate::bench::{
     process::Process,
-    raft::{
-        etcd,
-        reference::{Reference, free_ports},
-    },
+    raft::reference::{Reference, free_ports},
 };
 
 /// Number of clients that share a certificate, and so its quotas.

@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result};
 use rivven_transport::TaskGroup;
 use tokio::task::JoinHandle;
 
-use crate::bench::{cost::Cost, raft::installed::Installed, report::Report, usage};
+use super::installed::Installed;
+use crate::bench::{cost::Cost, report::Report, usage};
 
 /// Time limit of each step.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{
     connection::Connection,
+    etcd,
     nodes::{DISK_MB, Nodes, follower},
     trial::Trial,
     work::put_load,
@@ -20,10 +21,7 @@ use super::{
 use crate::{
     bench::{
         load,
-        raft::{
-            etcd,
-            writes::{Counter, VALUE_BYTES, key},
-        },
+        raft::writes::{Counter, VALUE_BYTES, key},
     },
     cluster_test::{
         Etcd,

@@ -12,14 +12,14 @@ use tokio::sync::Mutex;
 use super::{Requests, Shape};
 use crate::bench::{
     raft::{
-        etcd,
         reference::System,
         writes::{Counter, KEYS, key},
-        zookeeper,
     },
     scale::{
         connection::VALUE,
+        etcd,
         servers::{CLIENTS_PER_CERTIFICATE, Servers},
+        zookeeper,
     },
     tcp,
 };

@@ -12,13 +12,13 @@ use http::Request;
 use rivven_transport::{ByteStream, TaskGroup};
 use tokio::net::TcpStream;
 
-use super::{
-    reference::{Reference, System, free_ports},
-    writes::VALUE_BYTES,
-};
 use crate::bench::{
     peer_tls::{self, PeerTls},
     process::Process,
+    raft::{
+        reference::{Reference, System, free_ports},
+        writes::VALUE_BYTES,
+    },
 };
 
 /// Starts the members with files in `dir`.
@@ -75,18 +75,18 @@ pub(super) fn start(dir: &Path, program: &Path, has_tls: bool) -> Result<Referen
 }
 
 #[derive(Clone)]
-pub(in crate::bench) struct Client(SendRequest<Bytes>);
+pub(super) struct Client(SendRequest<Bytes>);
 
 impl Client {
-    pub(in crate::bench) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
+    pub(super) async fn connect(addr: SocketAddr, tasks: &TaskGroup) -> Result<Self> {
         Self::over(TcpStream::connect(addr).await?, tasks).await
     }
 
-    pub(in crate::bench) async fn over(stream: TcpStream, tasks: &TaskGroup) -> Result<Self> {
+    pub(super) async fn over(stream: TcpStream, tasks: &TaskGroup) -> Result<Self> {
         Self::with(peer_tls::secure(stream, None).await?, tasks).await
     }
 
-    pub(in crate::bench) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
+    pub(super) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
         let (client, connection) = h2::client::Builder::new()
             // Answers are small, and many wait for their callers.
             .data_frame_budget(1 << 20)
@@ -97,18 +97,18 @@ impl Client {
     }
 
     /// Writes a value, and waits for the answer.
-    pub(in crate::bench) async fn put(self, key: &str) -> Result<()> {
+    pub(super) async fn put(self, key: &str) -> Result<()> {
         self.call("etcdserverpb.KV/Put", Message::put(key)).await
     }
 
     /// Reads a value; without a quorum if the read `is_local`, which is field 7 of `RangeRequest`.
-    pub(in crate::bench) async fn get(self, key: &str, is_local: bool) -> Result<()> {
+    pub(super) async fn get(self, key: &str, is_local: bool) -> Result<()> {
         let range = Message::default().bytes(1, key).number(7, is_local.into());
         self.call("etcdserverpb.KV/Range", range).await
     }
 
     /// Calls a method, and checks the status of its answer.
-    pub(in crate::bench) async fn call(self, method: &str, request: Message) -> Result<()> {
+    pub(super) async fn call(self, method: &str, request: Message) -> Result<()> {
         let (_, mut answer) = self.begin(method, request, true).await?;
         while let Some(bytes) = answer.data().await {
             answer.flow_control().release_capacity(bytes?.len())?;
@@ -120,7 +120,7 @@ impl Client {
     }
 
     /// Opens a stream of requests and answers, with its first request.
-    pub(in crate::bench) async fn stream(self, method: &str, first: Message) -> Result<Stream> {
+    pub(super) async fn stream(self, method: &str, first: Message) -> Result<Stream> {
         let (requests, answers) = self.begin(method, first, false).await?;
         Ok(Stream {
             requests,
@@ -150,19 +150,19 @@ impl Client {
 }
 
 /// Call that carries many requests and answers.
-pub(in crate::bench) struct Stream {
+pub(super) struct Stream {
     requests: SendStream<Bytes>,
     answers: RecvStream,
     buffer: BytesMut,
 }
 
 impl Stream {
-    pub(in crate::bench) fn send(&mut self, request: Message) -> Result<()> {
+    pub(super) fn send(&mut self, request: Message) -> Result<()> {
         Ok(self.requests.send_data(request.framed()?, false)?)
     }
 
     /// Waits for the next answer, and discards it.
-    pub(in crate::bench) async fn answered(&mut self) -> Result<()> {
+    pub(super) async fn answered(&mut self) -> Result<()> {
         loop {
             if let Some([_, length @ ..]) = self.buffer.first_chunk::<5>() {
                 let end = 5 + usize::try_from(u32::from_be_bytes(*length))?;
@@ -180,29 +180,29 @@ impl Stream {
 
 /// Request in the encoding of protocol buffers, with fields from 1 to 15.
 #[derive(Default)]
-pub(in crate::bench) struct Message(BytesMut);
+pub(super) struct Message(BytesMut);
 
 impl Message {
     /// `PutRequest`: the key is field 1, the value is field 2.
-    pub(in crate::bench) fn put(key: &str) -> Self {
+    pub(super) fn put(key: &str) -> Self {
         let empty = Self(BytesMut::with_capacity(VALUE_BYTES + 32));
         empty.bytes(1, key).bytes(2, [7; VALUE_BYTES])
     }
 
-    pub(in crate::bench) fn number(mut self, field: u8, value: u64) -> Self {
+    pub(super) fn number(mut self, field: u8, value: u64) -> Self {
         self.0.put_u8(field << 3);
         self.put_varint(value);
         self
     }
 
-    pub(in crate::bench) fn bytes(mut self, field: u8, value: impl AsRef<[u8]>) -> Self {
+    pub(super) fn bytes(mut self, field: u8, value: impl AsRef<[u8]>) -> Self {
         self.0.put_u8((field << 3) | 2);
         self.put_varint(value.as_ref().len() as u64);
         self.0.put_slice(value.as_ref());
         self
     }
 
-    pub(in crate::bench) fn message(self, field: u8, value: Self) -> Self {
+    pub(super) fn message(self, field: u8, value: Self) -> Self {
         self.bytes(field, value.0)
     }
 

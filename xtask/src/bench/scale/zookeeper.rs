@@ -13,11 +13,15 @@ use futures_util::future::try_join_all;
 use rivven_transport::{ByteStream, TaskGroup};
 use tokio::time::sleep;
 
-use super::{
-    reference::{Reference, System, free_ports},
-    writes::{self, KEYS, VALUE_BYTES},
+use crate::bench::{
+    peer_tls::PeerTls,
+    process::Process,
+    raft::{
+        reference::{Reference, System, free_ports},
+        writes::{self, KEYS, VALUE_BYTES},
+    },
+    tcp,
 };
-use crate::bench::{peer_tls::PeerTls, process::Process, tcp};
 use crate::program::in_path;
 
 /// Request types.
@@ -114,11 +118,11 @@ fn tls_settings(
 
 /// Session. The requests have the frames of the TCP reference, and are answered in order.
 #[derive(Clone)]
-pub(in crate::bench) struct Client(tcp::Client);
+pub(super) struct Client(tcp::Client);
 
 impl Client {
     /// Starts a session.
-    pub(in crate::bench) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
+    pub(super) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
         let client = tcp::Client::over(stream, tasks);
         let mut connect = BytesMut::new();
         // Version, last transaction seen, timeout, session (none), password, not read-only.
@@ -159,14 +163,14 @@ impl Client {
     }
 
     /// Writes a value, and waits for the answer.
-    pub(in crate::bench) async fn put(self, key: &str) -> Result<()> {
+    pub(super) async fn put(self, key: &str) -> Result<()> {
         let error = self.call(&set_data(key)?).await?;
         ensure!(error == 0, "ZooKeeper refused a write: {error}");
         Ok(())
     }
 
     /// Reads a value from the member of this session, without a watch.
-    pub(in crate::bench) async fn get(&self, key: &str) -> Result<()> {
+    pub(super) async fn get(&self, key: &str) -> Result<()> {
         let mut request = head(GET_DATA, key)?;
         request.put_u8(0);
         let error = self.call(&request).await?;

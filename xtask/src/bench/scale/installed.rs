@@ -9,16 +9,15 @@ use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
 use rivven_transport::TaskGroup;
 
-use super::{
-    etcd,
-    reference::{Reference, System},
-    zookeeper,
+use super::{etcd, zookeeper};
+use crate::{
+    bench::raft::reference::{Reference, System},
+    program::in_path,
 };
-use crate::program::in_path;
 
 /// Selection of the references.
 #[derive(Clone, Debug, clap::Args)]
-pub(in crate::bench) struct ReferenceArgs {
+pub(super) struct ReferenceArgs {
     /// Program of etcd. Default: that of Debian's unstable suite if `apt-get` can fetch it, else `etcd` in PATH.
     #[arg(long, value_name = "PATH")]
     etcd: Option<PathBuf>,
@@ -29,21 +28,21 @@ pub(in crate::bench) struct ReferenceArgs {
     /// Number of connections that the clients of each system share. More than one
     /// favours ZooKeeper, which reads one request of each at a time.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
-    pub(in crate::bench) connections: usize,
+    pub(super) connections: usize,
 }
 
 /// etcd or ZooKeeper, as installed on this machine.
 #[derive(Debug)]
-pub(in crate::bench) struct Installed {
-    pub(in crate::bench) system: System,
+pub(super) struct Installed {
+    pub(super) system: System,
     /// Program of etcd, or directory of ZooKeeper.
-    pub(in crate::bench) path: PathBuf,
-    pub(in crate::bench) has_tls: bool,
+    pub(super) path: PathBuf,
+    pub(super) has_tls: bool,
 }
 
 impl ReferenceArgs {
     /// Fills in the newest etcd and ZooKeeper, which are fetched into `target` once. Without them, installed ones count.
-    pub(in crate::bench) fn with_newest(mut self, target: &Path) -> Self {
+    pub(super) fn with_newest(mut self, target: &Path) -> Self {
         let dir = target.join("newest-peers");
         if !dir.is_dir() && (self.etcd.is_none() || self.zookeeper.is_none()) {
             let mut fetch = Command::new("sh");
@@ -71,7 +70,7 @@ impl ReferenceArgs {
     }
 
     /// Finds etcd and ZooKeeper, and prints which of them is missing.
-    pub(in crate::bench) fn installed(&self) -> Vec<Installed> {
+    pub(super) fn installed(&self) -> Vec<Installed> {
         let mut found = Vec::new();
         match self.etcd.clone().or_else(|| in_path("etcd")) {
             Some(program) => found.push((System::Etcd, program)),
@@ -93,12 +92,12 @@ impl ReferenceArgs {
 }
 
 impl Installed {
-    pub(in crate::bench) const fn name(&self) -> &'static str {
+    pub(super) const fn name(&self) -> &'static str {
         self.system.name(self.has_tls)
     }
 
     /// Starts three members with files in `dir`.
-    pub(in crate::bench) async fn start(&self, dir: &Path) -> Result<Reference> {
+    pub(super) async fn start(&self, dir: &Path) -> Result<Reference> {
         if self.system == System::Etcd {
             return etcd::start(dir, &self.path, self.has_tls);
         }
