@@ -45,7 +45,8 @@ pub fn check(dir: &Path) -> io::Result<Vec<ReplicaCheck>> {
     let store = open(dir)?;
     let check = |replica: (TopicId, u32)| {
         let mut check = check_replica(&store, replica)?;
-        let is_salvaged = disk::is_dir(&dir.join(format!("{}-{}.damaged", replica.0.0, replica.1)));
+        let (topic, partition) = replica;
+        let is_salvaged = disk::is_dir(&dir.join(format!("{}-{partition}.damaged", topic.0)));
         check.may_lack_end = check.error.is_none() && !is_salvaged && segments::is_incomplete(dir, replica)?;
         Ok(check)
     };
@@ -121,7 +122,8 @@ pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<R
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
 pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck, PathBuf)> {
     let store = open(dir)?;
-    let name = format!("{}-{}", replica.0.0, replica.1);
+    let (topic, partition) = replica;
+    let name = format!("{}-{partition}", topic.0);
     let place = dir.join(&name);
     let work = dir.join("salvage");
     let former = dir.join(format!("{name}.damaged"));
@@ -244,9 +246,10 @@ fn open(dir: &Path) -> io::Result<SegmentStore> {
 
 fn check_replica(store: &SegmentStore, replica: (TopicId, u32)) -> io::Result<ReplicaCheck> {
     let is_damage = |error: &io::Error| error.kind() == ErrorKind::InvalidData;
+    let (topic_id, partition) = replica;
     let mut check = ReplicaCheck {
-        topic_id: replica.0,
-        partition: replica.1,
+        topic_id,
+        partition,
         offsets: 0..0,
         damaged: Vec::new(),
         lost: Vec::new(),

@@ -12,6 +12,10 @@ use crate::Batch;
 /// Number of offsets that the default of [`StoredLog::damage_at`] tries in each direction.
 const MAX_PROBES: usize = 1 << 20;
 
+/// Topic id and partition number, which together name a replica. It is a tuple because [`LogStore`] and the cluster's
+/// data plane take this tuple.
+pub(crate) type Key = (TopicId, u32);
+
 /// Storage of the replicas on one node, each named by its topic and partition.
 ///
 /// All methods of this trait and of [`StoredLog`] may block. An error of the kind

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     LogError,
+    store::Key,
     wire::{MAX_PIECES, ReadMany, ReadManyRequest, ReadManyResponse},
 };
 
@@ -29,8 +30,6 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 
 /// Byte limit of a read of a single partition. It is small, because many such reads may run at once.
 const SINGLE_BYTES: usize = 64 << 10;
-
-type Key = (TopicId, u32);
 
 /// A partition and a serial number. The number changes each time the partition is inserted into the reader, so that
 /// results from an earlier insertion can be discarded.

@@ -54,6 +54,7 @@ impl Node {
     /// position is before the end of this replica. Returns `None` if the offer must be retried.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
         let key = replica.key;
+        let (topic, partition) = key;
         let epoch = piece.epoch;
         let last = lock(&replica.state).summary?.last;
         let mut after = match &piece.content {
@@ -74,7 +75,7 @@ impl Node {
             let leader = self
                 .partitions
                 .assignments()
-                .partition_of(key.0, key.1)?
+                .partition_of(topic, partition)?
                 .leader()?;
             let offer = (key, epoch, after, batches);
             match self

@@ -9,7 +9,8 @@ use rivven_cluster::{
     Consistency, KvCompare, KvEntry, KvOp, KvTxn, LeaderEpoch, Position, TopicId, WriteError,
 };
 
-use super::state::{Key, Node, Replica, lock};
+use super::state::{Node, Replica, lock};
+use crate::store::Key;
 
 /// Prefix of the keys that hold the deletion positions. A full key continues with the topic name, the topic id and the
 /// partition number.
@@ -99,7 +100,8 @@ impl Node {
             let Some((name, replica)) = parse_key(&key) else {
                 continue;
             };
-            match map.topic_of(replica.0) {
+            let (topic_id, _) = replica;
+            match map.topic_of(topic_id) {
                 // The key contains both a topic name and a topic id, but write permissions are checked only against the
                 // name. So use the key only if the name and the id belong to the same topic.
                 Some(topic) if topic.name.as_str() == name => {

@@ -50,7 +50,7 @@ fn erase(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot) -> Option<()>
     let is_usable = replica.is_intact() && !node.replicas.has_lost_files(replica);
     let storage = slot.as_mut().filter(|_| is_usable)?;
     let map = node.partitions.assignments();
-    let limits = Limits::of(&map.topic_of(replica.key.0)?.settings, map.settings());
+    let limits = Limits::of(&map.topic_of(replica.topic_id())?.settings, map.settings());
     drop(map);
     if let Err(error) = storage.erase(limits.bytes.unwrap_or(u64::MAX)) {
         if !node.replicas.has_lost_files(replica) {

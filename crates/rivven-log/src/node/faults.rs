@@ -10,8 +10,9 @@ use tokio::time::Instant;
 use super::{
     holes::{ACCEPTED_LOSS, accepted_losses, is_accepted},
     service::Advice,
-    state::{Faults, Hole, Key, Node, lock},
+    state::{Faults, Hole, Node, lock},
 };
+use crate::store::Key;
 
 /// Most holes that one message lists in its command to accept the loss.
 const MAX_OFFERED: usize = 8;
@@ -41,7 +42,8 @@ impl Node {
         let is_full = faults.refused_append.or(faults.refused_piece).is_some();
         let full = is_full.then(|| describe_full(&faults));
         let is_open = |((key, _), hole): &(&(Key, u64), &Hole)| {
-            hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), key.1, hole)
+            let (_, partition) = *key;
+            hole.given_up.is_some() && !is_accepted(accepted_losses(&map, *key), partition, hole)
         };
         let holes = faults.holes.iter().filter(is_open);
         let mut holes: Vec<(Key, &Hole)> = holes.map(|((key, _), hole)| (*key, hole)).collect();
@@ -118,12 +120,12 @@ fn name_of(map: &PartitionMap, (topic, partition): Key) -> Option<String> {
 /// Advice about the first of `holes`. Its command accepts the loss of the holes in the same topic.
 fn describe_holes(map: &PartitionMap, holes: &[(Key, &Hole)]) -> Option<Advice> {
     let &(key, Hole { offsets, cause, .. }) = holes.first()?;
-    let topic = &map.topic_of(key.0)?.name;
-    let partition = key.1;
+    let (topic_id, partition) = key;
+    let topic = &map.topic_of(topic_id)?.name;
     let accepted = accepted_losses(map, key);
     let of_topic = holes
         .iter()
-        .filter(|(other, _)| other.0 == key.0)
+        .filter(|((other_topic, _), _)| *other_topic == topic_id)
         .take(MAX_OFFERED);
     let entries = of_topic.map(|((_, partition), Hole { offsets, epoch, .. })| {
         format!("{partition}:{}-{}@{}", offsets.start, offsets.end - 1, epoch.0)

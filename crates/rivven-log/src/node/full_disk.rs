@@ -9,8 +9,9 @@ use rivven_cluster::NodeStatus;
 
 use super::{
     capacity::Capacity,
-    state::{Faults, Key, Node, Replica, lock},
+    state::{Faults, Node, Replica, lock},
 };
+use crate::store::Key;
 
 /// The node marks a replica as failed after the replica has lacked disk space for this many upkeep intervals.
 const FULL_INTERVALS: u32 = 3;

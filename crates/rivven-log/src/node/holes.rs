@@ -13,11 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     metrics::MENDED_RECORDS,
-    state::{Hole, Key, Node, Replica, lock},
+    state::{Hole, Node, Replica, lock},
 };
 use crate::{
     Batch,
     protocol::{Content, Piece, Storage},
+    store::Key,
     wire::{Fetch, MAX_READ_BYTES, Verified, Verify},
 };
 
@@ -101,14 +102,17 @@ impl Node {
 
     /// Whether an operator has accepted the loss of the records in `hole`.
     pub(super) fn is_accepted(&self, key: Key, hole: &Hole) -> bool {
-        is_accepted(accepted_losses(&self.partitions.assignments(), key), key.1, hole)
+        let (_, partition) = key;
+        let map = self.partitions.assignments();
+        is_accepted(accepted_losses(&map, key), partition, hole)
     }
 
     /// Whether the leader of a partition can read all its records. Another replica of the partition may be deleted only
     /// if the leader can.
     pub(super) async fn has_intact_leader(&self, key: Key) -> bool {
+        let (topic, partition) = key;
         let map = self.partitions.assignments();
-        let Some(leader) = map.partition_of(key.0, key.1).and_then(|of| of.leader()) else {
+        let Some(leader) = map.partition_of(topic, partition).and_then(|of| of.leader()) else {
             return false;
         };
         drop(map);
@@ -186,7 +190,8 @@ impl Node {
                 }
                 Ok(false) => return Some(Err(self.note_hole(key, &damage, Some(Instant::now())))),
                 Err(cause) => {
-                    tracing::info!(topic_id = key.0.0, partition = key.1, %cause, "cannot mend single batches of a replica");
+                    let (topic, partition) = key;
+                    tracing::info!(topic_id = topic.0, partition, %cause, "cannot mend single batches of a replica");
                     return self.give_up(replica, &damage).map(Err);
                 }
             }
@@ -228,10 +233,9 @@ impl Node {
             match self.change(replica, patch).await? {
                 Ok(false) => {}
                 Ok(true) => {
-                    let topic_id = replica.key.0.0;
-                    let partition = replica.key.1;
+                    let (topic, partition) = replica.key;
                     tracing::warn!(
-                        topic_id,
+                        topic_id = topic.0,
                         partition,
                         start,
                         end,

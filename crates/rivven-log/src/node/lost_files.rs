@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use super::state::{Condition, Key, Node, Replica, Replicas, lock};
-use crate::protocol::Storage;
+use super::state::{Condition, Node, Replica, Replicas, lock};
+use crate::{protocol::Storage, store::Key};
 
 /// If a leader's files were deleted, it keeps using the open handles for this many runs of the periodic file check. The
 /// delay gives its followers time to check their own files first.

@@ -16,12 +16,13 @@ use tokio::time::Instant;
 use super::{
     disk::Slot,
     service::Advice,
-    state::{Condition, Key, Node, Replica, lock},
+    state::{Condition, Node, Replica, lock},
 };
 use crate::{
     SetAside,
     protocol::{Piece, Storage, Summary},
     set_aside::Origin,
+    store::Key,
     wire::Locate,
 };
 
@@ -142,18 +143,19 @@ impl Node {
     /// an unclean election or a recovery, such a replica may be the best copy. A replica that must be kept is also
     /// reported in the status.
     fn keeps_damaged(&self, key: Key) -> bool {
+        let (topic, partition) = key;
         let map = self.partitions.assignments();
         let summary = self.replicas.get(key).and_then(|of| lock(&of.state).summary);
         let written = summary.map_or(LeaderEpoch(0), |summary| summary.last.epoch);
         let was_unclean = map
-            .partition_of(key.0, key.1)
+            .partition_of(topic, partition)
             .is_some_and(|of| is_unclean_between(&map, key, written, of.leader_epoch()));
         let dir = self.replicas.store.dir().filter(|_| was_unclean);
         let Some(dir) = dir else {
             return false;
         };
         let dir = dir.display();
-        let name = format!("{}-{}", key.0.0, key.1);
+        let name = format!("{}-{partition}", topic.0);
         let remedy = format!(
             "is damaged; stop the node, and run `rivven-node store salvage {dir} {name}`, or remove {dir}/{name} to give \
              them up"
@@ -176,11 +178,12 @@ impl Node {
     /// may have been acknowledged, first saves them to a separate file.
     async fn may_close(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         let key = replica.key;
+        let (topic, number) = key;
         let map = self.partitions.assignments();
         let summary = lock(&replica.state)
             .summary
             .filter(|of| of.start < of.last.offset);
-        let Some((summary, partition)) = summary.zip(map.partition_of(key.0, key.1)) else {
+        let Some((summary, partition)) = summary.zip(map.partition_of(topic, number)) else {
             return true;
         };
         let end = summary.last.offset;
@@ -238,16 +241,16 @@ impl Node {
     /// Saves the records at `offsets` to a separate file, for an operator to replay or drop. They must be the last
     /// records of the replica. Returns whether the records may now be removed from the replica. Blocks.
     fn set_aside(&self, key: Key, storage: &Storage, offsets: Range<u64>) -> bool {
+        let (topic_id, partition) = key;
         let map = self.partitions.assignments();
         let summary = storage.summary();
         let (Some(topic), false) = (
-            map.topic_of(key.0),
+            map.topic_of(topic_id),
             lock(&self.faults).not_set_aside.contains_key(&key),
         ) else {
             return false;
         };
         let name = topic.name.as_str();
-        let partition = key.1;
         let limit = self.options.set_aside_bytes;
         let Some(dir) = self
             .replicas
@@ -265,7 +268,7 @@ impl Node {
         };
         let origin = Origin {
             topic: name.to_owned(),
-            topic_id: key.0,
+            topic_id,
             partition,
             offsets: offsets.clone(),
             epoch: summary.last.epoch,

@@ -18,10 +18,10 @@ use super::{
     adoption,
     disk::Slot,
     holes, overruled, peers, rounds, scrub, serve,
-    state::{Condition, Key, Leading, LogOptions, Node, Replica, Replicas, lock},
+    state::{Condition, Leading, LogOptions, Node, Replica, Replicas, lock},
     supervisor, upkeep,
 };
-use crate::{LogStore, protocol::Leader, segments};
+use crate::{LogStore, protocol::Leader, segments, store::Key};
 
 /// Valid range of the durations in [`LogOptions`].
 const TIMES: std::ops::RangeInclusive<Duration> =
@@ -63,7 +63,8 @@ impl Log {
             let replica = replicas.get_or_add(key);
             let mut slot = replica.storage.try_write().map_err(io::Error::other)?;
             if let Err(error) = replica.open(&*replicas.store, &mut slot, false) {
-                tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot open a replica");
+                let (topic, partition) = key;
+                tracing::warn!(topic_id = topic.0, partition, %error, "cannot open a replica");
                 lock(&replica.state).condition = Condition::after(&error);
             }
         }
@@ -139,7 +140,8 @@ impl Node {
         if let Some(dir) = self.replicas.store.dir()
             && let Err(error) = segments::set_incomplete(dir, key, is_so)
         {
-            tracing::warn!(topic_id = key.0.0, partition = key.1, %error, "cannot change the mark of a damaged replica");
+            let (topic, partition) = key;
+            tracing::warn!(topic_id = topic.0, partition, %error, "cannot change the mark of a damaged replica");
         }
     }
 }
@@ -346,9 +348,10 @@ impl LogObserver {
             let state = lock(&replica.state);
             let summary = state.summary?;
             let leader = state.leading.as_ref().map(|leading| &leading.core);
+            let (topic_id, partition) = replica.key;
             Some(ReplicaStatus {
-                topic_id: replica.key.0,
-                partition: replica.key.1,
+                topic_id,
+                partition,
                 offsets: summary.start..summary.last.offset,
                 watermark: leader.map_or(summary.watermark, |leader| leader.watermark().offset),
                 bytes: summary.bytes,

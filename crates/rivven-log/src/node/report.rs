@@ -10,9 +10,10 @@ use super::{
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::Limits,
     service::{Advice, traffic::Stored},
-    state::{Key, Node, lock},
+    state::{Node, lock},
     warning::{Forecast, TopicSize},
 };
+use crate::store::Key;
 
 const LOG_TARGET: &str = "rivven_log::node::upkeep";
 
@@ -142,9 +143,12 @@ impl Sums {
         for replicas in node
             .replicas
             .assigned()
-            .chunk_by(|one, next| one.key.0 == next.key.0)
+            .chunk_by(|one, next| one.topic_id() == next.topic_id())
         {
-            let Some(topic) = replicas.first().and_then(|replica| map.topic_of(replica.key.0)) else {
+            let Some(topic) = replicas
+                .first()
+                .and_then(|replica| map.topic_of(replica.topic_id()))
+            else {
                 continue;
             };
             let mut sum = TopicStatus::default();

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 use self::cursor::{Cursor, CursorFile};
 use super::{
     metrics::SCRUBBED_BYTES,
-    state::{Key, Node, Replica, lock},
+    state::{Node, Replica, lock},
 };
+use crate::store::Key;
 
 /// Bytes of one read. An append to the same replica has to wait for the read.
 const READ_BYTES: usize = 256 << 10;

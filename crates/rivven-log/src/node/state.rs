@@ -31,6 +31,7 @@ use crate::{
     protocol::{
         Accepted, Answer, Leader, Order, PRODUCER_EXPIRY, Piece, Proposal, Storage, Summary, Watermark,
     },
+    store::Key,
     wire::LEVEL,
 };
 
@@ -45,8 +46,6 @@ const MAX_THREADS: usize = 64;
 
 /// Maximum number of reads of one replica at a time. A write waits for these.
 const MAX_READS: usize = 2;
-
-pub(super) type Key = (TopicId, u32);
 
 /// Timing and limits of a [`Log`](crate::Log). Nodes may differ in them.
 #[derive(Clone, Debug)]
@@ -447,6 +446,11 @@ impl Replica {
     pub(super) fn step_down_before(&self, epoch: LeaderEpoch) {
         let mut state = lock(&self.state);
         state.leading.take_if(|leading| leading.lead.epoch() < epoch);
+    }
+
+    pub(super) const fn topic_id(&self) -> TopicId {
+        let (topic_id, _) = self.key;
+        topic_id
     }
 
     pub(super) fn is_intact(&self) -> bool {

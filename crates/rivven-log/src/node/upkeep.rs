@@ -126,7 +126,7 @@ async fn tidy_all(node: &Arc<Node>) {
     for replica in replicas {
         let limits = {
             let map = node.partitions.assignments();
-            map.topic_of(replica.key.0)
+            map.topic_of(replica.topic_id())
                 .map(|topic| Limits::of(&topic.settings, map.settings()))
         };
         let Some(limits) = limits else {

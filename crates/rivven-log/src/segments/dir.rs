@@ -17,6 +17,7 @@ use super::{
     open_files::{OpenFiles, Pinned},
     reserve::Reserve,
 };
+use crate::store::Key;
 
 /// Mode of all files.
 pub(super) const MODE: u32 = 0o600;
@@ -38,7 +39,7 @@ const BALLAST_BYTES: u64 = 4 << 20;
 pub(super) struct Root {
     path: PathBuf,
     lock: File,
-    files: OpenFiles<((TopicId, u32), Name)>,
+    files: OpenFiles<(Key, Name)>,
     pub(super) reserve: Reserve,
     /// Held while a segment is split on a nearly full disk, so that concurrent splits do not compete for the free
     /// space.
@@ -80,7 +81,7 @@ impl Root {
     }
 
     /// Whether the state file or an open segment of a replica is no longer at its path.
-    pub(super) fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
+    pub(super) fn has_lost_files(&self, replica: Key) -> bool {
         let path = |name: Name| self.path_of(replica).join(name.to_string());
         let open = self
             .files
@@ -132,12 +133,12 @@ impl Root {
         self.lock.sync_data()
     }
 
-    pub(super) fn path_of(&self, (topic, partition): (TopicId, u32)) -> PathBuf {
+    pub(super) fn path_of(&self, (topic, partition): Key) -> PathBuf {
         self.path.join(format!("{}-{partition}", topic.0))
     }
 
     /// Replicas that have a directory, which may be empty.
-    pub(super) fn replicas(&self) -> io::Result<Vec<(TopicId, u32)>> {
+    pub(super) fn replicas(&self) -> io::Result<Vec<Key>> {
         let parse = |name: &String| {
             let (topic, partition) = name.split_once('-')?;
             Some((TopicId(topic.parse().ok()?), partition.parse().ok()?))
@@ -199,12 +200,12 @@ impl fmt::Display for Name {
 #[derive(Debug)]
 pub(super) struct Dir {
     root: Arc<Root>,
-    replica: (TopicId, u32),
+    replica: Key,
     path: PathBuf,
 }
 
 impl Dir {
-    pub(super) fn new(root: Arc<Root>, replica: (TopicId, u32)) -> Self {
+    pub(super) fn new(root: Arc<Root>, replica: Key) -> Self {
         let path = root.path_of(replica);
         Self { root, replica, path }
     }
@@ -234,7 +235,8 @@ impl Dir {
 
     /// Marks the directory as owned by this replica. The next sync of the directory makes the mark durable.
     pub(super) fn mark(&self) -> io::Result<()> {
-        let name = format!("{}-{}{MARK}", self.replica.0.0, self.replica.1);
+        let (topic, partition) = self.replica;
+        let name = format!("{}-{partition}{MARK}", topic.0);
         File::update(&self.path.join(name), MODE).map(drop)
     }
 
@@ -367,7 +369,7 @@ impl Drop for Dir {
 }
 
 /// Writes or removes the mark that tells the next start of the node that a replica may have lost its end.
-pub(crate) fn set_incomplete(dir: &Path, (topic, partition): (TopicId, u32), is_so: bool) -> io::Result<()> {
+pub(crate) fn set_incomplete(dir: &Path, (topic, partition): Key, is_so: bool) -> io::Result<()> {
     let mark = dir.join(format!("{}-{partition}.incomplete", topic.0));
     if is_so {
         disk::replace(&mark, b"", MODE)
@@ -382,7 +384,7 @@ pub(super) fn set_all_incomplete(dir: &Path) -> io::Result<()> {
 }
 
 /// Whether a replica is marked as possibly incomplete, by its own mark or by the mark for the whole store.
-pub(crate) fn is_incomplete(dir: &Path, (topic, partition): (TopicId, u32)) -> io::Result<bool> {
+pub(crate) fn is_incomplete(dir: &Path, (topic, partition): Key) -> io::Result<bool> {
     let has_mark = |name: &str| disk::exists(&dir.join(format!("{name}.incomplete")));
     Ok(has_mark("all")? || has_mark(&format!("{}-{partition}", topic.0))?)
 }

@@ -20,7 +20,6 @@ use std::{
 
 use rivven_cluster::disk;
 
-pub(super) use self::file::Key;
 pub(crate) use self::replay::journaled;
 use self::{replay::Replayed, tails::Tails, writer::Writer};
 use super::{
@@ -31,7 +30,7 @@ use super::{
     reserve::reserved,
     state::State,
 };
-use crate::{Batch, Retention, StoredLog as _};
+use crate::{Batch, Retention, StoredLog as _, store::Key};
 
 /// When a journal file reaches this size, the next commit goes to a new file.
 pub(super) const FILE_BYTES: u64 = 32 << 20;
@@ -313,7 +312,8 @@ impl Journal {
                 && let Some(log) = &mut *files.write().unwrap_or_else(PoisonError::into_inner)
                 && let Err(error) = self.flush(key, log)
             {
-                tracing::debug!(topic_id = key.0.0, partition = key.1, %error, "the batches of a replica stay in the journal");
+                let (topic, partition) = key;
+                tracing::debug!(topic_id = topic.0, partition, %error, "the batches of a replica stay in the journal");
             }
             let mut flushing = lock(&self.flushing);
             flushing.running -= 1;

@@ -11,10 +11,10 @@ use std::{
 
 use super::{
     frame::Prefix,
-    journal::{Files, Journal, Key},
+    journal::{Files, Journal},
     log::{Log, end_after, not_continued},
 };
-use crate::{Batch, Retention, StoredLog};
+use crate::{Batch, Retention, StoredLog, store::Key};
 
 /// An append of at least this size bypasses the journal, and goes straight to the segments. The replica's earlier
 /// batches must first be flushed from the journal, which costs an extra sync. For a large append, that cost is worth

@@ -7,7 +7,7 @@ use std::{io, path::Path, sync::Arc};
 use rivven_cluster::{TopicId, disk};
 use tokio::time::Instant;
 
-use crate::node::state::{Key, Node};
+use crate::{node::state::Node, store::Key};
 
 /// Name of the file in the directory of the store.
 const NAME: &str = "scrub";

@@ -61,8 +61,9 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
         version,
         piece,
     } = addressed;
+    let (topic, partition) = key;
     let knows = |version| {
-        map.partition_of(key.0, key.1)
+        map.partition_of(topic, partition)
             .is_some_and(|known| known.partition_epoch() >= version)
     };
     let is_mine = to == node.cluster.me() && version.is_none_or(knows);

@@ -14,9 +14,8 @@ use rivven_cluster::{
 use crate::{
     Batch,
     segments::{frame::checksum, reader::read_sectors},
+    store::Key,
 };
-
-pub(crate) type Key = (TopicId, u32);
 
 /// Journal entry: a replica and one of its batches. An entry without a batch is a *reset*, which invalidates all
 /// earlier entries of the replica.

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, io, path::Path};
 use rivven_cluster::disk::File;
 
 use super::{
-    file::{self, Content, Found, Key, Name},
+    file::{self, Content, Found, Name},
     list::{Ends, List},
     tails::Tails,
 };
-use crate::{Batch, segments::dir::renew_names};
+use crate::{Batch, segments::dir::renew_names, store::Key};
 
 #[derive(Default)]
 pub(super) struct Replayed {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::file::{Entry, Key};
-use crate::Batch;
+use super::file::Entry;
+use crate::{Batch, store::Key};
 
 /// Memory overhead of each batch, which is counted in addition to the batch's bytes.
 const BATCH_OVERHEAD: usize = 160;
