@@ -31,9 +31,13 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// Byte limit of a read of a single partition. It is small, because many such reads may run at once.
 const SINGLE_BYTES: usize = 64 << 10;
 
-/// A partition and a serial number. The number changes each time the partition is inserted into the reader, so that
-/// results from an earlier insertion can be discarded.
-type Ticket = (Key, u64);
+/// Identifies one insertion of a partition into the reader, so that results from an earlier insertion can be discarded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Ticket {
+    key: Key,
+    /// Number that rises with each insertion.
+    serial: u64,
+}
 
 /// Reader that follows any set of partitions of one cluster, each from its own position. It detects a truncated log in
 /// the same way as [`PartitionLog::read_after`]. One call reads up to 1,024 partitions of a leader.
@@ -53,7 +57,7 @@ type Ticket = (Key, u64);
 #[derive(Default)]
 pub struct Reader {
     entries: BTreeMap<Key, Entry>,
-    tickets: u64,
+    last_serial: u64,
     /// Partitions that wait for the next multi-partition read. The most recently served partitions come last.
     idle: VecDeque<Ticket>,
     shared: Vec<Shared>,
@@ -64,7 +68,8 @@ pub struct Reader {
 struct Entry {
     link: Arc<Link>,
     position: Position,
-    ticket: u64,
+    /// Serial number of the partition's current [`Ticket`].
+    serial: u64,
 }
 
 /// Running call that reads several partitions from one leader.
@@ -80,19 +85,19 @@ impl Reader {
     /// Follows a partition from `position` on. If the reader already follows the partition, the position is replaced.
     /// If the epoch of `position` is 0, the reader does not check whether the log was truncated before that position.
     pub fn insert(&mut self, log: &PartitionLog, position: Position) {
-        self.tickets += 1;
+        self.last_serial += 1;
         let key = (log.topic_id(), log.partition());
         let link = Arc::clone(&log.link);
-        let ticket = self.tickets;
+        let serial = self.last_serial;
         self.entries.insert(
             key,
             Entry {
                 link,
                 position,
-                ticket,
+                serial,
             },
         );
-        self.idle.push_back((key, ticket));
+        self.idle.push_back(Ticket { key, serial });
     }
 
     /// Stops following a partition.
@@ -106,12 +111,9 @@ impl Reader {
     /// Cancel safety: no record is lost.
     pub async fn next(&mut self) -> ((TopicId, u32), Result<Fetched, LogError>) {
         loop {
-            while let Some((ticket @ (key, _), result)) = self.ready.pop_front() {
-                let Some(entry) = self
-                    .entries
-                    .get_mut(&key)
-                    .filter(|entry| entry.ticket == ticket.1)
-                else {
+            while let Some((ticket, result)) = self.ready.pop_front() {
+                let Ticket { key, serial } = ticket;
+                let Some(entry) = self.entries.get_mut(&key).filter(|entry| entry.serial == serial) else {
                     continue;
                 };
                 match result.as_ref().map(|fetched| fetched.records.last()) {
@@ -136,8 +138,8 @@ impl Reader {
         }
     }
 
-    fn entry(&self, (key, ticket): Ticket) -> Option<&Entry> {
-        self.entries.get(&key).filter(|entry| entry.ticket == ticket)
+    fn entry(&self, Ticket { key, serial }: Ticket) -> Option<&Entry> {
+        self.entries.get(&key).filter(|entry| entry.serial == serial)
     }
 
     /// Starts calls to read the idle partitions. A running call to the same leader may have room for more partitions.

@@ -94,7 +94,8 @@ fn describe_lost_files(map: &PartitionMap, faults: &Faults) -> Option<Advice> {
 }
 
 fn describe_not_set_aside(map: &PartitionMap, faults: &Faults) -> Option<Advice> {
-    faults.not_set_aside.iter().find_map(|(key, (_, cause))| {
+    faults.not_set_aside.iter().find_map(|(key, attempt)| {
+        let cause = &attempt.cause;
         let name = name_of(map, *key)?;
         let message = format!("{name} has records that its leader lacks, and stays out of sync: {cause}");
         Some(Advice::new(message, []))

@@ -69,7 +69,7 @@ impl Leading {
         self.tail
             .drain(..self.tail.partition_point(|batch| batch.end() <= keep_from));
         self.permits
-            .drain(..self.permits.partition_point(|(end, _)| *end <= keep_from));
+            .drain(..self.permits.partition_point(|held| held.end <= keep_from));
         self.status
             .send_if_modified(|known| std::mem::replace(known, status) != status);
         while let Some(to) = self.core.poll_due() {

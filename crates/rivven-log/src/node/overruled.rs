@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{
     disk::Slot,
     service::Advice,
-    state::{Condition, Node, Replica, lock},
+    state::{Condition, FailedAttempt, Node, Replica, lock},
 };
 use crate::{
     SetAside,
@@ -291,9 +291,11 @@ impl Node {
                 self.report_set_aside();
             }
             Err(error) => self.change_faults(|faults| {
-                faults
-                    .not_set_aside
-                    .insert(key, (Instant::now(), error.to_string()));
+                let attempt = FailedAttempt {
+                    at: Instant::now(),
+                    cause: error.to_string(),
+                };
+                faults.not_set_aside.insert(key, attempt);
             }),
         }
         written.is_ok()

@@ -250,20 +250,20 @@ fn enqueue<T>(
     push: impl FnOnce(&mut VecDeque<T>),
 ) -> bool {
     let mut queues = lock(queues);
-    let (queue, tasks) = queues.entry(peer).or_default();
-    push(queue);
-    let starts = *tasks < max_tasks;
-    *tasks += usize::from(starts);
+    let queue = queues.entry(peer).or_default();
+    push(&mut queue.work);
+    let starts = queue.tasks < max_tasks;
+    queue.tasks += usize::from(starts);
     starts
 }
 
 /// Takes work for `peer`. If there is none and `may_end`, the task of the caller no longer counts.
 fn dequeue<T>(queues: &Queues<T>, peer: NodeId, may_end: bool) -> Option<T> {
     let mut queues = lock(queues);
-    let (queue, tasks) = queues.get_mut(&peer)?;
-    let work = queue.pop_front();
-    *tasks -= usize::from(work.is_none() && may_end);
-    if *tasks == 0 && queue.is_empty() {
+    let queue = queues.get_mut(&peer)?;
+    let work = queue.work.pop_front();
+    queue.tasks -= usize::from(work.is_none() && may_end);
+    if queue.tasks == 0 && queue.work.is_empty() {
         queues.remove(&peer);
     }
     work

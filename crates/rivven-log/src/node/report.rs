@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{
     capacity::Capacity,
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
-    retention::Limits,
+    retention::{Limits, SettingNames},
     service::{Advice, traffic::Stored},
     state::{Node, lock},
     warning::{Forecast, TopicSize},
@@ -185,9 +185,9 @@ impl Sums {
     }
 }
 
-fn describe_ignored(topic: &str, (unchecked, checked): (&str, &str)) -> String {
+fn describe_ignored(topic: &str, SettingNames { current, old }: SettingNames) -> String {
     format!(
-        "`{unchecked}` is no whole number, so topic {topic} keeps all records; to delete old ones, or to confirm that \
-         with `unlimited`: `rivven-node topic change {topic} --set {checked}=LIMIT`"
+        "`{old}` is no whole number, so topic {topic} keeps all records; to delete old ones, or to confirm that \
+         with `unlimited`: `rivven-node topic change {topic} --set {current}=LIMIT`"
     )
 }

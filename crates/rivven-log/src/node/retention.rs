@@ -2,10 +2,23 @@
 
 use rivven_cluster::partition::Settings;
 
-/// Current name and old name of a retention setting. The value under the current name is validated. The old name is
-/// from release 0.1.2; its value is not validated, and should be a whole number of milliseconds or bytes.
-const TIME: (&str, &str) = ("retention-time", "x-retention-ms");
-const SIZE: (&str, &str) = ("retention-size", "x-retention-bytes");
+const TIME: SettingNames = SettingNames {
+    current: "retention-time",
+    old: "x-retention-ms",
+};
+const SIZE: SettingNames = SettingNames {
+    current: "retention-size",
+    old: "x-retention-bytes",
+};
+
+/// The two names of a retention setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SettingNames {
+    /// Name whose value is validated.
+    pub(super) current: &'static str,
+    /// Name from release 0.1.2. Its value is not validated, and should be a whole number of milliseconds or bytes.
+    pub(super) old: &'static str,
+}
 
 /// Retention limits for each partition of a topic. `None` means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,8 +26,8 @@ pub(super) struct Limits {
     pub(super) bytes: Option<u64>,
     pub(super) ms: Option<u64>,
     /// Set if an old retention setting from release 0.1.2 has an invalid value. All records are then kept, as in
-    /// earlier releases. The pair holds the name of the old setting and the name of its replacement.
-    pub(super) ignored: Option<(&'static str, &'static str)>,
+    /// earlier releases.
+    pub(super) ignored: Option<SettingNames>,
 }
 
 impl Limits {
@@ -22,12 +35,12 @@ impl Limits {
     /// is set under both its current name and its old name from release 0.1.2, the current name takes precedence.
     pub(super) fn of(topic: &Settings, cluster: &Settings) -> Self {
         let mut ignored = None;
-        let [ms, bytes] = [TIME, SIZE].map(|(checked, unchecked)| {
+        let [ms, bytes] = [TIME, SIZE].map(|names| {
             let mut limit_in = |settings: &Settings| {
-                settings.quantity(checked).or_else(|| {
-                    let text = settings.get(unchecked)?;
+                settings.quantity(names.current).or_else(|| {
+                    let text = settings.get(names.old)?;
                     if text != "unlimited" && text.parse::<u64>().is_err() {
-                        ignored = Some((unchecked, checked));
+                        ignored = Some(names);
                     }
                     Some(text.parse().unwrap_or(u64::MAX))
                 })

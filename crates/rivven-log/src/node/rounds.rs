@@ -27,7 +27,7 @@ use super::{
     disk::Slot,
     metrics::{APPENDED_BYTES, APPENDED_RECORDS},
     peers,
-    state::{Arrived, Due, Node, Permits, Replica, State, lock},
+    state::{Arrived, Due, HeldPermits, Node, Permits, Replica, State, lock},
 };
 use crate::{
     Batch,
@@ -62,8 +62,9 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
         return;
     }
     let mut rounds = lock(&node.rounds);
-    rounds.0.push_back(Arc::clone(replica));
-    if !std::mem::replace(&mut rounds.1, true) {
+    rounds.waiting.push_back(Arc::clone(replica));
+    if !rounds.is_running {
+        rounds.is_running = true;
         drop(rounds);
         node.tasks.spawn(run(Arc::clone(node)));
     }
@@ -73,9 +74,12 @@ pub(super) fn schedule(node: &Arc<Node>, replica: &Arc<Replica>) {
 async fn run(node: Arc<Node>) {
     loop {
         let replicas: Vec<_> = {
-            let (waiting, is_running) = &mut *lock(&node.rounds);
-            *is_running = !waiting.is_empty();
-            waiting.drain(..waiting.len().min(MAX_REPLICAS)).collect()
+            let mut rounds = lock(&node.rounds);
+            // The flag is cleared under the same lock that finds the queue empty, so no queued replica is left without a
+            // task.
+            rounds.is_running = !rounds.waiting.is_empty();
+            let count = rounds.waiting.len().min(MAX_REPLICAS);
+            rounds.waiting.drain(..count).collect()
         };
         if replicas.is_empty() {
             return;
@@ -294,15 +298,17 @@ impl Written {
     /// Tells the leader of its new batches, and adds the followers that need them to `due`.
     fn publish(self, due: &mut Vec<Due>) -> Stored {
         let RoundPlace { node, replica } = &self.place;
-        let led_to = self
-            .appended
-            .as_ref()
-            .map(|appended| (appended.epoch, appended.end));
+        let led_to = self.appended.as_ref().map(|appended| LedTo {
+            epoch: appended.epoch,
+            end: appended.end,
+        });
         if let Some(appended) = self.appended {
             replica.leading(appended.epoch, |leading| {
                 leading.core.handle_written(appended.end);
                 leading.tail.extend(appended.batches);
-                leading.permits.push_back((appended.end, appended.permits));
+                leading
+                    .permits
+                    .push_back(HeldPermits::until(appended.end, appended.permits));
                 leading.written.send_replace(());
                 leading.settle_with(node, replica, &mut |follower| due.push(follower));
             });
@@ -324,8 +330,15 @@ struct Stored {
     place: RoundPlace,
     has_changed: bool,
     answers: Vec<(oneshot::Sender<Answer>, Answer)>,
-    /// Epoch of the leader, and the end of its log, if it has added batches.
-    led_to: Option<(LeaderEpoch, u64)>,
+    /// `None` unless a leader has added batches.
+    led_to: Option<LedTo>,
+}
+
+/// End of the log after the leader of `epoch` has added batches.
+#[derive(Clone, Copy)]
+struct LedTo {
+    epoch: LeaderEpoch,
+    end: u64,
 }
 
 impl Stored {
@@ -344,7 +357,7 @@ impl Stored {
         if is_full || self.has_changed {
             state.full_since = is_full.then(|| state.full_since.unwrap_or_else(Instant::now));
         }
-        if let Some((leading, (epoch, end))) = state.leading.as_mut().zip(self.led_to)
+        if let Some((leading, LedTo { epoch, end })) = state.leading.as_mut().zip(self.led_to)
             && leading.lead.epoch() == epoch
         {
             leading.core.handle_synced(end);

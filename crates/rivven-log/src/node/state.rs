@@ -157,8 +157,7 @@ pub(super) struct Node {
     pub(super) setting_aside: Mutex<()>,
     /// Sends the piece for a follower.
     pub(super) send: fn(&Arc<Self>, Due),
-    /// Replicas that wait for a shared round, and whether a task runs the rounds.
-    pub(super) rounds: Mutex<(VecDeque<Arc<Replica>>, bool)>,
+    pub(super) rounds: Mutex<SharedRounds>,
     /// Bytes of shared rounds since the last flush began.
     pub(super) unflushed: AtomicUsize,
     /// Wakes the task that flushes the store.
@@ -169,6 +168,15 @@ pub(super) struct Node {
     /// Begins the next upkeep early, and the last time of that.
     pub(super) early_upkeep: Notify,
     last_early_upkeep: Mutex<Option<Instant>>,
+}
+
+/// Queue of the write rounds that replicas share.
+#[derive(Default)]
+pub(super) struct SharedRounds {
+    /// Replicas that wait for the next round.
+    pub(super) waiting: VecDeque<Arc<Replica>>,
+    /// Whether a task runs the rounds.
+    pub(super) is_running: bool,
 }
 
 /// Faults that the failure of a replica would not mend.
@@ -184,14 +192,20 @@ pub(super) struct Faults {
     pub(super) warning: Option<Advice>,
     /// Records that cannot be read, by replica and first offset.
     pub(super) holes: BTreeMap<(Key, u64), Hole>,
-    /// Replicas whose records could not be set aside: the time and the error of the last attempt.
-    pub(super) not_set_aside: BTreeMap<Key, (Instant, String)>,
+    /// Replicas whose records could not be set aside, each with its last attempt.
+    pub(super) not_set_aside: BTreeMap<Key, FailedAttempt>,
     /// Replicas that are not deleted, because they may have records that their leader lacks: state and remedy.
     pub(super) kept: BTreeMap<Key, Advice>,
     /// Closed replicas that the store has failed to delete.
     pub(super) undeleted: BTreeSet<Key>,
     /// Replicas that serve from deleted files, each with the number of checks that have found so.
     pub(super) lost_files: BTreeMap<Key, u32>,
+}
+
+/// Failed attempt to set records aside.
+pub(super) struct FailedAttempt {
+    pub(super) at: Instant,
+    pub(super) cause: String,
 }
 
 /// Consecutive records of a replica that cannot be read.
@@ -213,8 +227,25 @@ pub(super) struct Reading {
     pub(super) agreed_ms: u64,
 }
 
-/// Work for each other node, and the number of tasks that do it. Each follower is queued at most once.
-pub(super) type Queues<T> = Mutex<BTreeMap<NodeId, (VecDeque<T>, usize)>>;
+/// Work for each other node. Each follower is queued at most once.
+pub(super) type Queues<T> = Mutex<BTreeMap<NodeId, PeerQueue<T>>>;
+
+/// Work for one other node.
+pub(super) struct PeerQueue<T> {
+    pub(super) work: VecDeque<T>,
+    /// Number of tasks that do this work.
+    pub(super) tasks: usize,
+}
+
+// A derived implementation would require `T: Default`.
+impl<T> Default for PeerQueue<T> {
+    fn default() -> Self {
+        Self {
+            work: VecDeque::new(),
+            tasks: 0,
+        }
+    }
+}
 
 /// Follower that needs a piece.
 pub(super) struct Due {
@@ -347,8 +378,8 @@ pub(super) struct State {
     /// State of the storage after its last synced change. Its size includes writes that are not synced yet.
     pub(super) summary: Option<Summary>,
     pub(super) leading: Option<Leading>,
-    /// Last leadership that was given up because of a full disk, and the time of that.
-    pub(super) resigned: Option<(LeaderEpoch, Instant)>,
+    /// Last leadership that was given up because of a full disk.
+    pub(super) resigned: Option<Resignation>,
     /// Pieces of the leader that wait for the disk.
     pub(super) pieces: Vec<Arrived>,
     /// Time since which all batches of the leader were refused for lack of space.
@@ -367,6 +398,13 @@ pub(super) struct State {
     pub(super) erased: Option<Instant>,
     /// Time of the cluster at which the upkeep has last looked for expired producers.
     pub(super) producers_reviewed_ms: Option<u64>,
+}
+
+/// Leadership that was given up, with the time of that.
+#[derive(Clone, Copy)]
+pub(super) struct Resignation {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) at: Instant,
 }
 
 pub(super) struct Arrived {
@@ -470,8 +508,8 @@ pub(super) struct Leading {
     pub(super) is_releasing: bool,
     /// Batches above the watermark, for the followers.
     pub(super) tail: VecDeque<Batch>,
-    /// Permits for the bytes of the tail, each with the offset at which they are free.
-    pub(super) permits: VecDeque<(u64, Vec<Permits>)>,
+    /// Permits for the bytes of the tail, in the order of their offsets.
+    pub(super) permits: VecDeque<HeldPermits>,
     pub(super) status: watch::Sender<Status>,
     /// Wakes the supervisor.
     pub(super) wake: Arc<Notify>,
@@ -509,6 +547,22 @@ impl Drop for Leading {
 
 /// Permits of the partition and of the node for the bytes of one append.
 pub(super) type Permits = [OwnedSemaphorePermit; 2];
+
+/// Permits of written appends. Dropping them admits further appends.
+pub(super) struct HeldPermits {
+    /// Offset after the last of these appends. The permits are released when the watermark reaches it.
+    pub(super) end: u64,
+    _permits: Vec<Permits>,
+}
+
+impl HeldPermits {
+    pub(super) const fn until(end: u64, permits: Vec<Permits>) -> Self {
+        Self {
+            end,
+            _permits: permits,
+        }
+    }
+}
 
 pub(super) struct Queued {
     pub(super) proposal: Proposal,

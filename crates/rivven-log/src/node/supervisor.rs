@@ -15,8 +15,11 @@ use crate::protocol::View;
 /// Pause after a report that has failed.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Pause between two comparisons of the views of all leaders with the assignments, and its share of each replica.
-const VIEW_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_micros(10));
+/// Shortest pause between two comparisons of the views of all leaders with the assignments.
+const MIN_VIEW_PAUSE: Duration = Duration::from_millis(5);
+
+/// Further pause for each replica of the node, because each comparison visits all replicas.
+const VIEW_PAUSE_PER_REPLICA: Duration = Duration::from_micros(10);
 
 /// Supervises the leadership until it ends.
 pub(super) async fn supervise(node: Arc<Node>, replica: Arc<Replica>, lead: Lead, wake: Arc<Notify>) {
@@ -69,7 +72,7 @@ pub(super) async fn watch_assignments(node: Arc<Node>) {
         }
         let count = u32::try_from(replicas.len()).unwrap_or(u32::MAX);
         drop((map, replicas));
-        sleep(VIEW_PAUSE.0 + VIEW_PAUSE.1 * count).await;
+        sleep(MIN_VIEW_PAUSE + VIEW_PAUSE_PER_REPLICA * count).await;
     }
 }
 

@@ -106,7 +106,9 @@ fn review_faults(node: &Node) {
     node.change_faults(|faults| {
         faults.refused_append.take_if(is_over);
         faults.refused_piece.take_if(is_over);
-        faults.not_set_aside.retain(|_, (at, _)| !is_over(at));
+        faults
+            .not_set_aside
+            .retain(|_, attempt| !is_over(&mut attempt.at));
     });
 }
 

@@ -26,7 +26,10 @@ const SHORT_WAIT_MS: u32 = 100;
 pub(super) struct WaitingReads(Mutex<BTreeMap<(NodeId, InstanceId), usize>>);
 
 /// Guard that counts one long-waiting read against its caller's limit, until the guard is dropped.
-pub(super) struct LongWait(Arc<WaitingReads>, (NodeId, InstanceId));
+pub(super) struct LongWait {
+    reads: Arc<WaitingReads>,
+    caller: (NodeId, InstanceId),
+}
 
 impl WaitingReads {
     /// Admits a read that asks to wait up to `wait_ms` for new records. A long wait counts against the limit of
@@ -43,13 +46,16 @@ impl WaitingReads {
             return None;
         }
         *count += 1;
-        Some(LongWait(Arc::clone(self), key))
+        Some(LongWait {
+            reads: Arc::clone(self),
+            caller: key,
+        })
     }
 }
 
 impl Drop for LongWait {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = lock(&self.0.0).entry(self.1) {
+        if let Entry::Occupied(mut count) = lock(&self.reads.0).entry(self.caller) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

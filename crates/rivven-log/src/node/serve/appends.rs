@@ -19,7 +19,7 @@ use crate::{
     node::{
         arrivals::Arrival,
         rounds,
-        state::{Leading, Node, Permits, Queued, Replica, lock},
+        state::{Leading, Node, Permits, Queued, Replica, Resignation, lock},
     },
     protocol::{Accepted, Proposal},
     record::{count_records, has_attributes},
@@ -293,11 +293,14 @@ pub(super) fn give_way(node: &Node, led: &Led) -> Stop {
     let topic = map.topic_of(lead.replica().topic_id);
     let is_spare = topic.is_some_and(|topic| lead.in_sync().len() > topic.effective().min_in_sync());
     let mut state = lock(&led.replica.state);
-    let earlier = state.resigned.filter(|(_, at)| now < *at + RESIGNATION_INTERVAL);
+    let earlier = state.resigned.filter(|last| now < last.at + RESIGNATION_INTERVAL);
     match earlier {
-        Some((epoch, at)) if epoch == lead.epoch() && now < at + RESIGNATION_TIME => {}
+        Some(Resignation { epoch, at }) if epoch == lead.epoch() && now < at + RESIGNATION_TIME => {}
         None if is_spare => {
-            state.resigned = Some((lead.epoch(), now));
+            state.resigned = Some(Resignation {
+                epoch: lead.epoch(),
+                at: now,
+            });
             node.tasks.spawn(async move { lead.resign().await });
         }
         Some(_) | None => {

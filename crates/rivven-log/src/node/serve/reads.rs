@@ -74,11 +74,11 @@ pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> Rea
     let mut answers = Vec::new();
     let mut bytes = 0;
     while bytes < MAX_READ_BYTES
-        && let Some(answer) = reads.next().await
+        && let Some((index, response)) = reads.next().await
     {
-        let batches = answer.1.iter().flat_map(|response| &response.batches);
+        let batches = response.iter().flat_map(|response| &response.batches);
         bytes += batches.map(|batch| batch.bytes().len()).sum::<usize>();
-        answers.push(answer);
+        answers.push((index, response));
     }
     answers
 }

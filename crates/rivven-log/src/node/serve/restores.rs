@@ -10,7 +10,7 @@ use super::{
     led::{Led, Stop},
 };
 use crate::{
-    node::state::Node,
+    node::state::{HeldPermits, Node},
     protocol::{Restored, SavedBatches, Storage},
     wire::{RESTORE_LEVEL, Target},
 };
@@ -64,7 +64,7 @@ async fn commit(node: &Arc<Node>, led: &mut Led, saved: SavedBatches, bytes: usi
                 leading.core.handle_adopted(storage);
                 if let Restored::Stored(new) = &restored {
                     leading.tail.extend(new.iter().cloned());
-                    leading.permits.push_back((end, vec![permits]));
+                    leading.permits.push_back(HeldPermits::until(end, vec![permits]));
                 }
                 leading.settle(&node, &replica);
                 (restored, end)
