@@ -316,7 +316,10 @@ impl Node {
     /// If this node's copy is damaged too, this only records the damage. A repair here might need batches from the
     /// calling node, which is waiting for this answer.
     async fn supply(self: &Arc<Self>, key: Key, offset: u64) -> Option<Vec<Batch>> {
-        let replica = self.replicas.get(key).filter(|of| lock(&of.state).is_assigned)?;
+        let replica = self
+            .replicas
+            .get(key)
+            .filter(|of| lock(&of.state).is_assigned())?;
         let read = move |storage: &Storage| {
             storage
                 .read(offset, MAX_READ_BYTES)

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{
     disk::Slot,
     service::Advice,
-    state::{Condition, FailedAttempt, Node, Replica, lock},
+    state::{Condition, FailedAttempt, Node, Placement, Replica, lock},
 };
 use crate::{
     SetAside,
@@ -96,14 +96,14 @@ impl Node {
     pub(super) async fn close_kept(self: &Arc<Self>) {
         let kept: Vec<Key> = lock(&self.faults).kept.keys().copied().collect();
         for replica in kept.into_iter().filter_map(|key| self.replicas.get(key)) {
-            if lock(&replica.state).is_closing {
+            if lock(&replica.state).placement == Placement::Closing {
                 self.close(&replica).await;
             }
         }
         let undeleted = lock(&self.faults).undeleted.clone();
         for key in undeleted {
             let replica = self.replicas.get_or_add(key);
-            let is_back = lock(&replica.state).is_assigned;
+            let is_back = lock(&replica.state).is_assigned();
             if is_back {
                 lock(&self.faults).undeleted.remove(&key);
             } else {
@@ -346,7 +346,7 @@ impl Node {
             let (topic, partition) = replica.key;
             let state = lock(&replica.state);
             let is_unknown =
-                !state.is_assigned && !state.is_closing && map.partition_of(topic, partition).is_none();
+                state.placement == Placement::Unknown && map.partition_of(topic, partition).is_none();
             let summary = state
                 .summary
                 .filter(|of| is_unknown && of.start < of.last.offset)?;

@@ -18,7 +18,7 @@ use super::{
     adoption,
     disk::Slot,
     holes, overruled, peers, rounds, scrub, serve,
-    state::{Condition, Leading, LogOptions, Node, Replica, Replicas, lock},
+    state::{Condition, Leading, LogOptions, Node, Placement, Replica, Replicas, lock},
     supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader, segments, store::Key};
@@ -86,12 +86,8 @@ impl Log {
         let node = self.node.get()?;
         let replica = self.replicas.get_or_add(key);
         replica.step_down_before(epoch);
-        let was_closing = {
-            let mut state = lock(&replica.state);
-            state.is_assigned = true;
-            std::mem::take(&mut state.is_closing)
-        };
-        if was_closing {
+        let former = std::mem::replace(&mut lock(&replica.state).placement, Placement::Assigned);
+        if former == Placement::Closing {
             node.end_keeping(key);
         }
         if let Some(lead) = &lead {
@@ -258,7 +254,8 @@ impl DataPlane for Log {
         };
         {
             let mut state = lock(&replica.state);
-            (state.leading, state.is_assigned, state.is_closing) = (None, false, true);
+            state.leading = None;
+            state.placement = Placement::Closing;
         }
         node.close(&replica).await;
     }

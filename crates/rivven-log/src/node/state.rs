@@ -114,7 +114,7 @@ impl Replicas {
     /// Replicas that have had a duty.
     pub(super) fn assigned(&self) -> Vec<Arc<Replica>> {
         let mut all = self.all();
-        all.retain(|replica| lock(&replica.state).is_assigned);
+        all.retain(|replica| lock(&replica.state).is_assigned());
         all
     }
 
@@ -369,10 +369,7 @@ pub(super) struct Replica {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) condition: Condition,
-    /// Whether the replica has had a duty. Until then it may be another cluster's, and is left alone.
-    pub(super) is_assigned: bool,
-    /// Whether the replica has moved away, and is still to be deleted.
-    pub(super) is_closing: bool,
+    pub(super) placement: Placement,
     /// Beginning of the last scrub that included it.
     pub(super) scrubbed: Option<Instant>,
     /// State of the storage after its last synced change. Its size includes writes that are not synced yet.
@@ -398,6 +395,18 @@ pub(super) struct State {
     pub(super) erased: Option<Instant>,
     /// Time of the cluster at which the upkeep has last looked for expired producers.
     pub(super) producers_reviewed_ms: Option<u64>,
+}
+
+/// Relation of a replica to this node, according to the duties that this process has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Placement {
+    /// The replica has had no duty. It may be another cluster's, and is left alone.
+    #[default]
+    Unknown,
+    /// The replica has had a duty to lead or to follow, and has not moved away since.
+    Assigned,
+    /// The replica has moved away, and is still to be deleted.
+    Closing,
 }
 
 /// Leadership that was given up, with the time of that.
@@ -517,6 +526,10 @@ pub(super) struct Leading {
 }
 
 impl State {
+    pub(super) fn is_assigned(&self) -> bool {
+        self.placement == Placement::Assigned
+    }
+
     /// Offset of the first record that readers get.
     pub(super) fn start(&self) -> u64 {
         let deleted = self.leading.as_ref().zip(self.deleted);
