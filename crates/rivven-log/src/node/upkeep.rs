@@ -187,7 +187,7 @@ fn is_due(node: &Arc<Node>, replica: &Arc<Replica>, limits: Limits, checkpoints:
     };
     let has_committed = summary.start < summary.watermark;
     let is_too_large = limits.bytes.is_some_and(|limit| summary.bytes > limit) && has_committed;
-    if summary.saved == (summary.last.offset, summary.watermark) {
+    if summary.is_saved() {
         let has_deleted = state
             .deleted
             .is_some_and(|deleted| summary.start < deleted.offset);

@@ -13,7 +13,15 @@ pub(crate) struct Epochs {
     start: u64,
     end: u64,
     /// Each epoch with its first offset, in ascending order of both. Includes the epoch of the record before `start`.
-    firsts: Vec<(LeaderEpoch, u64)>,
+    firsts: Vec<EpochStart>,
+}
+
+/// Leader epoch, with the offset of its first record. The order of the fields is part of the checkpoint's format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Hash))]
+struct EpochStart {
+    epoch: LeaderEpoch,
+    offset: u64,
 }
 
 impl Epochs {
@@ -28,8 +36,11 @@ impl Epochs {
 
     /// Adds records of `epoch` up to the offset `end`.
     pub(crate) fn extend(&mut self, epoch: LeaderEpoch, end: u64) {
-        if self.firsts.last().is_none_or(|(last, _)| *last != epoch) {
-            self.firsts.push((epoch, self.end));
+        if self.firsts.last().is_none_or(|last| last.epoch != epoch) {
+            self.firsts.push(EpochStart {
+                epoch,
+                offset: self.end,
+            });
         }
         self.end = end;
     }
@@ -40,7 +51,7 @@ impl Epochs {
     /// record gets the epoch of the record before it.
     pub(crate) fn bridge(&mut self, next: Position, former: &Self) {
         while self.end < next.offset {
-            let before = self.firsts.last().map(|(epoch, _)| *epoch);
+            let before = self.firsts.last().map(|last| last.epoch);
             let fitting = before.unwrap_or(LeaderEpoch::FIRST)..=next.epoch;
             let known = (former.position_at(self.end + 1))
                 .filter(|known| fitting.contains(&known.epoch))
@@ -79,8 +90,8 @@ impl Epochs {
 
     /// Position after the record before `offset`, or `None` outside the log.
     pub(crate) fn position_at(&self, offset: u64) -> Option<Position> {
-        let before = self.firsts.split_at(self.count_before(offset)).0;
-        let epoch = before.last().map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
+        let (before, _) = self.firsts.split_at(self.count_before(offset));
+        let epoch = before.last().map_or(LeaderEpoch(0), |last| last.epoch);
         (self.start..=self.end)
             .contains(&offset)
             .then_some(Position::new(epoch, offset))
@@ -91,8 +102,8 @@ impl Epochs {
     ///
     /// Two replicas find the point where their logs diverge by answering each other with this position.
     pub(crate) fn last_shared(&self, other: Position) -> Option<Position> {
-        let later = self.firsts.iter().find(|(epoch, _)| *epoch > other.epoch);
-        let end = later.map_or(self.end, |(_, first)| *first);
+        let later = self.firsts.iter().find(|first| first.epoch > other.epoch);
+        let end = later.map_or(self.end, |first| first.offset);
         // The record before the start has an unknown epoch if the checkpoint was lost.
         self.position_at(end.min(other.offset))
             .filter(|shared| shared.offset == 0 || shared.epoch.0 != 0 || *shared == other)
@@ -101,8 +112,8 @@ impl Epochs {
     /// Start of the log once the records below `deleted` are removed. A later leader may have reused their offsets, so
     /// records of later epochs are kept.
     pub(crate) fn start_after(&self, deleted: Position) -> u64 {
-        let later = self.firsts.iter().find(|(epoch, _)| *epoch > deleted.epoch);
-        let end = later.map_or(self.end, |(_, first)| *first);
+        let later = self.firsts.iter().find(|first| first.epoch > deleted.epoch);
+        let end = later.map_or(self.end, |first| first.offset);
         self.start.max(end.min(deleted.offset))
     }
 
@@ -110,13 +121,13 @@ impl Epochs {
     pub(crate) fn is_valid(&self) -> bool {
         let rises = self
             .firsts
-            .is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1);
-        let is_within = self.firsts.last().is_none_or(|(_, first)| *first < self.end);
+            .is_sorted_by(|one, next| one.epoch < next.epoch && one.offset < next.offset);
+        let is_within = self.firsts.last().is_none_or(|last| last.offset < self.end);
         rises && is_within && self.start <= self.end && self.end <= u64::MAX / 2
     }
 
     /// Number of epochs that begin before `offset`.
     fn count_before(&self, offset: u64) -> usize {
-        self.firsts.partition_point(|(_, first)| *first < offset)
+        self.firsts.partition_point(|first| first.offset < offset)
     }
 }

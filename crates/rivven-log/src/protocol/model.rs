@@ -26,8 +26,11 @@ thread_local! {
 
 const STEP: Duration = Duration::from_millis(10);
 
-/// Steps with faults, and most steps without until the partition must have recovered.
-const STEPS: (u64, u64) = (1_000, 3_000);
+/// Number of steps with faults.
+const FAULTY_STEPS: u64 = 1_000;
+
+/// Most steps without faults until the partition must have recovered.
+const MAX_RECOVERY_STEPS: u64 = 3_000;
 
 #[derive(Clone)]
 enum Message {
@@ -92,11 +95,11 @@ fn run(seed: u64) -> Result<BTreeMap<&'static str, u64>, String> {
         history: History::default(),
     };
     let mut calm_from = None;
-    while world.step < STEPS.0 + STEPS.1 {
+    while world.step < FAULTY_STEPS + MAX_RECOVERY_STEPS {
         world
             .advance()
             .map_err(|violation| format!("seed {seed}, step {}: {violation}", world.step))?;
-        if world.step >= STEPS.0
+        if world.step >= FAULTY_STEPS
             && world.has_recovered(*calm_from.get_or_insert(world.history.acknowledged()))
         {
             return Ok(world.history.counts);
@@ -115,7 +118,7 @@ impl World {
 
     fn advance(&mut self) -> Result<(), String> {
         self.step += 1;
-        if self.step < STEPS.0 {
+        if self.step < FAULTY_STEPS {
             self.draw_fault();
         }
         (0..self.hosts.len()).for_each(|node| self.boot(node));
@@ -201,7 +204,7 @@ impl World {
 
     fn send(&mut self, from: usize, message: Message) {
         let host = &self.hosts[from];
-        let has_faults = self.step < STEPS.0;
+        let has_faults = self.step < FAULTY_STEPS;
         let is_report = matches!(message, Message::Report(..) | Message::Reported(..));
         let is_lost = self.step < host.cut_from_replicas || (has_faults && self.random.happens(0.01));
         if is_lost && !is_report {

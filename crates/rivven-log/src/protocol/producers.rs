@@ -41,8 +41,8 @@ const UNDATED: u64 = u64::MAX;
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Producers {
     by_id: BTreeMap<u64, Producer>,
-    /// [`Producer::end`] and id of each producer. The first entry is the producer that has been silent longest.
-    by_end: BTreeSet<(u64, u64)>,
+    /// One entry for each producer. The first entry is the producer that has been silent longest.
+    by_end: BTreeSet<ProducerEnd>,
     /// Latest time at which a forgotten producer may have appended.
     forgotten_ms: Option<u64>,
     bounds_ms: Option<TimeBounds>,
@@ -58,6 +58,14 @@ struct Producer {
     /// Time of the last batch.
     #[serde(skip)]
     time_ms: u64,
+}
+
+/// [`Producer::end`] and id of a producer. Sorts by the end first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(Hash))]
+struct ProducerEnd {
+    end: u64,
+    id: u64,
 }
 
 /// Times of the producers, stored at the end of a checkpoint. Releases up to 0.1.3 neither write nor read them.
@@ -107,13 +115,13 @@ impl Producers {
         let id = sequence.producer;
         if self.by_id.len() >= MAX_PRODUCERS
             && !self.by_id.contains_key(&id)
-            && let Some((_, oldest)) = self.by_end.pop_first()
+            && let Some(oldest) = self.by_end.pop_first()
         {
-            let evicted_ms = self.by_id.remove(&oldest).map(|producer| producer.time_ms);
+            let evicted_ms = self.by_id.remove(&oldest.id).map(|producer| producer.time_ms);
             self.forgotten_ms = self.forgotten_ms.max(evicted_ms);
         }
         let producer = self.by_id.entry(id).or_default();
-        self.by_end.remove(&(producer.end(), id));
+        self.by_end.remove(&producer.end_with(id));
         producer.time_ms = time_ms;
         self.bounds_ms = Some(TimeBounds::including(self.bounds_ms, time_ms));
         let number = sequence.number;
@@ -128,7 +136,7 @@ impl Producers {
             count,
             offset,
         });
-        self.by_end.insert((producer.end(), id));
+        self.by_end.insert(producer.end_with(id));
     }
 
     /// Forgets the expired producers of a log that begins at `start`. Returns whether anything has changed.
@@ -145,7 +153,7 @@ impl Producers {
             let may_have_records = producer.recent.is_empty() || producer.end() > start;
             let stays = producer.time_ms >= keep_from_ms || may_have_records && !is_handle_id(*id);
             if !stays {
-                self.by_end.remove(&(producer.end(), *id));
+                self.by_end.remove(&producer.end_with(*id));
             }
             stays
         });
@@ -172,7 +180,11 @@ impl Producers {
     ///
     /// Covers only the recent batches of each producer. Call [`Self::rewind`] for older truncated batches.
     pub(crate) fn truncate(&mut self, offset: u64) {
-        for (_, id) in self.by_end.split_off(&(offset.saturating_add(1), 0)) {
+        let first_beyond = ProducerEnd {
+            end: offset.saturating_add(1),
+            id: 0,
+        };
+        for ProducerEnd { id, .. } in self.by_end.split_off(&first_beyond) {
             let Some(mut producer) = self.by_id.remove(&id) else {
                 continue;
             };
@@ -180,7 +192,7 @@ impl Producers {
                 producer.next = removed.number;
             }
             if producer.next > 0 {
-                self.by_end.insert((producer.end(), id));
+                self.by_end.insert(producer.end_with(id));
                 self.by_id.insert(id, producer);
             }
         }
@@ -250,13 +262,21 @@ impl Producer {
         let last = self.recent.last();
         last.map_or(0, |batch| batch.offset.saturating_add(batch.count.into()))
     }
+
+    /// Entry of [`Producers::by_end`] for this producer, whose id is `id`.
+    fn end_with(&self, id: u64) -> ProducerEnd {
+        ProducerEnd { end: self.end(), id }
+    }
 }
 
 impl From<BTreeMap<u64, Producer>> for Producers {
     fn from(mut by_id: BTreeMap<u64, Producer>) -> Self {
         by_id.values_mut().for_each(|producer| producer.time_ms = UNDATED);
         Self {
-            by_end: by_id.iter().map(|(id, producer)| (producer.end(), *id)).collect(),
+            by_end: by_id
+                .iter()
+                .map(|(id, producer)| producer.end_with(*id))
+                .collect(),
             forgotten_ms: (by_id.len() >= MAX_PRODUCERS).then_some(UNDATED),
             bounds_ms: TimeBounds::of(&by_id),
             by_id,

@@ -48,8 +48,8 @@ pub(super) struct Progress {
     pub(super) is_full: bool,
     lag: Option<Lag>,
     pause: Duration,
-    /// Time of the last eviction, and the hold time of that eviction in lag limits.
-    evicted: Option<(Instant, u32)>,
+    /// Last eviction, if there has been one.
+    evicted: Option<Eviction>,
 }
 
 /// Content of the next piece.
@@ -112,6 +112,15 @@ struct Lag {
     period_ends: Instant,
 }
 
+/// Eviction of a follower from the in-sync set.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(test, derive(PartialEq, Hash))]
+struct Eviction {
+    at: Instant,
+    /// Hold time, in lag limits.
+    hold: u32,
+}
+
 impl Progress {
     pub(super) const fn new() -> Self {
         Self {
@@ -162,9 +171,9 @@ impl Progress {
     pub(super) fn evict(&mut self, now: Instant, lag_limit: Duration) {
         let recent = self
             .evicted
-            .filter(|(at, _)| now < *at + 2 * MAX_HOLD * lag_limit);
-        let hold = recent.map_or(1, |(_, hold)| MAX_HOLD.min(2 * hold));
-        self.evicted = Some((now, hold));
+            .filter(|last| now < last.at + 2 * MAX_HOLD * lag_limit);
+        let hold = recent.map_or(1, |last| MAX_HOLD.min(2 * last.hold));
+        self.evicted = Some(Eviction { at: now, hold });
         self.standing = Standing::Held {
             until: now + hold * lag_limit,
         };

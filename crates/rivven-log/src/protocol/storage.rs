@@ -30,15 +30,11 @@ pub(crate) struct Storage {
     index: Index,
     /// Offset below which all records are known to be committed.
     watermark: u64,
-    /// End of the log and watermark in the checkpoint. The log is never shorter than its checkpoint says.
-    saved: (u64, u64),
+    /// The log is never shorter than its checkpoint says.
+    saved: Checkpointed,
     /// Whether producers have expired, or have been given a time, since the last checkpoint.
     has_unsaved_expiry: bool,
-    /// Highest known leader epoch, and the serial of its last piece.
-    ///
-    /// The fence need not be durable. Each piece names the process start of its follower, and a leader that knows this
-    /// start also knows all elections before it.
-    fence: (LeaderEpoch, u64),
+    fence: Fence,
     /// Whether other replicas are synced together with the next appends.
     pub(crate) is_shared: bool,
     /// Position below which an operator has deleted the records.
@@ -47,6 +43,41 @@ pub(crate) struct Storage {
     pub(crate) is_at_limit: bool,
     /// See [`Retention::is_urgent`].
     pub(crate) is_nearly_full: bool,
+}
+
+/// End of the log and watermark in the last checkpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
+pub(crate) struct Checkpointed {
+    pub(crate) end: u64,
+    pub(crate) watermark: u64,
+}
+
+/// Highest known leader epoch, and the serial of its last piece. A follower refuses every piece that is not beyond its
+/// fence. Fences sort by epoch, and then by serial.
+///
+/// The fence need not be durable. Each piece names the process start of its follower, and a leader that knows this
+/// start also knows all elections before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(Hash))]
+struct Fence {
+    epoch: LeaderEpoch,
+    serial: u64,
+}
+
+impl Fence {
+    /// Fence before the first piece of `epoch`.
+    const fn start_of(epoch: LeaderEpoch) -> Self {
+        Self { epoch, serial: 0 }
+    }
+
+    /// Fence once `piece` has been handled.
+    const fn after(piece: &Piece) -> Self {
+        Self {
+            epoch: piece.epoch,
+            serial: piece.serial,
+        }
+    }
 }
 
 /// Saved index of a log up to some offset. Opening the log reads only the batches after that offset.
@@ -88,9 +119,16 @@ pub(crate) struct Summary {
     /// Position at the watermark.
     pub(crate) committed: Position,
     pub(crate) bytes: u64,
-    pub(crate) saved: (u64, u64),
+    pub(crate) saved: Checkpointed,
     /// Oldest and newest time among the producers, or `None` if there are no producers.
     pub(crate) producer_times_ms: Option<TimeBounds>,
+}
+
+impl Summary {
+    /// Whether the checkpoint has the current end and watermark of the log.
+    pub(crate) const fn is_saved(&self) -> bool {
+        self.saved.end == self.last.offset && self.saved.watermark == self.watermark
+    }
 }
 
 impl Storage {
@@ -118,7 +156,10 @@ impl Storage {
         };
         let is_damaged = checkpoint.is_none();
         let Checkpoint { mut index, watermark } = checkpoint.unwrap_or_default();
-        let saved = (index.epochs.end(), watermark);
+        let saved = Checkpointed {
+            end: index.epochs.end(),
+            watermark,
+        };
         if !(index.epochs.start()..=index.epochs.end()).contains(&offsets.start) {
             index = Index::empty_at(offsets.start);
         }
@@ -149,14 +190,14 @@ impl Storage {
             watermark: watermark.clamp(offsets.start, offsets.end),
             saved,
             has_unsaved_expiry: false,
-            fence: (index.epochs.last().epoch, 0),
+            fence: Fence::start_of(index.epochs.last().epoch),
             index,
             is_shared: false,
             deleted: Position::EMPTY,
             is_at_limit: false,
             is_nearly_full: false,
         };
-        if saved.0 > offsets.end {
+        if saved.end > offsets.end {
             storage.save(storage.index.clone())?;
         } else if is_damaged {
             had_room(storage.save(storage.index.clone()))?;
@@ -175,7 +216,7 @@ impl Storage {
 
     /// Refuses leaders of epochs below `epoch` from now on. Returns `false` if a later epoch is already known.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch) -> bool {
-        self.fence = self.fence.max((epoch, 0));
+        self.fence = self.fence.max(Fence::start_of(epoch));
         self.is_in(epoch)
     }
 
@@ -195,7 +236,7 @@ impl Storage {
                 BatchOrder::Next => {
                     let header = Header {
                         offset: self.index.epochs.end(),
-                        epoch: self.fence.0,
+                        epoch: self.fence.epoch,
                         time_ms,
                         sequence: Some(proposal.sequence),
                         count: proposal.count,
@@ -228,13 +269,13 @@ impl Storage {
     pub(crate) fn is_early(&self, piece: &Piece) -> bool {
         let is_beyond = matches!(&piece.content, Content::Batches { after, batches }
             if !batches.is_empty() && after.offset > self.index.epochs.end());
-        is_beyond && piece.epoch == self.fence.0 && piece.serial > self.fence.1
+        is_beyond && piece.epoch == self.fence.epoch && piece.serial > self.fence.serial
     }
 
     /// Stores a piece, as a follower. The caller syncs it before it answers.
     pub(crate) fn copy(&mut self, piece: Piece) -> io::Result<Answer> {
-        let fence = (piece.epoch, piece.serial);
-        if fence <= self.fence && !(is_planted("no-epoch-check") && piece.epoch < self.fence.0) {
+        let fence = Fence::after(&piece);
+        if fence <= self.fence && !(is_planted("no-epoch-check") && piece.epoch < self.fence.epoch) {
             return Ok(Answer::Refused);
         }
         self.fence = self.fence.max(fence);
@@ -280,7 +321,7 @@ impl Storage {
     pub(crate) fn overruled_by(&self, piece: &Piece) -> Option<Range<u64>> {
         let epochs = &self.index.epochs;
         let from = match &piece.content {
-            _ if (piece.epoch, piece.serial) <= self.fence => return None,
+            _ if Fence::after(piece) <= self.fence => return None,
             Content::Batches { after, .. } if epochs.position_at(after.offset) != Some(*after) => {
                 return None;
             }
@@ -323,7 +364,7 @@ impl Storage {
             is_thorough: false,
         };
         self.try_save()?;
-        self.trim(retention(self.watermark.min(self.saved.0)))?;
+        self.trim(retention(self.watermark.min(self.saved.end)))?;
         if !self.try_save()? {
             // The disk has no room for a checkpoint. To free space, also trim batches that no checkpoint covers.
             self.trim(retention(self.watermark))?;
@@ -336,7 +377,7 @@ impl Storage {
     /// `keep_bytes` is the size limit of the replica.
     pub(crate) fn erase(&mut self, keep_bytes: u64) -> io::Result<()> {
         self.trim(Retention {
-            up_to: self.watermark.min(self.saved.0),
+            up_to: self.watermark.min(self.saved.end),
             keep_bytes,
             keep_from_ms: 0,
             is_urgent: false,
@@ -352,7 +393,11 @@ impl Storage {
 
     /// Brings the checkpoint up to date. Returns `false` if the disk has no room for it.
     fn try_save(&mut self) -> io::Result<bool> {
-        let is_saved = self.saved == (self.index.epochs.end(), self.watermark) && !self.has_unsaved_expiry;
+        let current = Checkpointed {
+            end: self.index.epochs.end(),
+            watermark: self.watermark,
+        };
+        let is_saved = self.saved == current && !self.has_unsaved_expiry;
         Ok(is_saved || had_room(self.save(self.index.clone()))?)
     }
 
@@ -418,7 +463,7 @@ impl Storage {
 
     /// Whether `epoch` is the highest known one.
     pub(crate) fn is_in(&self, epoch: LeaderEpoch) -> bool {
-        self.fence.0 == epoch
+        self.fence.epoch == epoch
     }
 
     /// Position after the last record.
@@ -498,7 +543,7 @@ impl Storage {
             sequences.for_each(|sequence| index.producers.rewind(sequence));
             next = last.end();
         }
-        if offset < self.saved.0 {
+        if offset < self.saved.end {
             self.save(index.clone())?;
         }
         // A failed truncation leaves the replica unusable, even if the cause is a full disk.
@@ -515,7 +560,9 @@ impl Storage {
             return Ok(Answer::Refused);
         }
         self.log.clear(start).map_err(not_for_lack_of_room)?;
-        (self.index, self.watermark, self.saved) = (Index::empty_at(start), start, (0, 0));
+        self.index = Index::empty_at(start);
+        self.watermark = start;
+        self.saved = Checkpointed::default();
         if !had_room(self.save(index.clone()))? {
             return Ok(Answer::Full);
         }
@@ -532,7 +579,7 @@ impl Storage {
             vec![CHECKPOINT_VERSION],
         );
         self.log.save_checkpoint(&bytes.map_err(io::Error::other)?)?;
-        self.saved = (end, watermark);
+        self.saved = Checkpointed { end, watermark };
         self.has_unsaved_expiry = false;
         Ok(())
     }

@@ -21,8 +21,10 @@ const LEASE: Duration = Duration::from_millis(200);
 pub(super) struct Process {
     pub(super) me: Start,
     storage: Storage,
-    /// Map as this process knows it, and the time at which it was current.
-    map: (Map, Instant),
+    /// Map as this process knows it.
+    map: Map,
+    /// Time at which `map` was current.
+    map_seen: Instant,
     pub(super) leading: Option<Leading>,
     serial: u64,
 }
@@ -46,7 +48,8 @@ impl Process {
         Ok(Self {
             me,
             storage: Storage::open(Box::new(disk.clone()))?,
-            map: (map.clone(), now),
+            map: map.clone(),
+            map_seen: now,
             leading: None,
             serial: 0,
         })
@@ -54,7 +57,8 @@ impl Process {
 
     /// Learns the current map, and carries out its duty.
     pub(super) fn learn(&mut self, map: &Map, now: Instant) -> io::Result<()> {
-        self.map = (map.clone(), now);
+        self.map = map.clone();
+        self.map_seen = now;
         self.step_down_before(map.epoch)?;
         if self.storage.enter(map.epoch) && map.leader == Some(self.me) && self.leading.is_none() {
             self.leading = Some(Leading {
@@ -156,7 +160,7 @@ impl Process {
         for (call, _) in leading.calls.extract_if(.., |(_, timeout)| *timeout <= now) {
             leading.core.handle_answer(now, call, Answer::Refused);
         }
-        let recorded = &self.map.0.in_sync;
+        let recorded = &self.map.in_sync;
         let epoch = leading.epoch;
         let in_sync = [recorded, leading.reported.as_deref().unwrap_or_default()].concat();
         leading.core.advance(now, &in_sync, may_commit);
@@ -199,7 +203,7 @@ impl Process {
             .leading
             .as_ref()
             .is_some_and(|leading| now >= leading.acts_from);
-        has_waited && now < self.map.1 + LEASE && self.map.0.in_sync.len() >= MIN_IN_SYNC
+        has_waited && now < self.map_seen + LEASE && self.map.in_sync.len() >= MIN_IN_SYNC
     }
 
     fn step_down_before(&mut self, epoch: LeaderEpoch) -> io::Result<()> {

@@ -1,16 +1,16 @@
 //! [`Detached`]: a [`Storage`] without its disk, as a value that the model checker can copy and compare.
 
-use rivven_cluster::{LeaderEpoch, Position};
+use rivven_cluster::Position;
 
-use super::{Index, Storage};
+use super::{Checkpointed, Fence, Index, Storage};
 use crate::StoredLog;
 
 #[derive(Clone, PartialEq, Hash)]
 pub(crate) struct Detached {
     index: Index,
     watermark: u64,
-    saved: (u64, u64),
-    fence: (LeaderEpoch, u64),
+    saved: Checkpointed,
+    fence: Fence,
 }
 
 impl Detached {

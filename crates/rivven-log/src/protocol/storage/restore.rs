@@ -60,7 +60,7 @@ impl Storage {
         {
             return Ok(Restored::Conflict);
         }
-        let own_epoch = self.fence.0;
+        let own_epoch = self.fence.epoch;
         let stamp = |batch: &Batch| match saved.keeps_epochs {
             // A batch may keep its saved leader epoch only if that epoch has ended. Otherwise the epoch could get
             // records from two leaders.

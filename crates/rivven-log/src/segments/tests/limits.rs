@@ -181,7 +181,8 @@ fn retention_frees_a_disk_that_has_no_room_for_a_checkpoint() {
     storage.committed(6);
     disk.fill(true);
     storage.tidy(0, 0).unwrap();
-    assert_eq!(storage.summary().saved, (0, 0));
+    let saved = storage.summary().saved;
+    assert_eq!((saved.end, saved.watermark), (0, 0));
     disk.cut_power();
     drop(storage);
     let summary = opened().summary();
