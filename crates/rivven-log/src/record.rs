@@ -1,6 +1,7 @@
 //! [`NewRecord`]: the content of a record, and its encoding in a batch.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 
 /// Size of the length prefix of each record.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -9,8 +10,15 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 /// 0.1.2 refuses such a record.
 const HAS_ATTRIBUTES: u32 = 1 << 31;
 
-/// Attributes of a record: its key, its headers, the producer's timestamp, and whether the record is a tombstone.
-type Attributes<Text, Data> = (Option<Data>, Vec<(Text, Data)>, Option<u64>, bool);
+/// Fields of a [`NewRecord`] other than its value. Their order is part of the format of a batch.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Attributes<Text, Data> {
+    key: Option<Data>,
+    headers: Vec<(Text, Data)>,
+    producer_time_ms: Option<u64>,
+    is_tombstone: bool,
+}
+
 type Borrowed<'a> = Attributes<&'a str, &'a [u8]>;
 
 /// Record to append. Any type that converts into [`Bytes`] also converts into a record that has only a value.
@@ -87,12 +95,12 @@ pub(crate) struct Encoded {
 
 impl From<NewRecord> for Encoded {
     fn from(record: NewRecord) -> Self {
-        let attributes = (
-            record.key,
-            record.headers,
-            record.producer_time_ms,
-            record.is_tombstone,
-        );
+        let attributes = Attributes {
+            key: record.key,
+            headers: record.headers,
+            producer_time_ms: record.producer_time_ms,
+            is_tombstone: record.is_tombstone,
+        };
         let is_plain = attributes == Attributes::default();
         Self {
             // Encoding cannot fail here: postcard fails only on sequences of unknown length.
@@ -166,7 +174,12 @@ pub(crate) fn has_attributes(mut body: &[u8]) -> bool {
 pub(crate) fn decode<'a>(batch: &'a Bytes, mut body: &'a [u8]) -> impl Iterator<Item = NewRecord> {
     std::iter::from_fn(move || {
         let (attributes, value) = take(&mut body)?;
-        let (key, headers, producer_time_ms, is_tombstone) = attributes.unwrap_or_default();
+        let Attributes {
+            key,
+            headers,
+            producer_time_ms,
+            is_tombstone,
+        } = attributes.unwrap_or_default();
         let header = |(name, value): (&str, &[u8])| (name.to_owned(), batch.slice_ref(value));
         Some(NewRecord {
             value: batch.slice_ref(value),

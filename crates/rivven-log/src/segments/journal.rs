@@ -21,7 +21,7 @@ use std::{
 use rivven_cluster::disk;
 
 pub(crate) use self::replay::journaled;
-use self::{replay::Replayed, tails::Tails, writer::Writer};
+use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
 use super::{
     dir::{self, Root},
     format::Format,
@@ -197,7 +197,7 @@ impl Journal {
         if fits {
             batches
                 .iter()
-                .for_each(|batch| tails.stage((key, Some(batch.clone()))));
+                .for_each(|batch| tails.stage(Entry::of_batch(key, batch.clone())));
         }
         Ok(fits)
     }
@@ -207,7 +207,7 @@ impl Journal {
     pub(super) fn reset(&self, key: Key) -> io::Result<()> {
         let mut tails = lock(&self.tails);
         if tails.has_entries(key) {
-            tails.stage((key, None));
+            tails.stage(Entry::reset(key));
         }
         drop(tails);
         self.sync(Some(key))

@@ -27,10 +27,16 @@ pub(super) struct OpenFiles<K> {
 
 #[derive(Debug)]
 struct Cache<K> {
-    /// Each file, with the value of `uses` at its last use.
-    files: BTreeMap<K, (u64, Arc<File>)>,
+    files: BTreeMap<K, Cached>,
     uses: u64,
     capacity: usize,
+}
+
+#[derive(Debug)]
+struct Cached {
+    file: Arc<File>,
+    /// Value of [`Cache::uses`] at the last use of the file.
+    last_use: u64,
 }
 
 /// File with unsynced writes. It stays open, because a sync through a new descriptor might not report that the writes
@@ -76,7 +82,7 @@ impl<K: Copy + Ord> OpenFiles<K> {
         self.cache()
             .files
             .range(keys)
-            .map(|(key, (_, file))| (*key, Arc::clone(file)))
+            .map(|(key, cached)| (*key, Arc::clone(&cached.file)))
             .collect()
     }
 
@@ -95,24 +101,25 @@ impl<K: Copy + Ord> OpenFiles<K> {
 impl<K: Copy + Ord> Cache<K> {
     fn touch(&mut self, key: K) -> Option<Arc<File>> {
         self.uses += 1;
-        let (used, file) = self.files.get_mut(&key)?;
-        *used = self.uses;
-        Some(Arc::clone(file))
+        let cached = self.files.get_mut(&key)?;
+        cached.last_use = self.uses;
+        Some(Arc::clone(&cached.file))
     }
 
     /// Adds a file. Returns the file that was replaced or evicted, if any.
     fn insert(&mut self, key: K, file: Arc<File>) -> Option<Arc<File>> {
-        let replaced = self.files.insert(key, (self.uses, file));
+        let last_use = self.uses;
+        let replaced = self.files.insert(key, Cached { file, last_use });
         if self.files.len() <= self.capacity {
-            return replaced.map(|(_, file)| file);
+            return replaced.map(|cached| cached.file);
         }
-        let (&oldest, _) = self.files.iter().min_by_key(|(_, (used, _))| used)?;
-        self.files.remove(&oldest).map(|(_, file)| file)
+        let (&oldest, _) = self.files.iter().min_by_key(|(_, cached)| cached.last_use)?;
+        self.files.remove(&oldest).map(|cached| cached.file)
     }
 
     fn remove(&mut self, keys: RangeInclusive<K>) -> Vec<Arc<File>> {
         let keys: Vec<K> = self.files.range(keys).map(|(key, _)| *key).collect();
         let removed = keys.iter().filter_map(|key| self.files.remove(key));
-        removed.map(|(_, file)| file).collect()
+        removed.map(|cached| cached.file).collect()
     }
 }

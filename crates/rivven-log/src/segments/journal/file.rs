@@ -17,9 +17,26 @@ use crate::{
     store::Key,
 };
 
-/// Journal entry: a replica and one of its batches. An entry without a batch is a *reset*, which invalidates all
-/// earlier entries of the replica.
-pub(super) type Entry = (Key, Option<Batch>);
+/// Journal entry: a replica and one of its batches.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) key: Key,
+    /// `None` in a *reset*, which invalidates all earlier entries of the replica.
+    pub(super) batch: Option<Batch>,
+}
+
+impl Entry {
+    pub(super) const fn of_batch(key: Key, batch: Batch) -> Self {
+        Self {
+            key,
+            batch: Some(batch),
+        }
+    }
+
+    pub(super) const fn reset(key: Key) -> Self {
+        Self { key, batch: None }
+    }
+}
 
 /// Size of an entry without its batch.
 pub(super) const PREFIX_BYTES: usize = 36;
@@ -62,8 +79,14 @@ impl Name {
     /// Encodes `entries` as one commit that will be written at `position`. The file must be synced up to `position`.
     pub(super) fn encode(self, position: u64, entries: &[Entry]) -> Vec<u8> {
         let size = |batch: &Option<Batch>| batch.as_ref().map_or(0, |batch| batch.bytes().len());
-        let mut out = Vec::with_capacity(entries.iter().map(|(_, batch)| PREFIX_BYTES + size(batch)).sum());
-        for ((topic, partition), batch) in entries {
+        let mut out = Vec::with_capacity(
+            entries
+                .iter()
+                .map(|entry| PREFIX_BYTES + size(&entry.batch))
+                .sum(),
+        );
+        for Entry { key, batch } in entries {
+            let (topic, partition) = key;
             let start = out.len();
             out.put_u32_le(0);
             out.put_u32_le(u32::try_from(size(batch)).unwrap_or(u32::MAX));
@@ -89,8 +112,12 @@ impl fmt::Display for Name {
 #[derive(Debug)]
 pub(super) enum Found {
     Entry(Entry),
-    /// Damaged batch, with its replica and its end offset.
-    LostBatch(Key, u64),
+    /// Damaged batch.
+    LostBatch {
+        key: Key,
+        /// Offset after the last record of the batch.
+        end: u64,
+    },
     /// Unreadable or missing bytes, which may have held entries of any replica.
     LostBytes,
 }
@@ -126,9 +153,10 @@ pub(super) enum Found {
 /// Damage to the last commit looks like a torn write, unless that commit lies before the known end.
 pub(super) struct Content {
     pub(super) parts: Vec<Found>,
-    /// Position and bytes of the last commit, if its sync may have failed. If the whole content is known to be synced,
-    /// the position is the end of the content and the bytes are empty.
-    pub(super) last_commit: (u64, Vec<u8>),
+    /// Position up to which the file is known to be synced.
+    pub(super) synced_end: u64,
+    /// Bytes from `synced_end` to the end of the content: the last commit, if its sync may have failed.
+    pub(super) unsynced: Vec<u8>,
 }
 
 impl Content {
@@ -149,7 +177,8 @@ impl Content {
         let unsynced = bytes.get(scan.synced_end..end).unwrap_or_default();
         Ok(Self {
             parts: kept.map(|part| part.found).collect(),
-            last_commit: (scan.synced_end as u64, unsynced.to_vec()),
+            synced_end: scan.synced_end as u64,
+            unsynced: unsynced.to_vec(),
         })
     }
 }
@@ -276,9 +305,9 @@ fn decode(salt: u64, bytes: &[u8], at: usize) -> Option<Decoded> {
         .get(..size)
         .and_then(|batch| Batch::decode(Bytes::copy_from_slice(batch)).ok());
     let found = match batch {
-        None if size > 0 => Found::LostBatch(key, end),
+        None if size > 0 => Found::LostBatch { key, end },
         // An entry of size 0 has no batch, and is a reset.
-        batch => Found::Entry((key, batch)),
+        batch => Found::Entry(Entry { key, batch }),
     };
     Some(Decoded {
         found,
@@ -295,7 +324,7 @@ mod tests {
     #[test]
     fn zeroes_after_the_last_entry_are_a_clean_end_and_other_bytes_a_torn_write() {
         let name = Name { number: 1, salt: 2 };
-        let mut bytes = name.encode(0, &[((TopicId(7), 3), None)]);
+        let mut bytes = name.encode(0, &[Entry::reset((TopicId(7), 3))]);
         bytes.resize(100, 0);
         let scan = Scan::of(name.salt, &bytes);
         assert!(matches!(scan.ending(), Ending::Clean));
@@ -313,7 +342,8 @@ mod tests {
             number: 1,
             salt: 0x0123_4567_89AB_CDEF,
         };
-        let mut bytes = name.encode(0, &[(key, Some(batch(0, 5, &[b"void".to_vec()]))), (key, None)]);
+        let first = Entry::of_batch(key, batch(0, 5, &[b"void".to_vec()]));
+        let mut bytes = name.encode(0, &[first, Entry::reset(key)]);
         let header = Header {
             offset: 0,
             epoch: rivven_cluster::LeaderEpoch(4),
@@ -322,7 +352,7 @@ mod tests {
             count: 1,
         };
         let keyed = Batch::new(header, b"\x07\0\0\x80\x01\x01k\0\0\0v");
-        bytes.extend(name.encode(bytes.len() as u64, &[(key, Some(keyed))]));
+        bytes.extend(name.encode(bytes.len() as u64, &[Entry::of_batch(key, keyed)]));
         let golden = name.path(&dir_in(
             &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/2"),
         ));

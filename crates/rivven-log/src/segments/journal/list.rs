@@ -23,8 +23,15 @@ const LINE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct List {
     path: PathBuf,
-    /// Open handle of `journal.list` from when the list was last rewritten, and the position of its last line.
-    last_line: Option<(File, u64)>,
+    last_line: Option<LastLine>,
+}
+
+/// Place of the line about the newest journal file, which each commit overwrites.
+#[derive(Debug)]
+struct LastLine {
+    /// Open handle of `journal.list` from when the list was last rewritten.
+    file: File,
+    position: u64,
 }
 
 impl List {
@@ -52,7 +59,10 @@ impl List {
             written => written?,
         }
         if let Some(position) = text.len().checked_sub(LINE_BYTES) {
-            self.last_line = Some((File::change(&self.path)?, position as u64));
+            self.last_line = Some(LastLine {
+                file: File::change(&self.path)?,
+                position: position as u64,
+            });
         }
         Ok(())
     }
@@ -60,7 +70,7 @@ impl List {
     /// Updates the position up to which the newest journal file is synced. Does not sync the list. A failed update does
     /// no harm, because the previous position is still a valid lower bound.
     pub(super) fn note(&self, newest: Name, end: u64) {
-        if let Some((file, position)) = &self.last_line
+        if let Some(LastLine { file, position }) = &self.last_line
             && let Err(error) = file.write_all_at(line(newest, end).as_bytes(), *position)
         {
             tracing::debug!(%error, "cannot note the end of the journal");

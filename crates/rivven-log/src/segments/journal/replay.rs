@@ -32,10 +32,11 @@ impl Replayed {
             let file = File::change(&name.path(&dir))?;
             let Content {
                 parts,
-                last_commit: (position, bytes),
+                synced_end,
+                unsynced,
             } = Content::read(&file, name, listed.remove(&name).unwrap_or(0))?;
-            let end = position + bytes.len() as u64;
-            file.write_all_at(&bytes, position)?;
+            let end = synced_end + unsynced.len() as u64;
+            file.write_all_at(&unsynced, synced_end)?;
             file.set_len(end.min(file.size()?))?;
             file.sync_data()?;
             replayed.ends.insert(name, end);
@@ -52,13 +53,13 @@ impl Replayed {
         self.tails.file = name.number;
         for part in parts {
             match part {
-                Found::Entry((key, batch)) => {
-                    if batch.is_none() {
-                        self.lost_batches.remove(&key);
+                Found::Entry(entry) => {
+                    if entry.batch.is_none() {
+                        self.lost_batches.remove(&entry.key);
                     }
-                    self.tails.apply((key, batch));
+                    self.tails.apply(entry);
                 }
-                Found::LostBatch(key, end) => drop(self.lost_batches.insert(key, end)),
+                Found::LostBatch { key, end } => drop(self.lost_batches.insert(key, end)),
                 Found::LostBytes => self.has_lost_bytes = true,
             }
         }

@@ -66,7 +66,7 @@ impl Tails {
     ///
     /// If the replica already has a batch at the same offset, the entry is a duplicate and is ignored. A different
     /// batch can take that offset only after a reset entry.
-    pub(super) fn apply(&mut self, (key, batch): Entry) {
+    pub(super) fn apply(&mut self, Entry { key, batch }: Entry) {
         let Some(batch) = batch else {
             return self.remove_below(key, u64::MAX, self.file);
         };
@@ -96,7 +96,7 @@ impl Tails {
     pub(super) fn stage(&mut self, entry: Entry) {
         self.apply(entry.clone());
         self.count += 1;
-        self.tails.entry(entry.0).or_default().ticket = self.count;
+        self.tails.entry(entry.key).or_default().ticket = self.count;
         self.staged.push(entry);
     }
 
@@ -107,13 +107,13 @@ impl Tails {
         self.remove_below(key, u64::MAX, self.file);
         batches
             .into_iter()
-            .for_each(|batch| self.stage((key, Some(batch))));
+            .for_each(|batch| self.stage(Entry::of_batch(key, batch)));
     }
 
     /// Returns the queued entries, for a commit to the current journal file. They stay queued until [`Self::committed`]
     /// is called.
     pub(super) fn begin_commit(&mut self) -> Vec<Entry> {
-        for (key, batch) in &self.staged {
+        for Entry { key, batch } in &self.staged {
             let tail = self.tails.entry(*key).or_default();
             tail.last_file = self.file;
             if let Some(batch) = batch {
@@ -233,10 +233,10 @@ mod tests {
     #[test]
     fn a_replica_is_forgotten_only_after_its_reset_is_durable_and_that_file_is_removed() {
         let mut tails = Tails::default();
-        tails.stage((KEY, Some(batch(0, 0, &[vec![1]]))));
+        tails.stage(Entry::of_batch(KEY, batch(0, 0, &[vec![1]])));
         commit(&mut tails);
         tails.file = 1;
-        tails.stage((KEY, None));
+        tails.stage(Entry::reset(KEY));
         tails.forget(0);
         assert!(!tails.is_durable(Some(KEY)));
 
