@@ -163,7 +163,7 @@ impl<M: Messages> Replicated<M> {
                 key,
                 frees_space,
             };
-            let (index, answer) = batcher.propose(proposal, Instant::now() + timeout).await?;
+            let Receipt { index, answer } = batcher.propose(proposal, Instant::now() + timeout).await?;
             let unread = |error| {
                 StateError::of_codec(name, &format!("the answer to command {index}"), error).or_acted(true)
             };

@@ -88,8 +88,15 @@ pub(super) struct View {
     pub(super) data: u64,
     /// Checksum of the reply to each sample query.
     pub(super) replies: Vec<ByteSum>,
-    /// Due time of the next timer, and the checksum of that timer's command.
-    pub(super) timer: Option<(u64, ByteSum)>,
+    pub(super) timer: Option<TimerView>,
+}
+
+/// Next timer of a replica, in the form in which replicas are compared.
+#[derive(PartialEq, Eq)]
+pub(super) struct TimerView {
+    due_ms: u64,
+    /// Checksum of the timer's command.
+    command: ByteSum,
 }
 
 /// Replica in a directory of its own.
@@ -150,7 +157,10 @@ impl<'a> Replica<'a> {
                 .iter()
                 .map(reply)
                 .collect::<Result<_, Failure>>()?,
-            timer: timer.map(|timer| (timer.due_ms, ByteSum::of(&timer.command.bytes))),
+            timer: timer.map(|timer| TimerView {
+                due_ms: timer.due_ms,
+                command: ByteSum::of(&timer.command.bytes),
+            }),
         })
     }
 

@@ -17,6 +17,7 @@ use tokio::{
 
 use super::{
     batch_limit::BatchLimit,
+    receipt::Receipt,
     route::{Called, Route, Use},
     type_check::Half,
 };
@@ -38,7 +39,11 @@ const OVERHEAD: usize = 256;
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Index and encoded answer of a command.
-type Applied = Result<(u64, Bytes), StateError>;
+type Applied = Result<Receipt<Bytes>, StateError>;
+
+fn applied(Answered { index, answer }: Answered) -> Applied {
+    answer.map(|answer| Receipt { index, answer })
+}
 
 /// Command as its caller has given it.
 pub(super) struct Proposal {
@@ -269,7 +274,7 @@ impl Batcher {
             };
             for (command, result) in open.extract_if(.., |(_, result)| !is_lacking(result)) {
                 largest_answer = largest_answer.max(result.answer.as_ref().map_or(0, Bytes::len));
-                command.answer(result.answer.map(|bytes| (result.index, bytes)));
+                command.answer(applied(result));
             }
             if !self.fetch(&mut open, deadline).await {
                 break;
@@ -278,7 +283,7 @@ impl Batcher {
         for (command, result) in open {
             // The usual reason for a lost answer is its size. Assume the maximum size, so that the next batch is small.
             largest_answer = MAX_REPLY_BYTES;
-            command.answer(result.answer.map(|bytes| (result.index, bytes)));
+            command.answer(applied(result));
         }
         lock(&self.line).limit.record(count, largest_answer);
     }

@@ -33,8 +33,12 @@ const TRANSFERS: usize = 2;
 /// many bytes, it sends a keep-alive byte, so that the transfer does not time out.
 const TRAILER_STEP_BYTES: usize = 8 << 20;
 
-/// Result of a query, with the index of the last command that the queried data included.
-type Asked = (u64, Result<Reply, Failure>);
+/// Result of a query that has run.
+pub(super) struct QueryOutcome {
+    /// Index of the last command that the queried data included.
+    pub(super) index: u64,
+    pub(super) reply: Result<Reply, Failure>,
+}
 
 /// Definition of a state, as the program has passed it to the node's builder.
 pub(crate) struct Declared {
@@ -226,7 +230,7 @@ impl Replica {
         query: Bytes,
         lowest: u64,
         hashing: Hashing,
-    ) -> Option<oneshot::Receiver<Option<Asked>>> {
+    ) -> Option<oneshot::Receiver<Option<QueryOutcome>>> {
         let this = Arc::clone(self);
         self.readers.run(&self.local.node.tasks, move || {
             let data = this.data.read().unwrap_or_else(PoisonError::into_inner);
@@ -235,7 +239,8 @@ impl Replica {
             let queried = open.machine.query(&query, hashing);
             // Release the lock first, so that commands can be applied while a query runs on a view of the state.
             drop(data);
-            Some((index, queried.and_then(|queried| queried.finish())))
+            let reply = queried.and_then(|queried| queried.finish());
+            Some(QueryOutcome { index, reply })
         })
     }
 

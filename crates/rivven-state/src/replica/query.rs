@@ -5,7 +5,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{data::Replica, readers::MAX_WAITING};
+use super::{
+    data::{QueryOutcome, Replica},
+    readers::MAX_WAITING,
+};
 use crate::{
     error::{StateError, StateErrorKind},
     machine::{Hashing, Reply},
@@ -106,7 +109,7 @@ impl Replica {
         }
         let answer =
             answer.map_err(|_| self.unavailable("the program's methods have not returned in time"))?;
-        let (index, reply) = answer
+        let QueryOutcome { index, reply } = answer
             .ok()
             .flatten()
             .ok_or_else(|| self.unavailable("this replica loads its data"))?;

@@ -166,11 +166,11 @@ impl Replica {
         source: NodeId,
         lowest: Mark,
     ) -> Result<(ArrivedImage, DataOrigin), String> {
-        const IN_DOUBT: &str = "it has not told the origin of its image";
-        let before = self.local.ask_origin(source).await.ok_or(IN_DOUBT)?;
+        const UNKNOWN_ORIGIN: &str = "it has not told the origin of its image";
+        let before = self.local.ask_origin(source).await.ok_or(UNKNOWN_ORIGIN)?;
         let arrived = self.request(source, lowest).await?;
         let after = self.local.ask_origin(source).await;
-        let origin = origin_of_image(before, after).ok_or(IN_DOUBT)?;
+        let origin = origin_of_image(before, after).ok_or(UNKNOWN_ORIGIN)?;
         Ok((arrived, origin))
     }
 
