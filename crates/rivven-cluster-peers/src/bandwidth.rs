@@ -228,6 +228,10 @@ impl LinkWatch {
 
     /// Returns the pause before the next measurement, and advances the backoff for the following pause.
     fn advance_pause(&mut self) -> Duration {
+        debug_assert!(
+            (MIN_PAUSE..=MAX_PAUSE).contains(&self.pause),
+            "the backoff stays within its limits"
+        );
         if self.speed != Speed::Normal {
             self.pause = MIN_PAUSE;
         }
@@ -278,6 +282,11 @@ impl LinkWatch {
 
     /// Returns the last measurement if the link is full, or if it is much slower than the links of the other voters.
     pub(crate) fn bandwidth(&self) -> Option<Bandwidth> {
+        debug_assert_eq!(
+            self.found.is_some_and(|found| found.of_others.is_some()),
+            self.speed == Speed::Slow,
+            "the rate of the other voters is reported exactly while the link is slow"
+        );
         self.found
             .filter(|found| found.of_others.is_some() || self.is_full(found.own))
     }

@@ -111,6 +111,7 @@ impl Tally {
 
     /// Adds the result of this node's own call.
     pub(crate) fn add_own(&mut self, result: ProbeResult) -> Option<Finding> {
+        debug_assert!(self.own.is_none(), "a check has only one call of this node");
         self.own = Some(result);
         self.is_refused |= result == ProbeResult::Refused;
         self.decide()
@@ -235,6 +236,10 @@ impl FailureDetector {
             .values()
             .filter(|observed| observed.is_checking)
             .count();
+        debug_assert!(
+            running <= MAX_CHECKS,
+            "the number of concurrent checks is limited"
+        );
         if running >= MAX_CHECKS {
             return None;
         }

@@ -292,6 +292,10 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
             rank.is_avoided = false;
         }
     }
+    debug_assert!(
+        !avoids_most_voters(ranks),
+        "at most half of the voters are avoided"
+    );
 }
 
 /// State of the controller's own link.

@@ -77,6 +77,10 @@ impl Order {
 impl Leader {
     /// Begins to lead the replica in `storage`, which must be fully synced.
     pub(crate) fn new(me: Start, epoch: LeaderEpoch, storage: &Storage, lag_limit: Duration) -> Self {
+        debug_assert!(
+            storage.is_in(epoch),
+            "the storage must refuse earlier leaders before this one begins"
+        );
         let end = storage.epochs().end();
         Self {
             me,
@@ -212,6 +216,11 @@ impl Leader {
                 follower.evict(now, self.lag_limit);
             }
             follower.advance(now, self.epochs.end(), self.lag_limit);
+            debug_assert_eq!(
+                follower.standing == Standing::InSync,
+                in_sync.contains(start),
+                "only the in-sync set decides whether a follower is in sync, never a timer"
+            );
         }
         let is_absent = |start: &Start| *start != self.me && !self.followers.contains_key(start);
         self.misses_replica = in_sync.iter().any(is_absent);
@@ -234,6 +243,10 @@ impl Leader {
     /// each call.
     pub(crate) fn order(&mut self, to: Start, serial: u64) -> Option<(Order, bool)> {
         let follower = self.followers.get_mut(&to).filter(|of| of.link == Link::Queued)?;
+        debug_assert!(
+            follower.streamed.iter().all(|sent| sent.serial < serial),
+            "serials must rise, or the follower refuses the piece"
+        );
         let end = self.epochs.end();
         let watermark = self.watermark.offset;
         follower.link = Link::Sent(Sent {

@@ -71,6 +71,11 @@ impl Index {
     }
 
     pub(super) fn push(&mut self, batch: &Batch) {
+        debug_assert_eq!(
+            batch.offset(),
+            self.epochs.end(),
+            "a batch must continue the index"
+        );
         let header = batch.header();
         self.epochs.extend(header.epoch, batch.end());
         if let Some(sequence) = header.sequence {

@@ -137,6 +137,7 @@ impl Producers {
             offset,
         });
         self.by_end.insert(producer.end_with(id));
+        self.assert_indexed();
     }
 
     /// Forgets the expired producers of a log that begins at `start`. Returns whether anything has changed.
@@ -157,6 +158,7 @@ impl Producers {
             }
             stays
         });
+        self.assert_indexed();
         // The clocks may have leapt, so an expired producer may have appended a moment ago.
         let has_forgotten = self.by_id.len() < count || self.forgotten_ms > Some(now_ms);
         if has_forgotten {
@@ -196,6 +198,7 @@ impl Producers {
                 self.by_id.insert(id, producer);
             }
         }
+        self.assert_indexed();
     }
 
     /// Lowers a producer's next expected number, so that it can resend a truncated batch and all later batches.
@@ -239,6 +242,16 @@ impl Producers {
     pub(crate) fn is_valid(&self) -> bool {
         let is_short = |producer: &Producer| producer.recent.len() <= MAX_UNANSWERED;
         self.by_id.len() <= MAX_PRODUCERS && self.by_id.values().all(is_short)
+    }
+
+    /// Asserts that `by_end` keeps up with `by_id`. A producer that is missing from `by_end` would be neither evicted
+    /// nor truncated. This holds for decoded values too, because `by_end` is derived and never stored.
+    fn assert_indexed(&self) {
+        debug_assert_eq!(
+            self.by_end.len(),
+            self.by_id.len(),
+            "each producer has exactly one entry in `by_end`"
+        );
     }
 }
 

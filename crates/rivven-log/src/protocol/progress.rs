@@ -165,10 +165,18 @@ impl Progress {
         if self.standing == Standing::Joining && self.is_lagging() {
             self.evict(now, lag_limit);
         }
+        debug_assert!(
+            self.lag.is_none() || self.is_awaited(),
+            "only a follower that the watermark waits for can lag"
+        );
     }
 
     /// Holds the follower out of the in-sync set for a while, so that a slow follower rarely delays appends.
     pub(super) fn evict(&mut self, now: Instant, lag_limit: Duration) {
+        debug_assert!(
+            self.is_awaited(),
+            "only an in-sync or joining follower can be evicted"
+        );
         let recent = self
             .evicted
             .filter(|last| now < last.at + 2 * MAX_HOLD * lag_limit);
@@ -183,6 +191,10 @@ impl Progress {
     /// Whether a piece can be sent now, for a log that ends at `end`. Batches may follow unanswered pieces, but a probe
     /// or a restart waits for all answers.
     pub(super) fn is_due(&self, end: u64) -> bool {
+        debug_assert!(
+            self.streamed.len() <= MAX_STREAMED,
+            "the number of unanswered pieces is limited"
+        );
         let has_room = match self.next {
             Next::Batches(offset) => offset != end && self.streamed.len() < MAX_STREAMED,
             Next::Probe(_) | Next::Restart => self.streamed.is_empty(),

@@ -223,6 +223,10 @@ impl Journal {
         if tails.is_durable(key) {
             return Ok(());
         }
+        debug_assert_eq!(
+            tails.file, writer.current.number,
+            "entries must be noted under the file that they are written to"
+        );
         let entries = tails.begin_commit();
         drop(tails);
         if writer.position == 0 {
@@ -330,6 +334,10 @@ impl Journal {
 
     /// Chooses the next replicas to flush. Returns whether there is anything to do.
     fn plan(&self, flushing: &mut Flushing) -> bool {
+        debug_assert!(
+            flushing.due.is_empty() && flushing.running == 0 && flushing.removes.is_none(),
+            "a new plan must not replace an unfinished one"
+        );
         self.check_room();
         let mut writer = lock(&self.writer);
         let Some(oldest) = writer.ends.keys().next().map(|name| name.number) else {

@@ -220,6 +220,7 @@ impl History {
         self.score = self.score.min(MAX);
         let threshold = if self.is_high { LOW } else { HIGH };
         self.is_high = self.score >= threshold;
+        debug_assert!(self.is_high || !is_slow, "a slow node always has a high score");
         present.filter(|_| is_slow)
     }
 

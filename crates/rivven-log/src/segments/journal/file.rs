@@ -94,6 +94,11 @@ impl Name {
             out.put_u32_le(*partition);
             out.put_u64_le(batch.as_ref().map_or(0, Batch::end));
             out.put_u64_le(position);
+            debug_assert_eq!(
+                out.len() - start,
+                PREFIX_BYTES,
+                "recovery reads a prefix of this size"
+            );
             let (mut field, rest) = out.split_at_mut(start).1.split_at_mut(4);
             field.put_u32_le(checksum(self.salt, position + start as u64, rest));
             out.put_slice(batch.as_ref().map_or(&[], |batch| batch.bytes()));

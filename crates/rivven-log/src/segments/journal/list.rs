@@ -109,5 +109,11 @@ impl List {
 /// incomplete.
 fn line(name: Name, end: u64) -> String {
     let text = format!("{name} {:08x}", end.min(u32::MAX.into()));
-    format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()))
+    let line = format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()));
+    debug_assert_eq!(
+        line.len(),
+        LINE_BYTES,
+        "a line is overwritten in place, so its size is fixed"
+    );
+    line
 }

@@ -126,6 +126,11 @@ impl Tails {
     pub(super) fn committed(&mut self, entries: usize) {
         self.staged.drain(..entries);
         self.durable += entries as u64;
+        debug_assert_eq!(
+            self.durable + self.staged.len() as u64,
+            self.count,
+            "each entry is either durable or queued for a commit"
+        );
     }
 
     /// Whether all journal entries of the replica `key` are durable. With `None`, checks the entries of all replicas.
@@ -141,6 +146,11 @@ impl Tails {
             let count = tail.batches.partition_point(|batch| batch.end() <= offset);
             let bytes: usize = tail.batches.drain(..count).map(|batch| memory(&batch)).sum();
             (tail.bytes, self.bytes) = (tail.bytes - bytes, self.bytes - bytes);
+            debug_assert_eq!(
+                tail.bytes == 0,
+                tail.batches.is_empty(),
+                "only unflushed batches count as memory"
+            );
             tail.first_file = tail.first_file.max(file);
             tail.batches.shrink_to_fit();
         }

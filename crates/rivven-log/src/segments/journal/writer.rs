@@ -92,6 +92,10 @@ impl Writer {
         let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
         };
+        debug_assert!(
+            name.number < self.current.number,
+            "the file that takes commits must not be removed"
+        );
         self.listed_from = name.number + 1;
         self.write_list()?;
         Ok(Some((name.path(&self.dir), name.number < self.keeps_below)))
