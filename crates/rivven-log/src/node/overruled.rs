@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{
     disk::Slot,
     service::Advice,
-    state::{Condition, FailedAttempt, Node, Placement, Replica, lock},
+    state::{Condition, FailedAttempt, Node, Replica, ReplicaPlacement, lock},
 };
 use crate::{
     SetAside,
@@ -96,7 +96,7 @@ impl Node {
     pub(super) async fn close_kept(self: &Arc<Self>) {
         let kept: Vec<Key> = lock(&self.faults).kept.keys().copied().collect();
         for replica in kept.into_iter().filter_map(|key| self.replicas.get(key)) {
-            if lock(&replica.state).placement == Placement::Closing {
+            if lock(&replica.state).placement == ReplicaPlacement::Closing {
                 self.close(&replica).await;
             }
         }
@@ -346,7 +346,7 @@ impl Node {
             let (topic, partition) = replica.key;
             let state = lock(&replica.state);
             let is_unknown =
-                state.placement == Placement::Unknown && map.partition_of(topic, partition).is_none();
+                state.placement == ReplicaPlacement::Unknown && map.partition_of(topic, partition).is_none();
             let summary = state
                 .summary
                 .filter(|of| is_unknown && of.start < of.last.offset)?;

@@ -18,7 +18,7 @@ use super::{
     adoption,
     disk::Slot,
     holes, overruled, peers, rounds, scrub, serve,
-    state::{Condition, Leading, LogOptions, Node, Placement, Replica, Replicas, lock},
+    state::{Condition, Leading, LogOptions, Node, Replica, ReplicaPlacement, Replicas, lock},
     supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader, segments, store::Key};
@@ -86,8 +86,8 @@ impl Log {
         let node = self.node.get()?;
         let replica = self.replicas.get_or_add(key);
         replica.step_down_before(epoch);
-        let former = std::mem::replace(&mut lock(&replica.state).placement, Placement::Assigned);
-        if former == Placement::Closing {
+        let former = std::mem::replace(&mut lock(&replica.state).placement, ReplicaPlacement::Assigned);
+        if former == ReplicaPlacement::Closing {
             node.end_keeping(key);
         }
         if let Some(lead) = &lead {
@@ -255,7 +255,7 @@ impl DataPlane for Log {
         {
             let mut state = lock(&replica.state);
             state.leading = None;
-            state.placement = Placement::Closing;
+            state.placement = ReplicaPlacement::Closing;
         }
         node.close(&replica).await;
     }

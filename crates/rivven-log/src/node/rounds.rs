@@ -75,8 +75,8 @@ async fn run(node: Arc<Node>) {
     loop {
         let replicas: Vec<_> = {
             let mut rounds = lock(&node.rounds);
-            // The flag is cleared under the same lock that finds the queue empty, so no queued replica is left without a
-            // task.
+            // The flag is cleared under the same lock that finds the queue empty, so no queued replica is left
+            // without a task.
             rounds.is_running = !rounds.waiting.is_empty();
             let count = rounds.waiting.len().min(MAX_REPLICAS);
             rounds.waiting.drain(..count).collect()

@@ -228,17 +228,17 @@ pub(super) struct Reading {
 }
 
 /// Work for each other node. Each follower is queued at most once.
-pub(super) type Queues<T> = Mutex<BTreeMap<NodeId, PeerQueue<T>>>;
+pub(super) type Queues<T> = Mutex<BTreeMap<NodeId, FollowerQueue<T>>>;
 
 /// Work for one other node.
-pub(super) struct PeerQueue<T> {
+pub(super) struct FollowerQueue<T> {
     pub(super) work: VecDeque<T>,
     /// Number of tasks that do this work.
     pub(super) tasks: usize,
 }
 
 // A derived implementation would require `T: Default`.
-impl<T> Default for PeerQueue<T> {
+impl<T> Default for FollowerQueue<T> {
     fn default() -> Self {
         Self {
             work: VecDeque::new(),
@@ -369,7 +369,7 @@ pub(super) struct Replica {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) condition: Condition,
-    pub(super) placement: Placement,
+    pub(super) placement: ReplicaPlacement,
     /// Beginning of the last scrub that included it.
     pub(super) scrubbed: Option<Instant>,
     /// State of the storage after its last synced change. Its size includes writes that are not synced yet.
@@ -399,7 +399,7 @@ pub(super) struct State {
 
 /// Relation of a replica to this node, according to the duties that this process has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Placement {
+pub(super) enum ReplicaPlacement {
     /// The replica has had no duty. It may be another cluster's, and is left alone.
     #[default]
     Unknown,
@@ -527,7 +527,7 @@ pub(super) struct Leading {
 
 impl State {
     pub(super) fn is_assigned(&self) -> bool {
-        self.placement == Placement::Assigned
+        self.placement == ReplicaPlacement::Assigned
     }
 
     /// Offset of the first record that readers get.

@@ -34,7 +34,7 @@ pub(crate) struct Storage {
     saved: Checkpointed,
     /// Whether producers have expired, or have been given a time, since the last checkpoint.
     has_unsaved_expiry: bool,
-    fence: Fence,
+    fence: PieceFence,
     /// Whether other replicas are synced together with the next appends.
     pub(crate) is_shared: bool,
     /// Position below which an operator has deleted the records.
@@ -60,12 +60,12 @@ pub(crate) struct Checkpointed {
 /// start also knows all elections before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(test, derive(Hash))]
-struct Fence {
+struct PieceFence {
     epoch: LeaderEpoch,
     serial: u64,
 }
 
-impl Fence {
+impl PieceFence {
     /// Fence before the first piece of `epoch`.
     const fn start_of(epoch: LeaderEpoch) -> Self {
         Self { epoch, serial: 0 }
@@ -190,7 +190,7 @@ impl Storage {
             watermark: watermark.clamp(offsets.start, offsets.end),
             saved,
             has_unsaved_expiry: false,
-            fence: Fence::start_of(index.epochs.last().epoch),
+            fence: PieceFence::start_of(index.epochs.last().epoch),
             index,
             is_shared: false,
             deleted: Position::EMPTY,
@@ -216,7 +216,7 @@ impl Storage {
 
     /// Refuses leaders of epochs below `epoch` from now on. Returns `false` if a later epoch is already known.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch) -> bool {
-        self.fence = self.fence.max(Fence::start_of(epoch));
+        self.fence = self.fence.max(PieceFence::start_of(epoch));
         self.is_in(epoch)
     }
 
@@ -274,7 +274,7 @@ impl Storage {
 
     /// Stores a piece, as a follower. The caller syncs it before it answers.
     pub(crate) fn copy(&mut self, piece: Piece) -> io::Result<Answer> {
-        let fence = Fence::after(&piece);
+        let fence = PieceFence::after(&piece);
         if fence <= self.fence && !(is_planted("no-epoch-check") && piece.epoch < self.fence.epoch) {
             return Ok(Answer::Refused);
         }
@@ -325,7 +325,7 @@ impl Storage {
     pub(crate) fn overruled_by(&self, piece: &Piece) -> Option<Range<u64>> {
         let epochs = &self.index.epochs;
         let from = match &piece.content {
-            _ if Fence::after(piece) <= self.fence => return None,
+            _ if PieceFence::after(piece) <= self.fence => return None,
             Content::Batches { after, .. } if epochs.position_at(after.offset) != Some(*after) => {
                 return None;
             }

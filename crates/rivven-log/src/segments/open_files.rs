@@ -27,13 +27,13 @@ pub(super) struct OpenFiles<K> {
 
 #[derive(Debug)]
 struct Cache<K> {
-    files: BTreeMap<K, Cached>,
+    files: BTreeMap<K, CachedFile>,
     uses: u64,
     capacity: usize,
 }
 
 #[derive(Debug)]
-struct Cached {
+struct CachedFile {
     file: Arc<File>,
     /// Value of [`Cache::uses`] at the last use of the file.
     last_use: u64,
@@ -109,7 +109,7 @@ impl<K: Copy + Ord> Cache<K> {
     /// Adds a file. Returns the file that was replaced or evicted, if any.
     fn insert(&mut self, key: K, file: Arc<File>) -> Option<Arc<File>> {
         let last_use = self.uses;
-        let replaced = self.files.insert(key, Cached { file, last_use });
+        let replaced = self.files.insert(key, CachedFile { file, last_use });
         if self.files.len() <= self.capacity {
             return replaced.map(|cached| cached.file);
         }

@@ -2,7 +2,7 @@
 
 use rivven_cluster::Position;
 
-use super::{Checkpointed, Fence, Index, Storage};
+use super::{Checkpointed, Index, PieceFence, Storage};
 use crate::StoredLog;
 
 #[derive(Clone, PartialEq, Hash)]
@@ -10,7 +10,7 @@ pub(crate) struct Detached {
     index: Index,
     watermark: u64,
     saved: Checkpointed,
-    fence: Fence,
+    fence: PieceFence,
 }
 
 impl Detached {
