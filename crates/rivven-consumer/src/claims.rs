@@ -29,7 +29,8 @@ pub(crate) enum News {
     Opened {
         log: PartitionLog,
         start: Position,
-        /// Whether `start` is the committed offset.
+        /// Whether `start` is the offset that the group has committed. If `false`, the group has no offset for this
+        /// partition, and `start` comes from the consumer's start policy.
         is_stored: bool,
     },
     NotOpened(ConsumeError),

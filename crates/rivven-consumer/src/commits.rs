@@ -73,8 +73,10 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
     }
 }
 
-/// Stores the offsets, and removes from `offsets` those that need no retry. If the result is [`GroupError::Fenced`],
-/// nothing is left to retry.
+/// Commits `offsets`, and leaves in the map only the offsets that must be retried.
+///
+/// Returns [`GroupError::Fenced`] if the consumer has lost one of the partitions. That partition's offset is dropped
+/// and the other offsets are committed, so the map is then empty.
 async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
     let all: Vec<_> = offsets
         .values()
@@ -88,7 +90,8 @@ async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
         Err(GroupError::Fenced) => {}
         Err(error) => return Err(error),
     }
-    // The combined commit fails if the consumer has lost even one of the partitions. So commit each offset separately.
+    // The commit of all offsets together has failed, because the consumer has lost at least one partition. Commit each
+    // offset separately, so that the offsets of the other partitions are still stored.
     while let Some(first) = offsets.first_entry() {
         let (claim, position) = first.get();
         match claim.commit(*position).await {

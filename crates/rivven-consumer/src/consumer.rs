@@ -33,7 +33,8 @@ pub struct Message {
 #[derive(Debug)]
 pub struct Consumer {
     inner: BatchConsumer,
-    /// Ticket of the record that was returned last. It is kept until that record counts as processed.
+    /// Handle for acknowledging the record that was returned last. The consumer uses it when the program next calls
+    /// `next`, `commit` or `close`.
     returned: Option<Ticket>,
 }
 

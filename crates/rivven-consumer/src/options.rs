@@ -64,8 +64,9 @@ impl StartAt {
     pub async fn offset_in(self, log: &PartitionLog) -> Result<u64, LogError> {
         match self {
             Self::Earliest => match log.offsets().await {
-                // A leader with too few in-sync replicas does not know the end of the log, so `offsets` fails. The
-                // leader still serves committed records, so a read can find the start of the log.
+                // `offsets` has failed because a leader with too few in-sync replicas does not know the end of the log.
+                // Only the start is needed here. Such a leader still serves reads, and the answer to a read at offset 0
+                // shows where the log starts.
                 Err(error) if error.code() == Lapsed::TooFewInSync.code() => {
                     match log.read(0, 0, Duration::ZERO).await {
                         Err(LogError::OffsetOutOfRange { available, .. }) => Ok(available.start),
@@ -80,7 +81,8 @@ impl StartAt {
     }
 }
 
-/// Policy of a consumer whose unread records were deleted, or whose log was truncated before its position.
+/// What a consumer does if it cannot continue at its position. This happens if records were deleted before the consumer
+/// read them, or if a truncation has removed records that the consumer had already read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OutOfRange {
@@ -88,8 +90,8 @@ pub enum OutOfRange {
     Fail,
     /// Logs a warning, and continues with the oldest remaining record that the consumer may have missed.
     Earliest,
-    /// Logs a warning, and continues at the end of the log. After a truncation, the consumer instead continues with the
-    /// first record that a later leader has written.
+    /// Logs a warning and continues. If unread records were deleted, the consumer skips to the end of the log. If the
+    /// log was truncated, the consumer continues with the first record that a later leader has written.
     Latest,
 }
 

@@ -19,10 +19,10 @@ const AT_ONCE: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Starts {
     start: StartAt,
-    /// Highest partition of each topic at the time when the group began to read the topic. The value is `None` if the
-    /// topic did not exist then.
+    /// For each topic, the highest-numbered partition that existed when the group began to read the topic. The value is
+    /// `None` if the topic did not exist then. Partitions with higher numbers are read from their beginning.
     ///
-    /// For [`StartAt::Earliest`] the map is empty, because all partitions are read from their beginning anyway.
+    /// With [`StartAt::Earliest`] the map is empty, because every partition is then read from its beginning anyway.
     last_partitions: BTreeMap<String, Option<PartitionId>>,
 }
 
@@ -42,8 +42,9 @@ impl Starts {
         })
     }
 
-    /// Stores in `group` which partitions each topic has now. If an earlier member has already stored this, adopts the
-    /// stored values instead.
+    /// Makes all members of `group` agree on which partitions existed when the group began to read each topic. The
+    /// first member stores its `last_partitions` in the group. Every later member replaces its own values with the
+    /// stored values.
     pub(crate) async fn agree_with(&mut self, group: &Group) -> Result<(), GroupError> {
         let mut agreements = Vec::new();
         for (topic, last) in &mut self.last_partitions {

@@ -63,7 +63,8 @@ impl Window {
             .is_some()
     }
 
-    /// Continues at `position`. The new position becomes committable only after all delivered records are acknowledged.
+    /// Moves the read position to `position`, but keeps the unacknowledged deliveries. `position` can be committed only
+    /// after those deliveries are acknowledged.
     pub(crate) fn skip_to(&mut self, position: Position) {
         let serial = self.deliver(position);
         self.acknowledge(serial);

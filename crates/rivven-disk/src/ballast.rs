@@ -10,10 +10,11 @@ use crate::{File, is_simulated, remove, space};
 /// If a disk has at least this much free space, the ballast file is neither created nor grown.
 const AMPLE_BYTES: u64 = 16 << 30;
 
-/// File `ballast` in a directory. It has no content, and reserves disk space that other programs cannot take.
+/// Placeholder file, named `ballast`, that reserves disk space so that other programs cannot take the space. It
+/// is safe to delete the file at any time.
 ///
-/// The file is created only on Linux, on a file system that can allocate space without writing it, and only when less
-/// than 16 GiB are free. It may be deleted at any time.
+/// The file is created only if the disk has less than 16 GiB free. It also requires Linux, and a file system that can
+/// allocate space without writing to it.
 #[derive(Clone, Debug)]
 pub struct Ballast {
     dir: PathBuf,

@@ -31,8 +31,8 @@ pub struct ReplicaCheck {
     /// Reason why the replica cannot be opened. A running node copies such a replica from the partition's leader, if
     /// there is a leader.
     pub error: Option<String>,
-    /// Whether the replica's last records may be missing, for example after damage to the journal. Always `false` for a
-    /// replica that has been salvaged.
+    /// Whether the replica's last records may be missing, for example after damage to the journal. This is never
+    /// reported for a replica that `salvage` has rebuilt, although such a replica may lack its last records too.
     pub may_lack_end: bool,
 }
 
@@ -107,16 +107,15 @@ pub fn trim(dir: &Path, keep_bytes: impl Fn(TopicId) -> u64) -> io::Result<Vec<R
     Ok(trims)
 }
 
-/// Rebuilds a replica that cannot be opened. Uses the intact batches in the replica's files.
+/// Rebuilds a replica that cannot be opened, from the intact batches in its files. Returns the state of the rebuilt
+/// replica, and the directory to which the former files were moved. Needs disk space for a second copy of the replica,
+/// and memory for two segments.
 ///
-/// Damaged batches stay damaged. A running node later fetches them from other replicas, or reports them. Returns the
-/// state of the rebuilt replica, and the directory to which the former files were moved.
+/// Damaged batches are not repaired. A running node later fetches them from other replicas, or reports them.
 ///
-/// Needs disk space for a second copy, and memory for two segments.
-///
-/// Records may be missing at the end of the rebuilt replica, and its files cannot show whether they are. So the replica
-/// becomes leader only if an operator elects it. This restriction ends once the replica has copied its data from
-/// another node. It does not apply if the node recorded the replica's end offset during a clean shutdown.
+/// The rebuilt replica may lack its last records without any sign of the loss. So until it has copied its data from
+/// another node, it becomes leader only if an operator elects it. This restriction does not apply if the node recorded
+/// the replica's end offset during a clean shutdown.
 ///
 /// # Errors
 /// As [`check`]; [`ErrorKind::InvalidInput`] if the replica can be opened. The former files are kept.
@@ -158,10 +157,11 @@ pub fn salvage(dir: &Path, replica: (TopicId, u32)) -> io::Result<(ReplicaCheck,
 /// Reads the records in the directory of one replica, such as `records/7-3`, and appends them to the partition of
 /// `topic` that has the same number. Returns the number of records.
 ///
-/// Use this function to bring back a partition that is missing after the cluster was restored. The node may be running.
+/// Use this function to bring back a partition that is missing after the cluster was restored. The node that owns the
+/// directory may be running, and the files are kept. Needs memory for one segment.
 ///
-/// Keeps the files, and needs memory for one segment. A repeated call appends only the missing records. The repeated
-/// call may also read another node's copy of the replica, if that copy begins at the same offset.
+/// It is safe to repeat the call: it appends only the records that are still missing. You can also continue with
+/// another node's copy of the replica, if both copies begin at the same offset.
 ///
 /// # Errors
 /// - `replica_dir` is not the directory of a replica, or cannot be read.

@@ -12,9 +12,11 @@ pub(super) struct Usage(BTreeMap<String, u64>);
 /// Bytes of quota that are available for the group members of one client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// The client's quota, minus the size of its keys.
+    /// Bytes available to this client's group members: the client's quota, minus the bytes that the client uses in the
+    /// key-value store.
     pub(crate) client: u64,
-    /// The combined quota of all clients, minus the size of the keys of all clients.
+    /// Bytes available to the group members of all clients together: the overall quota for clients, minus the bytes
+    /// that all clients use in the key-value store.
     pub(crate) total: u64,
 }
 

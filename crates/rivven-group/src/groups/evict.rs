@@ -1,4 +1,4 @@
-//! [`Group::evict`].
+//! [`Group::evict`]: lets an operator remove a member from its group.
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ impl Group {
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;
-        // While a named member's partitions are reserved for its next process, the member has no id. Any id is accepted
-        // in that case, so use the name as the id.
+        // The request needs the id of the member's process. A named member has no such id while its partitions are
+        // reserved for a restart. The coordinator then ignores the id in the request, so the name serves as a dummy id.
         let member = MemberId::named(name, evicted.as_deref().unwrap_or(name));
         while Instant::now() < deadline {
             Box::pin(self.step(&member, Step::Evict)).await?;

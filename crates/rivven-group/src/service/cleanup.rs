@@ -1,17 +1,16 @@
-//! Deletes the keys of groups that are no longer needed. Runs on the node of the coordinator.
+//! Periodically scans the groups, and deletes the keys that are no longer needed. Runs on the coordinator's node.
 //!
-//! | Keys of a group | When they are deleted |
-//! |---|---|
-//! | its offsets in a topic | once two scans have not found the topic's id; topic ids are never reused |
-//! | its note that it began a topic | once no topic has had that name for [`NAME_HOLD`], unless a member subscribes |
-//! | all its keys | once the group has been idle for `group-retention-time` |
+//! - A group's offsets in a topic are deleted once two scans have not found the topic's id. Ids are never reused.
+//! - The key which records that a group has begun to read a topic is deleted once no topic of that name has existed for
+//!   [`NAME_HOLD`]. The key is kept while a member subscribes to the name.
+//! - All keys of a group are deleted once the group has been idle for `group-retention-time`.
 //!
-//! Keys have no timestamps. To measure the idle time, a scan gives each group without members an *idle mark*: a key
-//! that stores the current cluster time. The mark is deleted when a member joins or the offsets are reset. Any other
-//! later write to the group invalidates the mark.
+//! Keys have no timestamps, so the idle time must be recorded separately. When a scan finds a group without members, it
+//! writes an *idle mark*: a key that stores the current cluster time. If a member joins or the offsets are reset, the
+//! mark is deleted. After any other write to the group, the mark is ignored and a later scan replaces it.
 //!
-//! Marks exist only while `group-retention-time` is set. The idle time of all groups therefore starts when an operator
-//! sets it, and a full retention time passes before the first group is deleted.
+//! Scans keep idle marks only while `group-retention-time` is set. So after an operator enables that setting, a full
+//! retention time passes before the first group is deleted.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -78,8 +77,8 @@ async fn clean_all(
         let expiry = match (retention_ms(&map), &time_ms) {
             (None, _) => group.idle.map(|_| Expiry::Unmark),
             (Some(retention_ms), Some(time_ms)) => {
-                // The group may still have had a member after the cluster time was read. So if the group is marked as
-                // idle now, use an upper bound of the current time as the start of its idle period.
+                // A group's recorded idle period must not start before its last member has left. That member may have
+                // left after `time_ms` was read, so add the time that this scan has taken so far.
                 let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let latest_ms = time_ms.end().saturating_add(elapsed_ms);
                 Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
@@ -165,8 +164,8 @@ enum Expiry {
 }
 
 impl Expiry {
-    /// An idle group has a key that stores since when it is idle. If that time is more than this far in the future, it
-    /// was written with wrong clocks. The group would never expire, so the key is rewritten.
+    /// Limit on how far in the future the recorded start of a group's idle period may lie. A time beyond this limit
+    /// must come from wrong clocks, and would keep the group from expiring. It is replaced with the current time.
     const MAX_AHEAD_MS: u64 = 60_000;
 
     /// Decides the next step for `group` at the time `now_ms`. A group that has been idle since before `limit_ms` is

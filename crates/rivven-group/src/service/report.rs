@@ -28,8 +28,8 @@ const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Group, topic and partition.
 type Key = (String, TopicId, u32);
 
-/// Committed offsets that lag behind the end of their partition, each with the time of its last change. Covers only
-/// groups with members.
+/// Detects stalled groups. Holds each committed offset that is behind the end of its partition, and the time at which
+/// the offset last changed. Groups without members are not tracked.
 #[derive(Default)]
 struct Waiting(BTreeMap<Key, (u64, Instant)>);
 

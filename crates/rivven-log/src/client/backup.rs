@@ -11,8 +11,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoredEpochs {
-    /// Batches get the epoch of the current leader. Readers can resume from an offset, but not from a stored position,
-    /// because a position includes the epoch.
+    /// Restored batches get the epoch of the current leader. A position (epoch and offset) that a reader stored earlier
+    /// then no longer matches the log, so the reader must resume from the offset alone.
     Current,
     /// Batches keep their saved epochs, so positions that readers have stored stay valid. Use this only to restore into
     /// the partition that the batches came from.

@@ -212,8 +212,8 @@ impl Gather {
         }
     }
 
-    /// Takes the batches for the next call to `leader`. If no batch is waiting, returns `None`, and the calling task
-    /// stops counting towards `MAX_CALLS`.
+    /// Removes from the queue of `leader` the batches for the next call. Returns `None` if the queue is empty. The
+    /// sending task must then end, because this function has released its slot (one of `MAX_CALLS` per leader).
     fn take(&self, leader: NodeId) -> Option<Vec<Waiting>> {
         let mut lanes = self.lanes();
         let lane = lanes.get_mut(&leader)?;
@@ -238,8 +238,8 @@ impl Gather {
         };
         let (requests, answers): (Vec<_>, Vec<_>) =
             batches.into_iter().map(|of| (of.request, of.answer)).unzip();
-        // The call goes to the current leader of the first batch's partition. If the leader has changed, the new node
-        // refuses the batches of the partitions that it does not lead.
+        // Send all batches to the node that now leads the first batch's partition. That node may differ from `leader`.
+        // It refuses the batches of any partition that it does not lead.
         let results = match link
             .call_once::<AppendMany>(&requests, CallCtx::timeout(CALL_TIMEOUT))
             .await

@@ -196,9 +196,9 @@ impl PartitionLog {
 
     /// Offsets of the records that [`Self::delete_before`] can delete now.
     ///
-    /// The result is normally the same as that of [`Self::offsets`]. Unlike that method, this call also works on a new
-    /// leader with too few in-sync followers. Such a leader returns only the range that it knows to be committed. The
-    /// range may lack records from the last seconds before that leader started.
+    /// The result is normally the same as that of [`Self::offsets`]. The difference is a new leader with too few
+    /// in-sync followers: there, `offsets` fails, but this call returns the range that the leader knows to be
+    /// committed. That range may omit records that were committed in the last seconds before the leader started.
     ///
     /// # Errors
     /// As [`Self::offsets`].
@@ -285,7 +285,7 @@ impl PartitionLog {
         Tail::new(Arc::clone(&self.link), position)
     }
 
-    /// Whether any of these data directories has ever belonged to a node of the cluster.
+    /// Whether any id in `directories` identifies a current or former data directory of a node in this cluster.
     pub(crate) async fn knows_any(&self, directories: &[InstanceId]) -> Result<bool, LogError> {
         let request = (self.link.target.clone(), directories.to_vec());
         let known = self

@@ -76,8 +76,8 @@ struct Entry {
 struct Shared {
     leader: NodeId,
     parts: Vec<Ticket>,
-    /// Response to the call. If the call fails, each of its partitions is read separately. The `Err` value is the
-    /// long-poll wait to use for those separate reads.
+    /// Pending response to the call. If the call fails, each partition is read in a separate call instead. The `Err`
+    /// value says how long those separate calls wait for new records.
     answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
 }
 
@@ -142,8 +142,8 @@ impl Reader {
         self.entries.get(&key).filter(|entry| entry.serial == serial)
     }
 
-    /// Starts calls to read the idle partitions. A running call to the same leader may have room for more partitions.
-    /// That call is then cancelled, and a single new call reads both its partitions and the idle partitions.
+    /// Starts reading the partitions that have no read in flight, grouped by leader. If a running call to the same
+    /// leader has room for these partitions, cancels that call and starts one combined call instead.
     async fn call(&mut self) {
         let links = self
             .idle

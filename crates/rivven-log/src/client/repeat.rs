@@ -17,8 +17,9 @@ use crate::wire::{Append, AppendRequest, SingleAppend};
 
 /// Timeout of one retry of a producer's first batch.
 ///
-/// Such a retry tells the leader how long ago the batch was first sent. The client adds the timeout to that age,
-/// because the retry itself may take this long to arrive.
+/// The retry tells the leader how long ago the batch was first sent, so that the leader can tell whether it may have
+/// stored the batch and then forgotten the producer. This age must not be too low when the retry arrives, so the client
+/// adds the timeout to it.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Point in time by both the monotonic clock and the wall clock. Neither is enough alone: the monotonic clock stops

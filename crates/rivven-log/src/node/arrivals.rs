@@ -1,10 +1,10 @@
 //! [`Arrivals`]: puts the batches of each producer in order before they enter flow control.
 //!
-//! A producer has several batches in flight, and a partition accepts them only in order. But the network delivers
-//! batches in any order, and the flow control, [`Pace`](super::pace::Pace), admits small batches first.
+//! A partition accepts the batches of a producer only in order. But the network can reorder them, and so can the flow
+//! control, [`Pace`](super::pace::Pace), which admits small batches first.
 //!
-//! If a batch were admitted before its predecessor, it would occupy the flow-control window while the predecessor waits
-//! for room in that window. After an idle period, the window has room for only one batch.
+//! Without this module, batch 2 could be admitted first and fill the flow-control window. Batch 2 would then wait for
+//! batch 1, while batch 1 waits for room in the window. One batch is enough to fill the window after an idle period.
 
 use std::{
     collections::BTreeMap,
@@ -34,7 +34,7 @@ struct BatchId {
     partition: (TopicId, u32),
     producer: u64,
     number: u64,
-    /// Distinguishes a retried batch from the earlier copy of the same batch.
+    /// Unique number of this arrival. It keeps the ids distinct if a batch and its retry are waiting at the same time.
     serial: u64,
 }
 

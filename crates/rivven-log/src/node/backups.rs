@@ -11,7 +11,8 @@ use crate::wire::{RESTORING, RESTORING_SETTING, SAVED_RECORDS};
 /// Timeout for reading or removing the cluster keys that hold the backup times.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A deleted topic leaves behind the key with its backup time. One upkeep run removes at most this many such keys.
+/// The time of each topic's last backup is stored in a key, which outlives the topic. Each run of the periodic
+/// maintenance removes at most this many keys of deleted topics.
 const MAX_REMOVED: usize = 128;
 
 pub(super) fn restoring_message(topic: &str) -> String {

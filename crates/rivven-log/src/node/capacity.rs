@@ -9,8 +9,8 @@ use rivven_cluster::disk::Space;
 
 use crate::{Batch, segments::reserved};
 
-/// Upper limit of the safety margin that is added to the store's size limit and to the disk reserve. It equals the
-/// maximum size of the appends that a node can have in flight.
+/// Cap on two safety margins: the bytes by which a follower may exceed the store's size limit, and the disk space that
+/// is kept free in addition to the Raft log's reserve. A node has at most this many bytes of appends in flight.
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 
 /// A disk counts as low on space if its free space is below both this value and a tenth of the disk's size.
@@ -56,7 +56,7 @@ impl Capacity {
         self.leaving(self.reserve)
     }
 
-    /// Like [`Self::bytes`], but possibly lower: at this size, the disk does not yet count as low on space.
+    /// Total size that the replicas may reach before the disk counts as low on space. Never exceeds [`Self::bytes`].
     pub(super) fn comfortable_bytes(&self) -> u64 {
         self.leaving(self.reserve.max(self.low_bytes()))
     }
@@ -114,8 +114,8 @@ impl Usage {
         }
     }
 
-    /// Replaces the tracked size and limit with the result of `measure`. `measure` must sum the sizes of the replicas,
-    /// and must do no I/O.
+    /// Sets the store's size and size limit to the values that `measure` returns. `measure` must compute the size as
+    /// the sum of the replicas' sizes. It must do no I/O, because it runs under a lock that every write needs.
     pub(super) fn recount(&self, measure: impl FnOnce() -> Capacity) -> Capacity {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         let capacity = measure();
@@ -124,8 +124,10 @@ impl Usage {
         capacity
     }
 
-    /// Adds a write of `bytes` to the store's size, even if the write is not synced yet. `grow_replica` must add the
-    /// same bytes to the replica's size, so that [`Self::recount`] counts them too.
+    /// Adds `bytes` to the store's size, for a write that may not be synced yet.
+    ///
+    /// The callback `grow_replica` must add the same amount to the size of the written replica. Otherwise the next
+    /// [`Self::recount`], which sums the replicas' sizes, would miss the write.
     pub(super) fn add(&self, bytes: u64, grow_replica: impl FnOnce()) {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         grow_replica();

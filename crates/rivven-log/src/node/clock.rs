@@ -45,8 +45,8 @@ impl Node {
 }
 
 impl Reading {
-    /// Converts the local time `own_ms` to cluster time. If the local clock agrees with the cluster, the result is
-    /// `own_ms`. Returns `None` if the local clock has jumped since this reading was taken.
+    /// Converts the local time `own_ms` to cluster time, using the clock difference that this reading has measured. A
+    /// difference below `TOLERANCE` is ignored. Returns `None` if the local clock has jumped since the reading.
     fn advanced(self, now: Instant, own_ms: u64) -> Option<u64> {
         let drift =
             Duration::from_millis(own_ms).abs_diff(Duration::from_millis(self.own_ms) + (now - self.at));

@@ -19,8 +19,8 @@ const PREFIX: &str = crate::wire::DELETED_RECORDS;
 /// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A deleted topic leaves behind the keys with its deletion positions. One upkeep run removes at most this many such
-/// keys.
+/// When an operator deletes records, a key stores the position below which they are deleted. Such keys outlive their
+/// topic. Each run of the periodic maintenance removes at most this many keys of deleted topics.
 const MAX_REMOVED: usize = 128;
 
 fn key_of(topic: &str, (id, partition): Key) -> String {

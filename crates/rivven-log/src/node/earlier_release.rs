@@ -13,11 +13,11 @@ use crate::wire::Replicate;
 impl Node {
     /// Calls the method `M` on `peer`. Returns `None` if the peer runs an earlier release that lacks the method.
     ///
-    /// A peer that is still starting has not registered the method either. Such a peer must not be mistaken for an
-    /// earlier release, because callers skip some checks for earlier releases.
+    /// The error "unknown method" does not prove an earlier release, because a peer that is still starting returns it
+    /// too. The difference matters, because callers skip some checks for earlier releases.
     ///
-    /// So if the method is unknown, this function calls [`Replicate`]. Every release has that method, and registers it
-    /// last. If that call works, the peer has finished starting, and `M` is tried once more.
+    /// So after that error, this function calls [`Replicate`], the method that every release registers last during its
+    /// start. If `Replicate` succeeds, the peer has finished starting, and a second call of `M` decides the result.
     pub(super) async fn call_unless_earlier<M: Method>(
         &self,
         peer: NodeId,

@@ -1,10 +1,11 @@
 //! Erases deleted records from the disk.
 //!
-//! Ordinary retention splits a segment only if that removes enough deleted records. A few deleted records could
-//! therefore stay in a file forever, unless they are erased.
+//! A segment file can hold both deleted and live records. Removing the deleted records means copying the live ones, so
+//! ordinary retention does that only if it frees enough space. A few deleted records could therefore stay on disk
+//! forever. This module removes those too.
 //!
-//! Each erasure copies up to one segment. To limit that cost, the node erases one replica at a time, and pauses between
-//! two erasures of the same replica.
+//! Each erasure copies up to one segment. To limit that cost, the node works on one replica at a time, and pauses
+//! between two erasures in the same replica.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use super::{
     state::{Node, Replica, lock},
 };
 
-/// Number of upkeep intervals between two erasures in one replica: ten minutes by default.
+/// Minimum pause between two erasures of deleted records in the same replica, as a multiple of `upkeep_interval`. With
+/// the default interval, the pause is ten minutes.
 const PAUSE_INTERVALS: u32 = 60;
 
 /// Periodically erases deleted records from the disk, until the node stops.

@@ -16,7 +16,7 @@ use crate::store::Key;
 /// The node marks a replica as failed after the replica has lacked disk space for this many upkeep intervals.
 const FULL_INTERVALS: u32 = 3;
 
-/// The store may use a quarter of the node's memory budget. This is the divisor.
+/// The store's memory limit is the node's memory budget divided by this number.
 const BUDGET_SHARES: usize = 4;
 
 impl Node {
@@ -82,7 +82,7 @@ impl Node {
                 && self.can_move(replica.key)
                 && !std::mem::replace(&mut lock(&replica.state).is_given_up, true)
             {
-                // The replica is marked as failed even if the result is not awaited.
+                // There is no need to await the returned future: the call itself marks the replica as failed.
                 drop(
                     self.cluster
                         .fail_replica(replica.key, "its store of records is full"),

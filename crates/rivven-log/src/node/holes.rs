@@ -40,8 +40,8 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 
-/// A repair buffers up to about this many bytes of fetched batches, and then writes them in one go. That write must be
-/// large enough to overwrite a bad sector entirely.
+/// A repair collects up to about this many bytes of batches from another replica, and stores them in a single write.
+/// The limit is high so that the write can cover a bad disk sector entirely.
 const PATCH_BYTES: usize = 16 << 20;
 
 /// Maximum number of holes (runs of damaged batches) that a node tracks. Further holes are not recorded, but later
@@ -224,8 +224,8 @@ impl Node {
                 {
                     Ok(Err(error))
                 }
-                // After a failed write, the replica must be reopened and is still damaged. So report the error as
-                // damage.
+                // The repair could not be written, so the replica is still damaged, and must be reopened. Return
+                // `InvalidData`, because that error kind marks the replica as damaged rather than merely failed.
                 Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
                 Ok(false) => Ok(Ok(false)),
                 Ok(true) => Ok(storage.read(start, 0).map(|_| true)),

@@ -9,8 +9,9 @@ use std::{collections::BTreeMap, io, sync::Arc};
 use super::state::{Condition, Node, Replica, Replicas, lock};
 use crate::{protocol::Storage, store::Key};
 
-/// If a leader's files were deleted, it keeps using the open handles for this many runs of the periodic file check. The
-/// delay gives its followers time to check their own files first.
+/// A leader whose files were deleted keeps serving from its open file handles for this many runs of the periodic file
+/// check. Only then is it marked as failed. The delay lets the followers find out first whether their own files are
+/// gone too.
 const LEADER_CHECKS: u32 = 2;
 
 impl Node {
@@ -25,15 +26,16 @@ impl Node {
         });
         let mut waiting = BTreeMap::new();
         for replica in suspects.await.unwrap_or_default() {
-            // Check again under the replica's lock, because the node itself also removes files.
+            // The first check ran without the replica's lock, so it may have seen the node itself removing a file.
+            // Repeat the check under the lock.
             let key = replica.key;
             let replicas = Arc::clone(&self.replicas);
             let locked = Arc::clone(&replica);
             let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
             let is_lost = match is_lost.await {
                 Some(is_lost) => is_lost,
-                // `inspect` returns `None` if the replica has failed or is closed. A failed replica still counts if it
-                // is the partition's last copy, because the last copy stays open.
+                // `inspect` has not run the check, because the replica has failed or is closed. A failed replica stays
+                // open if it is the partition's last copy. In that case, trust the first check.
                 None => self.is_last_copy(key) && self.is_open(&replica).await,
             };
             if !is_lost {
@@ -51,17 +53,21 @@ impl Node {
         self.change_faults(|faults| faults.lost_files = waiting);
     }
 
-    /// Keeps a failed replica open if its files were deleted and the partition may depend on it. Reopening the replica
-    /// would lose its records.
+    /// Decides whether a failed replica must stay open instead of being reopened. If the replica's files were deleted,
+    /// its open handles may hold the partition's last copy, and reopening would lose those records. Blocks.
     ///
-    /// Returns `Some(true)` if the replica serves from its open files again, and `Some(false)` if it stays open without
-    /// serving. Returns `None` if the replica has to be reopened. Blocks.
+    /// Returns:
+    ///
+    /// - `Some(true)` if the replica stays open and serves again;
+    /// - `Some(false)` if the replica stays open but does not serve;
+    /// - `None` if the replica has to be reopened.
     pub(super) fn keep_open(&self, replica: &Replica, storage: &mut Storage) -> Option<bool> {
         if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
             return None;
         }
-        // The partition map may not show this replica as the last copy, because the cluster has not recorded the
-        // failure yet. In that case keep the replica open without serving. A later repair attempt then decides.
+        // The caller considers this replica the last copy. The partition map may not show that yet, because the cluster
+        // has not recorded the failure. Until the map agrees, keep the replica open but do not serve from it. The next
+        // repair attempt checks again.
         let is_last_copy = self.is_last_copy(replica.key);
         if is_last_copy {
             self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));

@@ -26,12 +26,13 @@ use crate::{
     wire::Locate,
 };
 
-/// If the leader epoch rises by at least this much, the node assumes that a restore or a recovery has happened.
+/// A restore or a recovery of the cluster makes the leader epochs jump. The node assumes such an event if the leader
+/// epoch of a partition has risen by at least this much.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
-/// A file of records saved from a truncated or deleted replica must identify its cluster. For that, it stores the
-/// original instance id of up to this many nodes. One id would not be enough, because a cluster that is restored from a
-/// backup may lack some nodes.
+/// Before a replica is truncated or deleted, the node may save its records to a file. To show which cluster the records
+/// came from, the file lists the original instance ids of up to this many nodes. It lists several nodes, because a
+/// cluster that is restored from a backup may lack some of them.
 const HISTORY_NODES: usize = 8;
 
 /// Timeout of a call of [`Locate`].
@@ -139,9 +140,9 @@ impl Node {
             == Some(true)
     }
 
-    /// Whether a damaged replica that cannot be compared with its leader must be kept for an operator to inspect. After
-    /// an unclean election or a recovery, such a replica may be the best copy. A replica that must be kept is also
-    /// reported in the status.
+    /// Decides whether to keep a damaged replica that cannot be compared with its leader. Such a replica is kept if an
+    /// unclean election or a recovery may have happened since its last write, because it may then be the best copy. A
+    /// kept replica is reported in the status, for an operator to inspect.
     fn keeps_damaged(&self, key: Key) -> bool {
         let (topic, partition) = key;
         let map = self.partitions.assignments();
@@ -308,9 +309,10 @@ impl Node {
         drop(self.tasks.blocking(move || node.report_set_aside()).await);
     }
 
-    /// Reports in the status the records that an operator must replay or drop. These are the records that were saved to
-    /// separate files because a leader lacked them, and the replicas of partitions that the cluster does not have.
-    /// Blocks.
+    /// Reports in the status the records that an operator must replay or drop. Blocks. There are two kinds:
+    ///
+    /// - records that the node has saved to separate files, because a leader lacked them;
+    /// - records of a partition that does not exist in the cluster.
     fn report_set_aside(&self) {
         let Some(Ok(all)) = self.replicas.store.dir().map(SetAside::list) else {
             return;
@@ -367,8 +369,11 @@ impl Node {
     }
 }
 
-/// The leader of `epoch` lacks the records at `offsets`. Returns whether those records may have been acknowledged. That
-/// is normally not so, because a leader from an ordinary election has all acknowledged records.
+/// Whether the records at `offsets`, which the leader of `epoch` lacks, may have been acknowledged to a producer.
+///
+/// A leader from an ordinary election has all acknowledged records, so the answer is normally `false`. It is `true` if
+/// the replica knows that some of the records were committed, or if an unclean election, a recovery or a restore may
+/// have happened since the replica's last write.
 fn may_be_acknowledged(
     map: &PartitionMap,
     key: Key,
@@ -386,8 +391,9 @@ pub(super) fn is_unclean_between(
     written: LeaderEpoch,
     now: LeaderEpoch,
 ) -> bool {
-    // This compares the partition epoch of each unclean election with `written`, which is a leader epoch. The mismatch
-    // is safe: a partition epoch is never below the leader epoch, so no election after `written` is missed.
+    // An unclean election is recorded with its partition epoch, whereas `written` is a leader epoch. Comparing the two
+    // is safe, because a partition epoch is never below the leader epoch. The comparison may count an election from
+    // before `written`, but never misses a later one.
     let mut elections = map.unclean_elections().iter();
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)

@@ -12,8 +12,7 @@ use tokio::time::Instant;
 
 pub(super) use self::copies::CopyThrottle;
 
-/// Divisor that gives the allowed queueing delay of appends. The delay is an eighth of the time that a follower may
-/// lag.
+/// Flow control aims to keep the queueing delay of appends below the followers' lag limit divided by this number.
 const QUEUE_SHARE: u32 = 8;
 
 /// While the network is saturated, followers may lag this many times longer than usual. Connections do not share a link
@@ -72,11 +71,13 @@ impl Pace {
         }
     }
 
-    /// Records that an append was committed, and updates the latency estimate.
+    /// Records that an append was committed, and updates the estimate of an append's latency without queueing.
     ///
-    /// Only an append that was admitted while no other append was in flight can raise the estimate. If the network
-    /// becomes slower, the flow control admits fewer and fewer appends. Eventually an append runs alone, and measures
-    /// the new latency.
+    /// Any append can lower the estimate. An append can raise the estimate only if no other append was in flight when
+    /// it was admitted, because it may otherwise have queued behind the others.
+    ///
+    /// The estimate still follows a network that becomes slower: flow control then admits fewer and fewer appends,
+    /// until an append runs alone.
     pub(super) fn complete(&self, permit: AppendPermit) {
         let took = permit.began.elapsed();
         let now = Instant::now();

@@ -23,9 +23,9 @@ pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
     forecast: Forecast,
-    /// Replicas that were in sync at the last report. `unsynced_bytes` is the total size of the other replicas at that
-    /// time.
+    /// Replicas that were in sync at the last report.
     synced: BTreeSet<Key>,
+    /// Total size of the replicas that were out of sync at the last report.
     unsynced_bytes: u64,
 }
 
@@ -62,8 +62,8 @@ impl Report {
         self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
-            // A store can refuse a write even though no measurement finds it full. The warning about refused writes is
-            // therefore also cleared when the "nearly full" warning ends.
+            // When the "nearly full" warning ends, also clear the warning about refused writes. Waiting for a full
+            // store to have room again is not enough: a store can refuse a write without ever being measured as full.
             if faults.warning.is_some() && warning.is_none() {
                 faults.end_refusals();
             }
@@ -82,8 +82,9 @@ impl Report {
         service.set_rows(store, topics.into_values().collect());
     }
 
-    /// Excludes catch-up traffic from the forecast of when the store will be full. Catch-up traffic is measured as the
-    /// growth of the replicas that were missing or out of sync at the last report.
+    /// Keeps catch-up traffic (old records copied from other nodes) out of the forecast of when the store will be full.
+    /// If a replica was missing or out of sync at the last report, all its growth since then counts as catch-up
+    /// traffic.
     fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
         let replicas = node.replicas.assigned();
         let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {

@@ -1,12 +1,15 @@
-//! Group commit of writes, in *rounds*. A round takes the queued writes of one or more replicas, stores them, and then
-//! syncs. A write is either an append from a client or a *piece*: a replication message from a leader.
+//! Group commit of writes. One group commit is called a *round*. A write is either an append from a client, or a
+//! replication message from a leader (a *piece*).
+//!
+//! A round has three steps:
+//!
+//! 1. It stores the queued writes of one or more replicas.
+//! 2. It sends the new batches to the followers, in one call per node.
+//! 3. It syncs, while those calls are in flight.
 //!
 //! If the store [shares syncs](crate::LogStore::shares_syncs), all replicas with small writes take part in one *shared
-//! round*. Every other replica has rounds of its own. If a write arrives while its replica is in a round, it waits for
+//! round*. Every other replica has rounds of its own. A write that arrives while its replica is in a round waits for
 //! the next round.
-//!
-//! A round has three steps. It stores the writes of all its replicas. It then gives the new batches to the followers,
-//! in one call for each node. While they are on their way, it syncs.
 
 use std::{
     io,
@@ -41,8 +44,8 @@ const LARGE_BYTES: usize = 256 << 10;
 /// Maximum number of replicas in one shared write round.
 const MAX_REPLICAS: usize = 1_024;
 
-/// Divisor that gives the time after which a slow group commit no longer delays the next one. That time is a quarter of
-/// the time that a follower may lag. The next group commit then starts concurrently.
+/// Shared group commits normally run one after the other. If one takes longer than the followers' lag limit divided by
+/// this number, the next one starts without waiting for it.
 const OVERLAP_AFTER_SHARE: u32 = 4;
 
 /// A flush of the store is triggered when shared write rounds have written this many bytes since the last flush.
@@ -148,8 +151,8 @@ async fn alone(node: Arc<Node>, replica: Arc<Replica>, is_shared: bool) {
     node.exclusively(&replica, work).await;
 }
 
-/// Returns the timestamp for new records, or `None` if there are no appends. Getting a timestamp may wait for the
-/// clocks of other nodes. Followers have no appends, so they avoid that wait.
+/// Returns the timestamp for new records, or `None` if `has_appends` is `false`. Getting a timestamp can require
+/// reading the clocks of other nodes. Only appends need one, so a follower's writes skip that delay.
 async fn time_if(node: &Node, has_appends: bool) -> Option<u64> {
     match has_appends {
         true => Some(node.time_ms().await),
@@ -216,8 +219,9 @@ fn write(
         .filter_map(|(slot, place)| Written::write(slot, place, time_ms, is_shared));
     let written: Vec<_> = written.inspect(|_| _ = step()).collect();
     count_appends(&written);
-    // The leaders learn of their batches only now. A follower has to fetch a batch within the lag limit from then on,
-    // so a slow write of another replica must not come between that moment and the call.
+    // Hand the new batches to the leaders' replication state only now, after all replicas have written. This step
+    // starts the followers' lag timers. If it came earlier, a slow write to another replica could delay the sending,
+    // and healthy followers would appear to lag.
     let mut due = Vec::new();
     let stored: Vec<_> = written
         .into_iter()
@@ -244,9 +248,11 @@ fn count_appends(written: &[Written]) {
     }
 }
 
-/// Writes of one replica that only its storage knows so far. The replica stays locked until its leader knows them too.
+/// Writes of one replica that are in its storage, but not yet in the leader's replication state. The replica stays
+/// locked until `publish` has updated that state.
 struct Written {
-    // Declared before `place`, so that the lock is released before the next round is scheduled.
+    // Fields are dropped in order. This lock must be released before `place` is dropped, because dropping `place` may
+    // schedule the replica's next write round.
     slot: Slot,
     place: RoundPlace,
     has_changed: bool,
@@ -295,7 +301,8 @@ impl Written {
         })
     }
 
-    /// Tells the leader of its new batches, and adds the followers that need them to `due`.
+    /// If this replica leads and has appended batches, adds them to its replication state. Pushes onto `due` the
+    /// followers to which the batches must be sent.
     fn publish(self, due: &mut Vec<Due>) -> Stored {
         let RoundPlace { node, replica } = &self.place;
         let led_to = self.appended.as_ref().map(|appended| LedTo {
@@ -325,7 +332,8 @@ impl Written {
 
 /// Writes of one replica that are stored but not synced yet. The replica can be read during the sync.
 struct Stored {
-    // Declared before `place`, as in `Written`.
+    // Fields are dropped in order. This lock must be released before `place` is dropped, because dropping `place` may
+    // schedule the replica's next write round.
     slot: OwnedRwLockReadGuard<Option<Storage>>,
     place: RoundPlace,
     has_changed: bool,

@@ -16,8 +16,8 @@ use crate::groups::scan::GroupInfo;
 /// Number of groups without members that get their own status row because they were written to most recently.
 const MOST_RECENT: usize = 100;
 
-/// Number of further groups without members that get their own status row because they have the most commits. They are
-/// chosen after the `MOST_RECENT` groups.
+/// Number of groups without members that get their own status row because they have the most commits. These rows are in
+/// addition to the `MOST_RECENT` rows for the most recently written groups.
 const MOST_COMMITS: usize = 50;
 
 /// Name of the row that sums up all groups without a row of their own. No group can have this name.

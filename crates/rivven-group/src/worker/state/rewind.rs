@@ -11,12 +11,15 @@ use tokio::time::Instant;
 use super::{Phase, WorkerState};
 
 impl WorkerState {
-    /// Moves all deadlines earlier, as if `elapsed` had passed. Panics unless the program has accepted all partitions
-    /// that were offered to it.
+    /// Simulates that `elapsed` has passed, by moving all deadlines earlier.
     ///
-    /// Two states with the same behaviour must compare as equal. Deadlines that have passed are therefore set to `now`.
-    /// Likewise, the age of the request in flight is capped at `session`. The cap changes no behaviour, because the
-    /// answer to an older request could not extend the session.
+    /// Also normalises times, so that two states with the same behaviour compare as equal:
+    ///
+    /// - A deadline that has passed is set to `now`.
+    /// - The age of the request in flight is capped at the session timeout, `session`. Any greater age has the same
+    ///   effect: the answer comes too late to extend the session.
+    ///
+    /// Panics if the program has not yet accepted a partition that was offered to it.
     pub(crate) fn rewind(&mut self, now: Instant, elapsed: Duration, session: Duration) {
         assert!(self.offers.is_empty() && self.progress.is_empty());
         let rewound = |deadline: Instant| (deadline - elapsed).max(now);
@@ -33,7 +36,8 @@ impl WorkerState {
     }
 }
 
-/// The hash leaves out the fields that are constant, and the fields that only provide information to the program.
+/// Hashes only the fields that can distinguish two states in the search. `group`, `member` and `subscription` never
+/// change. `failure` and `version` are only reported to the program.
 impl Hash for WorkerState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Self {

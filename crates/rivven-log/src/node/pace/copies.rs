@@ -11,11 +11,12 @@ use tokio::{
 /// A throttled transfer checks at least this often whether the rate limit has changed.
 const RATE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// If the timer fires late by at most this much, the next transfer is sent earlier to make up for the delay.
+/// Largest timer delay that the throttle makes up for. If a transfer starts late by at most this much, the pause before
+/// the next transfer is shortened by that delay.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// Number of calls into which one second's worth of data for lagging followers is split. Small calls ensure that new
-/// appends do not wait long behind this data.
+/// A call to a lagging follower carries the rate limit (in bytes per second) divided by this number. The calls are kept
+/// small so that new appends do not wait long behind them.
 const PIECES_PER_SECOND: u64 = 32;
 
 /// However low the rate limit is, one call to a lagging follower may carry this many bytes. Each call costs a round

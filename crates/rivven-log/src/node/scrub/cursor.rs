@@ -61,8 +61,8 @@ impl CursorFile {
         }
         let (TopicId(topic), partition) = key;
         let replicas = Arc::clone(&node.replicas);
-        // Do not write if the replica's files are lost, because the path may now lead to the directory of another
-        // store.
+        // If the replica's files were deleted or replaced, another store's directory may now be at this path. Do not
+        // write the cursor file into that directory.
         let write = move |path: &Path| match replicas.store.has_lost_files(key) {
             true => Ok(()),
             false => disk::replace(path, format!("{topic}-{partition} {offset}\n").as_bytes(), 0o600),

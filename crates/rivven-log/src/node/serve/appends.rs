@@ -45,8 +45,8 @@ pub(super) const LARGE_APPEND_BYTES: usize = 4 << 10;
 /// A batch that arrives out of order waits at most this long for the earlier batches of its producer.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// In a call with many appends, once the first append has finished, the other appends get at least this long to finish
-/// before the call is answered.
+/// A call with many appends does not wait indefinitely for its slowest append. After the first append has finished, the
+/// call waits at least this long for the others, and then reports any unfinished append as unknown.
 const MIN_GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs many appends concurrently. If one partition is much slower than the others, its result is reported as unknown,
@@ -94,11 +94,12 @@ enum Call {
     },
     /// Call that carries many appends.
     ///
-    /// Normally a batch waits for the earlier batches of its producer. In this kind of call, it does not wait if the
-    /// leader does not know the producer. The client then retries the batch in a call of its own.
+    /// If the leader does not know a batch's producer, it does not wait for that producer's earlier batches, as it
+    /// would in a single-append call. It returns the batch at once, and the client retries the batch in a call of its
+    /// own.
     ///
-    /// Waiting would not help, because the call would be answered before the wait ends. The batch would get an unknown
-    /// outcome, even if its producer had merely been idle.
+    /// The reason is that a shared call is answered before such a wait would end. The batch would then get an unknown
+    /// outcome, even if the leader had merely forgotten an idle producer.
     Shared,
 }
 
@@ -125,8 +126,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     let count = count_records(&body)
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
-    // Record attributes are refused until the feature level is finalised. Use the same error as release 0.1.2 does, so
-    // that the client can interpret the error in the same way.
+    // Records with attributes are refused until the feature level is finalised. Release 0.1.2 refuses them with
+    // `InvalidAppend`, so use that error here too. The client translates it to `LevelNotFinalized`.
     if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
@@ -182,9 +183,9 @@ pub(super) async fn paced<T>(
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
     let permit = tokio::select! {
         biased;
-        // A leader detects a stuck follower only when an append waits for that follower. With the throttle, the
-        // partitions would detect it one after the other. So skip the throttle if any append has recently waited for
-        // the whole lag limit.
+        // Bypass the throttle if an append has recently waited for the whole lag limit, which suggests a stuck
+        // follower. Each partition notices a stuck follower only when one of its own appends waits for that follower.
+        // The bypass lets all partitions wait at the same time, instead of one after the other.
         _ = stuck.wait_for(is_recent) => None,
         permit = node.pace.admit(bytes) => Some(permit),
     };
@@ -202,8 +203,8 @@ pub(super) async fn paced<T>(
     result
 }
 
-/// Queues a proposal, and waits until it is committed. The next batch of the same producer may proceed as soon as this
-/// proposal is queued.
+/// Makes one attempt to append the batch in `proposal`: queues it for writing, and waits until it is committed. Drops
+/// `arrival` as soon as the batch is queued, which lets the producer's next batch proceed.
 async fn attempt(
     node: &Arc<Node>,
     led: &mut Led,

@@ -42,8 +42,9 @@ pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<A
 
 pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
     let copy = copy(node, &node.partitions.assignments(), piece);
-    // The wait needs a timeout, because this message may wait for an earlier message that never arrives. The timeout is
-    // long enough even for a slow disk: a write that takes longer than `stall_limit` already fails the replica.
+    // This message may be waiting for an earlier message that never arrives, so the wait needs a timeout. Twice
+    // `stall_limit` is enough even for a slow disk, because a replica is marked as failed if a write takes longer than
+    // `stall_limit`.
     let deadline = Instant::now() + 2 * node.options.stall_limit;
     timeout_at(deadline, copy)
         .await
@@ -89,10 +90,10 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
     answered
 }
 
-/// Queues a replication message that may truncate this replica. Two steps come first:
+/// Prepares this replica for a replication message that may truncate it, and then queues the message.
 ///
-/// - Offers the leader the records that the truncation may remove.
-/// - Repairs the batch that would become the replica's last batch, if that batch is damaged.
+/// First offers the leader the records that the truncation may remove, so that they need not be lost. Then repairs the
+/// batch that would become the last one, if it is damaged, because a log cannot end in a damaged batch.
 async fn prepare(node: Arc<Node>, replica: Arc<Replica>, arrived: Arrived) {
     let is_prepared = node.offer_surplus(&replica, &arrived.piece).await.is_some()
         && node

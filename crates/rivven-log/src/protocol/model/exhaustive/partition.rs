@@ -53,14 +53,15 @@ pub(super) enum Action {
     Adopt {
         from: usize,
     },
-    /// The batch at `offset` is damaged on `node`. The replica `from` offers a different batch for that offset as the
-    /// repair.
+    /// The replica `node` tries to repair its damaged batch at `offset` with the batch that the replica `from` has at
+    /// that offset. The two batches differ, so `node` must reject the repair.
     Patch {
         node: usize,
         from: usize,
         offset: u64,
     },
-    /// Injects a fault. The number selects one of the fault's variants, which [`Partition::choices_of`] counts.
+    /// Injects a fault. The number selects the message or the replicas that the fault hits. [`Partition::choices_of`]
+    /// returns how many choices there are.
     Fault(Fault, usize),
 }
 
@@ -320,8 +321,8 @@ impl Partition {
         else {
             return;
         };
-        // If the leader is deposed, do not tell it that a follower has refused its message. It would otherwise probe
-        // the follower for ever, each time with a higher serial number, and the search would never end.
+        // Hide a follower's refusal from a deposed leader. That leader would react to each refusal with a new probe.
+        // Each probe has a higher serial number and is thus a new state, so the search would never end.
         if answer != Answer::Refused || call.piece.epoch == self.map.epoch {
             leading
                 .core
@@ -386,8 +387,8 @@ impl Partition {
                 self.unclean_epoch = Some(self.map.epoch);
                 self.read_before
                     .extend(std::mem::take(&mut self.committed).into_values());
-                // Make the former leader step down, as it would when its lease expires. Nothing else would stop it,
-                // because it can commit without an answer from the newly elected replica.
+                // The model has no leases, so make the former leader step down here, as if its lease had expired. It
+                // would otherwise keep committing, because it needs no answer from the newly elected replica.
                 self.replicas
                     .iter_mut()
                     .for_each(|replica| replica.step_down_before(self.map.epoch));
@@ -410,8 +411,8 @@ impl Partition {
         );
     }
 
-    /// Does nothing unless `node` is a leader. Sends the leader's pending replication messages. Then checks that the
-    /// batches which the leader has committed break no rule of the model.
+    /// If `node` is a leader, sends its pending replication messages, and checks its committed batches against the
+    /// rules of the model. Does nothing for a follower.
     fn settle(&mut self, node: usize) {
         let settled = self.replicas[node].with(|storage, leading| {
             let leading = leading.as_mut()?;
