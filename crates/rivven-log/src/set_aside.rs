@@ -27,7 +27,7 @@ const EXTENSION: &str = ".records";
 /// Text with which the first line of a set-aside file begins.
 const MAGIC: &str = "rivven-log set-aside 1";
 
-/// Maximum size of the first line of a set-aside file.
+/// Maximum size of the header line with which a set-aside file (see `SetAside`) begins.
 const MAX_LINE_BYTES: u64 = 1_024;
 
 /// File with records that an unclean election has displaced. The records may have been acknowledged, but other records
@@ -44,7 +44,7 @@ pub struct SetAside {
     batches: Range<u64>,
 }
 
-/// Where the records were stored before they were set aside.
+/// Topic, partition and offsets that the records of a `SetAside` file had before they were moved to that file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) topic: String,
@@ -53,9 +53,11 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// Leader epoch of the last record.
     pub(crate) epoch: LeaderEpoch,
-    /// Identifies the cluster from which the records came. For some of that cluster's nodes, holds the id of the node's
-    /// first data directory. No other cluster knows any of these ids. The cluster still knows them after it is restored
-    /// from a backup.
+    /// Fingerprint of the cluster from which the records came. It lists, for some of the cluster's nodes, the id of the
+    /// first data directory that the node ever had.
+    ///
+    /// A replay uses these ids to recognise the cluster. No other cluster knows any of them, and a cluster that is
+    /// restored from a backup keeps them.
     pub(crate) history: Vec<InstanceId>,
 }
 

@@ -16,8 +16,8 @@ use std::{
 /// Alignment that `malloc` guarantees. The small size classes are also this many bytes apart.
 const UNIT: usize = 16;
 
-/// Bytes that musl uses for itself in each of its allocation slots. Each small size class is this much smaller than a
-/// slot, so that a block fills its slot exactly.
+/// Bookkeeping overhead that musl adds to each allocation, in bytes. Each small size class is this much smaller than a
+/// multiple of `UNIT`, so that a block plus the overhead fills one of musl's allocation slots exactly.
 const HEADER: usize = 4;
 
 /// Number of small size classes. They cover blocks of up to 16 KiB.
@@ -184,8 +184,8 @@ unsafe impl GlobalAlloc for ThreadCached {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller upholds the contract of `GlobalAlloc`, and a block that is not null has the size of
-        // `layout`.
+        // SAFETY: The caller upholds the contract of `GlobalAlloc`. `write_bytes` runs only on a block that is not
+        // null, and such a block has at least `layout.size()` bytes.
         unsafe {
             // If the block has no size class, let the system allocator zero it. Fresh pages are already zero, so the
             // system does not have to touch them. They then take no memory until they are used.

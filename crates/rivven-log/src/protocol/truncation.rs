@@ -8,13 +8,15 @@ use rivven_cluster::{LeaderEpoch, Position};
 
 use super::is_planted;
 
-/// Position at which `reader` has to continue, or `None` if the log still has the reader's last record.
+/// Checks whether the log was truncated below the position `reader`. Returns the position from which the reader must
+/// continue, or `None` if the log still has the last record that the reader has read.
 ///
-/// `offsets` are the offsets of the log below the reader's position. `epoch_at` returns the epoch of a record, or
-/// `None` if the record cannot be read.
+/// `offsets` is the part of the log's offset range that lies below `reader`. `epoch_at` returns the leader epoch of the
+/// record at an offset, or `None` if that record is unreadable.
 ///
-/// An unreadable record does not count as proof of a truncation. If there was a truncation, an unreadable record can
-/// only move the returned position back. The reader may then read some records twice, but it skips none.
+/// An unreadable record alone never counts as a truncation. If the log was truncated, an unreadable record can make the
+/// returned position earlier than necessary, but never later. The reader may then read some records twice, but it skips
+/// none.
 pub(crate) async fn find<E, F: Future<Output = Result<Option<LeaderEpoch>, E>>>(
     reader: Position,
     offsets: Range<u64>,

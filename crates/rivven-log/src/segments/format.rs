@@ -17,8 +17,8 @@ use super::{
 /// Text that precedes the version number in the file `format`.
 const NAME: &str = "rivven-log ";
 
-/// Format version that allows a journal and record attributes. A store stays at version 1 until it first uses one of
-/// these features.
+/// Newest format version of a store. This version adds the journal and record attributes. A store stays at version 1
+/// until it first uses one of these two features.
 const NEWEST: u32 = 2;
 
 #[derive(Debug)]

@@ -290,8 +290,8 @@ impl Journal {
         let Some(end) = removed.last().map(Batch::end) else {
             return Ok(());
         };
-        // Free the disk space that the ballast file reserves. The remaining batches need that space, because they must
-        // be flushed to their segments before a journal file can be removed.
+        // If the disk is nearly full, delete the ballast file, which only reserves disk space. The batches that remain
+        // need that space: they must be flushed to the segments before a journal file can be removed.
         self.root.release_ballast();
         if log.skip_to(end)? {
             lock(&self.tails).remove_below(key, end, 0);
@@ -305,8 +305,8 @@ impl Journal {
         lock(&self.tails).note_removed(key, offset);
     }
 
-    /// Runs one step of cleanup: flushes one replica, or removes one journal file. Returns whether the calling thread
-    /// should call again.
+    /// Runs one step of the journal's cleanup. A step chooses the replicas to flush, flushes one replica, or removes
+    /// one journal file. Returns whether the calling thread should run another step.
     pub(super) fn tidy(&self) -> io::Result<bool> {
         let mut flushing = lock(&self.flushing);
         if let Some(key) = flushing.due.pop() {
@@ -370,15 +370,16 @@ impl Journal {
         let free = self.root.space().map_or(u64::MAX, |space| space.free);
         let mut tails = lock(&self.tails);
         let stuck = tails.needing(file);
-        // Give up if the disk has no room to copy the batches. A commit that does not fit would block all later
-        // commits. It would thus also block the deletion of a replica, which must commit a reset entry.
+        // Give up if the disk has no room to copy the batches to the newest journal file. A commit that fails for lack
+        // of space must be retried before any later commit, so it would block the journal. Even deleting a replica
+        // would then be impossible, because a deletion must commit a reset entry.
         if !stuck.is_empty() && free < tails.bytes_of(&stuck) + Batch::MAX_BYTES as u64 {
             return Ok(false);
         }
         stuck.iter().for_each(|key| tails.carry_over(*key));
         drop(tails);
-        // Sync all entries. They include any batches that an earlier, failed call has queued for copying to the newest
-        // file.
+        // Sync all queued entries, even if this call has queued none. An earlier call may have queued batches for
+        // copying to the newest journal file, and then failed before they were synced.
         self.sync(None)?;
         // Remove the file without holding the writer lock, because freeing its blocks is slow and commits must
         // continue.

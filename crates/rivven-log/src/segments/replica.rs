@@ -26,10 +26,10 @@ pub(super) struct Replica {
     key: Key,
     journal: Arc<Journal>,
     files: Arc<Files>,
-    /// Range of offsets in the segments and the journal together.
+    /// Offset range of the whole replica, which covers both its segments and its batches in the journal.
     ///
-    /// This range and `size` are cached here, because a flush locks the segments. With the cache, an append to the
-    /// journal never waits for that lock.
+    /// This range and `size` are cached here, so that an append to the journal need not lock the segments. The append
+    /// would otherwise have to wait for a flush, which holds that lock.
     offsets: Range<u64>,
     size: u64,
     /// Whether the segments have batches that are not synced.
@@ -103,8 +103,8 @@ impl StoredLog for Replica {
         self.size
     }
 
-    /// Appends directly to the segments, so that the records are written only once. As an exception, a small append
-    /// goes to the journal if the journal already has batches of this replica.
+    /// Normally appends directly to the segments, so that the records are not written twice (to the journal, and later
+    /// to the segments). A small append goes to the journal instead if the replica already has unflushed batches there.
     fn append(&mut self, batches: &[Batch]) -> io::Result<()> {
         match self.journal.has_batches(self.key) && Prefix::size_of(batches) < LARGE_APPEND_BYTES {
             true => self.append_shared(batches),

@@ -56,8 +56,8 @@ impl SegmentStore {
                 (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
             }
         }
-        // Leave the `unfinished` flag set in the state file. When the replica is opened, recovery then removes any
-        // segments after the last batch.
+        // Leave the flag `unfinished`, which marks an interrupted change, set in the state file. When the new replica
+        // is first opened, the flag makes recovery remove any segment files that come after the last batch.
         state.commit(&dir)?;
         let checkpoint = disk::read(
             &from.join(Name::Checkpoint.to_string()),
@@ -68,11 +68,14 @@ impl SegmentStore {
     }
 }
 
-/// Builds one segment from `batches`. Skips the batches before `end`, and then takes batches for as long as their
-/// offsets are consecutive. Removes them from `batches`, and returns the start and the frames of the segment.
+/// Takes the batches for one new segment out of `batches`. Returns the start of that segment and its frames.
 ///
-/// Records may be missing between `end` and the segment. Their size in bytes is unknown, so the batches of another
-/// replica will not fit exactly into the hole.
+/// Discards the batches before `end`, which is the end of the data salvaged so far. Then takes batches for as long as
+/// their offsets are consecutive.
+///
+/// If records are missing between `end` and the first batch taken, the segment begins after a hole. The size of the
+/// missing records is unknown, so the size of the hole is a guess. If those records are later fetched from another
+/// replica, they will not fill the hole exactly.
 fn next_run(
     batches: &mut Vec<Batch>,
     end: Point,
@@ -106,8 +109,9 @@ struct Salvaged {
 }
 
 impl Salvaged {
-    /// Encodes `frames` as a segment. Skips frames that are out of order, and fills the gaps with zeroes. `epoch`
-    /// tracks the epoch of the last encoded batch.
+    /// Encodes `frames` as the bytes of a segment file, with zeroes in the gaps between frames. Skips any frame whose
+    /// offset, position or leader epoch is out of order. `epoch` holds the leader epoch of the last batch encoded so
+    /// far, and is updated.
     fn of(frames: Vec<(Point, Batch)>, start: Point, salt: u64, epoch: &mut LeaderEpoch) -> Self {
         let mut bytes = Vec::new();
         let mut end = start;
@@ -134,7 +138,8 @@ impl Salvaged {
     }
 }
 
-/// Whether a frame at `next` can follow a frame that ends at `end`, either directly or after a hole.
+/// Whether a frame that begins at `next` can come after a frame that ends at `end`. A gap between the two frames is
+/// allowed if it covers both offsets and bytes.
 fn may_follow(end: Point, next: Point) -> bool {
     end == next || is_before(end, next)
 }

@@ -28,7 +28,7 @@ pub(crate) fn extent(dir: &Path) -> io::Result<(u64, Option<u64>)> {
     })
 }
 
-/// Starts of the segments, ascending.
+/// Returns the start (offset and byte position) of each segment file in `dir`, in ascending order.
 pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
     let names = disk::names(dir)?;
     let mut starts: Vec<_> = (names.iter())
@@ -41,10 +41,11 @@ pub(super) fn starts(dir: &Path) -> io::Result<Vec<Point>> {
     Ok(starts)
 }
 
-/// Returns the intact batches of one segment, each with the point at which its frame starts.
+/// Returns the intact batches of one segment, each with the offset and byte position at which its frame begins.
 ///
-/// Verifies only the checksums of the batches. The frames around the batches have checksums too, but their salt is
-/// unknown here. A batch is accepted only if its offset is plausible for its position in the segment.
+/// Each batch is wrapped in a frame that has a checksum of its own. Verifying that checksum needs the replica's salt,
+/// which is unknown here. So only the batch's checksum is verified. In addition, the batch's offset must be plausible
+/// for its position in the segment.
 pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>> {
     let file = File::open(&dir.join(Name::Segment(start).to_string()))?;
     let mut bytes = vec![0; usize::try_from(file.size()?).map_err(io::Error::other)?];
@@ -56,8 +57,8 @@ pub(super) fn frames(dir: &Path, start: Point) -> io::Result<Vec<(Point, Batch)>
         let size = Batch::size_of(rest).filter(|size| *size <= rest.len());
         let batch = size.and_then(|size| Batch::decode(bytes.slice(at..at + size)).ok());
         let before = (at - Prefix::BYTES) as u64;
-        // Check that the batch's offset is plausible. Each record takes at least one byte, so the segment cannot have
-        // more records than bytes before this batch.
+        // Check that the batch's offset is plausible. `before` bytes precede the batch in this segment, and each record
+        // takes at least one byte. So the offset can be at most `before` higher than the segment's first offset.
         let fits =
             |batch: &Batch| (start.offset..=start.offset.saturating_add(before)).contains(&batch.offset());
         match batch.filter(fits) {

@@ -12,15 +12,17 @@ use crate::{Batch, LogError, PartitionLog, Sequence, batch::is_handle_id, wire::
 /// timestamped the stored batches. The value is large enough for a clock that was set in the wrong time zone.
 const CLOCK_MARGIN_MS: u64 = 24 * 3_600_000;
 
-/// Appends stored batches to a partition again, without creating duplicates.
+/// Appends batches from a file to a partition. Repeating the replay creates no duplicates.
 ///
-/// The batches are appended in *runs* of consecutive offsets, and each run uses its own producer id. A missing offset
-/// in the source therefore does not shift the sequence numbers of later records. A producer id and a sequence number
-/// identify the same records in every copy of the source.
+/// The batches are divided into *runs*, which are ranges of consecutive offsets. Each run is appended under its own
+/// producer id, with sequence numbers that count from the start of the run. If the source lacks some offsets, the gap
+/// therefore does not shift the sequence numbers of later records. So a producer id and a sequence number identify the
+/// same records in every copy of the source.
 ///
-/// The partition recognises a repeated run by its producer id. But the partition may have forgotten that id. The replay
-/// then searches the partition for batches with that id, and skips the records that it finds. The remaining records go
-/// into a new run, because the partition would refuse further sequence numbers of a forgotten producer.
+/// If a run is sent again, the partition normally recognises its producer id, and stores nothing twice. If the
+/// partition has forgotten that id, the replay reads the partition to find the records that are already there, and
+/// skips them. The rest of the run is then sent as a new run, because the partition would refuse further sequence
+/// numbers under the forgotten id.
 pub(crate) struct Replay<'a> {
     log: &'a PartitionLog,
     origin: u64,
@@ -31,11 +33,13 @@ pub(crate) struct Replay<'a> {
 
 struct Run {
     producer: u64,
-    /// Offset that the first record of this run of batches had in the log that it came from.
+    /// Offset of the run's first record in the source log. A run is a range of consecutive offsets that is replayed
+    /// under one producer id.
     start: u64,
-    /// End offset of the records of this run that are replayed so far, in the log that they came from.
+    /// Offset in the source log up to which this run has been replayed.
     end: u64,
-    /// Number of leading records of this run to skip, because an earlier replay is known to have appended them.
+    /// Number of records at the start of this run that an earlier replay is known to have appended. This replay skips
+    /// them.
     stored: u64,
     is_forgotten: bool,
 }
@@ -43,8 +47,9 @@ struct Run {
 impl<'a> Replay<'a> {
     /// Creates a replay that appends to `log`.
     ///
-    /// `origin` identifies the source of the batches. If two sources have the same `origin` and the same first batch,
-    /// they must contain the same records.
+    /// `origin` is a list of numbers that identifies the source of the batches. The producer id is derived from
+    /// `origin` and the first batch. If two sources agree in both, their records count as duplicates. The caller must
+    /// therefore choose an `origin` that differs for sources with different records.
     pub(crate) fn new(log: &'a PartitionLog, origin: &[u64]) -> Self {
         Self {
             log,
@@ -66,14 +71,14 @@ impl<'a> Replay<'a> {
 
 impl Run {
     fn new(origin: u64, first: &Batch) -> Self {
-        // Two clusters may have equal topic ids and offsets. Mix the first batch into the producer id, so that their
-        // records get different producer ids.
+        // Records from two different clusters may have the same topic id and offsets, and so the same `origin`. To give
+        // them different producer ids, also hash the first batch's offset, timestamp and original producer.
         let writer = first.header().sequence.map_or(0, |of| of.producer);
         let traits = [first.offset(), first.time_ms(), writer];
         let mut producer = traits.into_iter().fold(origin, mix) | 1;
-        // A partition forgets the producer ids of ordinary clients after a timeout, and recognises them by their range.
-        // Avoid that range, because the partition must remember this producer for as long as it has the replayed
-        // records.
+        // Ordinary clients take their producer ids from a fixed range, and a partition forgets the ids in that range
+        // after a timeout. Keep this id outside the range: the partition must remember it for as long as the partition
+        // has the replayed records.
         if is_handle_id(producer) {
             producer >>= 1;
         }
@@ -147,8 +152,8 @@ async fn count_stored(log: &PartitionLog, producer: u64, since_ms: u64) -> Resul
                 stored = stored.max(sequence.number + u64::from(header.count));
             }
         }
-        // This read was below the end of the log, so it should return batches. If it returns none, a new leader has
-        // answered that does not know the end of the log yet.
+        // `offset` is below the end of the log, so the read should have returned batches. An empty answer means that
+        // the leader has changed, and that the new leader does not know the end of the log yet.
         let Some(last) = batches.last() else {
             let cause =
                 "the leader changed during the search for an earlier replay; repeat the command".to_owned();

@@ -68,13 +68,14 @@ pub struct NodeUsage {
     pub limits: StorageLimits,
 }
 
-/// Reports of the nodes. A partition without a report counts as empty, and a node without a report counts as unlimited.
+/// Sizes, traffic and capacities that the nodes have reported. A partition without a report counts as empty. A node
+/// without a report counts as having unlimited capacity.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     pub(crate) nodes: BTreeMap<NodeId, NodeUsage>,
     /// For each partition of each topic: the greatest size and the greatest traffic that its replicas have reported.
     pub(crate) topics: BTreeMap<TopicId, Vec<ReplicaLoad>>,
-    /// Sizes of the replicas that are not in sync.
+    /// Current size in bytes of each replica that is not in sync, by node, topic and partition.
     pub(crate) filled: BTreeMap<(NodeId, TopicId, u32), u64>,
 }
 

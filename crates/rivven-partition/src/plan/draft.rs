@@ -14,9 +14,9 @@ use crate::{
     map::usage::{FILL_PERCENT, RELIEVED_PERCENT},
 };
 
-/// A topic is *light* if its average partition has at most this fraction of the size and traffic of the cluster's
-/// average replica. Even all light topics together hardly affect the balance. They are therefore balanced only by their
-/// number of replicas.
+/// Threshold for a *light* topic, which is balanced only by its number of replicas. A topic is light if its average
+/// partition has at most this fraction of the size and traffic of the cluster's average replica. Such topics are so
+/// small that even all of them together hardly affect the balance of bytes and traffic.
 const LIGHT_FRACTION: f64 = 1.0 / 32.0;
 
 /// A topic always counts as *light* if its average partition exceeds neither this size nor the traffic
@@ -47,7 +47,8 @@ pub(super) struct Topic<'a> {
 }
 
 impl<'a> Topic<'a> {
-    /// Pairs each topic in `spans` with its reported sizes and traffic. `spans` must be in ascending order of topic id.
+    /// Creates a `Topic` for each entry of `spans`, with the sizes and traffic that `usage` reports for its partitions.
+    /// `spans` must be sorted by ascending topic id.
     pub(super) fn all(spans: &'a [Span], usage: &'a Usage) -> Vec<Self> {
         let mut loads_of = usage.topics_in_order();
         spans
@@ -87,8 +88,8 @@ impl<'a> Topic<'a> {
         let is_heavy = |topic: &Self| topic.bytes > bytes || topic.traffic > traffic;
         let mut heavy: Vec<Self> = topics.iter().copied().filter(is_heavy).collect();
         topics.retain(|topic| !is_heavy(topic));
-        // Sort the topics only by the order of magnitude of their size. Topics of similar size then stay in the order
-        // in which they lie in memory, which makes them faster to read.
+        // Sort the topics only roughly, by the power of two of their size. Topics of similar size then keep their order
+        // in memory, so iterating over them causes fewer cache misses.
         heavy.sort_by_cached_key(|topic| super::shares::whole(topic.bytes).leading_zeros());
         (topics, heavy)
     }
@@ -102,7 +103,7 @@ impl<'a> Topic<'a> {
 pub(super) struct Amounts {
     pub(super) before: PerNode,
     pub(super) planned: PerNode,
-    /// Exact share that each node should have.
+    /// Bytes or traffic that each node would have in a perfectly balanced cluster.
     pub(super) targets: PerNode,
 }
 
@@ -146,10 +147,11 @@ pub(super) struct Draft {
     pub(super) shares: Shares,
     pub(super) bytes: Amounts,
     pub(super) traffic: Amounts,
-    /// Bytes that each node can still receive. Moving a replica off a node does not raise this value. Moves run in any
-    /// order, so the new replicas may arrive before the old replica has left.
+    /// Bytes that the plan may still move to each node. Moving a replica off a node does not raise this value, because
+    /// moves run in any order: the incoming replicas may arrive before the outgoing replica has left.
     room: PerNode,
-    /// Number of replicas that each node has taken and given so far.
+    /// `taken` counts the replicas that the plan has so far moved to each node. `given` counts those that it has moved
+    /// off each node.
     pub(super) taken: PerNode,
     pub(super) given: PerNode,
 }

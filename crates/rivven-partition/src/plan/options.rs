@@ -26,7 +26,7 @@ pub struct PlanOptions {
 /// Role of a node in a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The node gets its share of the replicas.
+    /// The node can receive replicas. The plan gives it a fair share of them.
     Recipient,
     /// The node keeps its replicas, and gets no new ones.
     Frozen,

@@ -1,5 +1,5 @@
-//! [`NodeProgress`]: the bytes that remain to be copied to each node, for replicas that move, are rebuilt, or replace
-//! their lost data.
+//! [`NodeProgress`]: the bytes that remain to be copied to each node. A replica needs copying when it moves, when it is
+//! rebuilt, or when it has lost its data.
 
 use std::collections::BTreeMap;
 
@@ -125,7 +125,8 @@ pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
     moves
 }
 
-/// Replicas that a moving partition will have when its move has ended.
+/// Nodes that will hold the partition's replicas once its current move has ended. `None` if the partition is not
+/// moving.
 fn destination<'a>(map: &PartitionMap, cell: &'a Cell) -> Option<&'a [Slot]> {
     let moving = cell.moving()?;
     let is_cancelled = map

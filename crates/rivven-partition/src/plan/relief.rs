@@ -3,8 +3,8 @@
 //! This stage is needed because one large partition can fill a node, even if the node has only its fair share of each
 //! topic.
 //!
-//! A later plan cannot make the node nearly full again, because every plan stops filling a node below the threshold for
-//! *nearly full*.
+//! A later plan cannot make the node nearly full again. Plans fill a node only up to `FILL_PERCENT` of its capacity,
+//! and a node counts as nearly full only above the higher `NEARLY_FULL_PERCENT`.
 
 use std::collections::BTreeMap;
 

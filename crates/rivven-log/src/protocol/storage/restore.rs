@@ -44,8 +44,9 @@ impl Storage {
             if self.index.epochs.start() < self.last().offset {
                 return Ok(Restored::Conflict);
             }
-            // The log is empty, so move its start to the first saved offset. The followers then have no position in
-            // common with this log. They react as they do after retention, and reset their own logs to the new start.
+            // The log is empty, so move its start to the first offset of the backup. The followers' logs then end
+            // before this log begins. The followers handle that as if retention had removed the records in between:
+            // they reset their own logs to the new start.
             match self.restart(Index::empty_at(saved.start))? {
                 Answer::Matched(_) => {}
                 Answer::Full => return Ok(Restored::DiskFull),
@@ -62,8 +63,8 @@ impl Storage {
         }
         let own_epoch = self.fence.epoch;
         let stamp = |batch: &Batch| match saved.keeps_epochs {
-            // A batch may keep its saved leader epoch only if that epoch has ended. Otherwise the epoch could get
-            // records from two leaders.
+            // A batch may keep its leader epoch from the backup only if that epoch is older than this leader's epoch.
+            // Otherwise one epoch could contain records from two different leaders.
             true => (LeaderEpoch::FIRST..own_epoch)
                 .contains(&batch.epoch())
                 .then(|| batch.clone()),

@@ -178,7 +178,8 @@ impl Content {
         };
         debug_assert!(scan.synced_end <= end, "recovery discards synced bytes");
         let kept = scan.parts.into_iter().filter(|part| part.at < end);
-        // These bytes may be only in the page cache, so the caller writes and syncs them again.
+        // The bytes after `synced_end` may exist only in the page cache. Return them, so that the caller can write them
+        // again and sync them.
         let unsynced = bytes.get(scan.synced_end..end).unwrap_or_default();
         Ok(Self {
             parts: kept.map(|part| part.found).collect(),
@@ -208,7 +209,7 @@ struct Part {
 struct Scan {
     /// Entries and unreadable ranges of the file, sorted by position.
     parts: Vec<Part>,
-    /// Position after the last part.
+    /// File position up to which the file has been scanned, which is the end of the last item in `parts`.
     end: usize,
     /// Position up to which the file is proven to be synced. At most `end`.
     synced_end: usize,
@@ -238,8 +239,9 @@ impl Scan {
             at,
             found: entry.found,
         });
-        // `entry.commit` is the position at which the entry's commit begins, so it should never exceed `at`. The value
-        // comes from the disk, so clamp it instead of asserting that.
+        // The file was synced up to `entry.commit`, the position at which the entry's commit begins. That position
+        // should never lie after the entry itself. It was read from the disk and could be wrong, so clamp it to `at`
+        // instead of asserting.
         self.synced_end = self.synced_end.max(entry.commit.min(at));
         self.end += entry.size;
     }

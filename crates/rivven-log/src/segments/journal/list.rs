@@ -44,10 +44,11 @@ impl List {
         }
     }
 
-    /// Durably replaces the list of journal files. If the disk is too full for that, deletes the list instead.
+    /// Durably replaces the list of journal files. If the disk is too full to write the new list, deletes the old list
+    /// instead.
     ///
-    /// A journal file can be removed only after it is taken off the list. Keeping the old list would therefore block
-    /// all removals.
+    /// A journal file may be removed only when no list names it. If the old list stayed, no journal file could be
+    /// removed to free space.
     pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
         let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
         self.last_line = None;
@@ -67,8 +68,9 @@ impl List {
         Ok(())
     }
 
-    /// Updates the position up to which the newest journal file is synced. Does not sync the list. A failed update does
-    /// no harm, because the previous position is still a valid lower bound.
+    /// Writes `end` into the list as the position up to which the newest journal file is synced. Does not sync the
+    /// list. If the write fails or is lost, the list keeps an earlier position. That is harmless, because the position
+    /// is only a lower bound.
     pub(super) fn note(&self, newest: Name, end: u64) {
         if let Some(LastLine { file, position }) = &self.last_line
             && let Err(error) = file.write_all_at(line(newest, end).as_bytes(), *position)
@@ -104,9 +106,11 @@ impl List {
     }
 }
 
-/// Formats one line of the list: a file's name, the position `end` up to which the file is synced, and a checksum.
-/// Without the checksum, a damaged `end` could look like lost data, and all replicas would be marked as possibly
-/// incomplete.
+/// Formats one line of `journal.list`: the name of a journal file, the position `end` up to which that file is synced,
+/// and a checksum.
+///
+/// The checksum detects a damaged `end`. If `end` were wrongly too high, recovery would conclude that the file has lost
+/// data, and would mark all replicas as possibly incomplete.
 fn line(name: Name, end: u64) -> String {
     let text = format!("{name} {:08x}", end.min(u32::MAX.into()));
     let line = format!("{text} {:08x}\n", crc32c::crc32c(text.as_bytes()));

@@ -25,8 +25,8 @@ pub(super) struct Tails {
     pub(super) file: u64,
     /// Memory that all unflushed batches take, in bytes.
     pub(super) bytes: usize,
-    /// Journal files with a number below this should be removed soon. The newest of these files contains batches that
-    /// their replica has removed. The older files must go first.
+    /// Journal files with a number below this should be removed soon. The newest of them still contains batches that a
+    /// replica has deleted. The older ones are included because journal files can only be removed oldest first.
     pub(super) obsolete_below: u64,
 }
 
@@ -45,8 +45,8 @@ struct Tail {
     /// For each journal file, by number: the offset of the replica's first batch in that file. Includes flushed
     /// batches.
     first_offsets: BTreeMap<u64, u64>,
-    /// Value that [`Tails::count`] had right after the replica's last entry was queued for a commit. The replica's
-    /// entries are durable once `durable` reaches this value.
+    /// Serial number of the replica's most recently queued entry: the value of [`Tails::count`] right after that entry
+    /// was queued. All entries of the replica are durable once `Tails::durable` has reached this number.
     ticket: u64,
 }
 

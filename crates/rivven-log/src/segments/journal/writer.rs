@@ -30,8 +30,8 @@ pub(super) struct Writer {
     /// padding.
     pub(super) position: u64,
     size: u64,
-    /// Files with a number below this are renamed to `*.damaged` instead of being removed, because they may contain
-    /// batches that no replica has recovered.
+    /// Journal files with a number below this are renamed to `*.damaged` instead of being removed. After damage or data
+    /// loss, these files may contain batches that could not be restored to any replica.
     pub(super) keeps_below: u64,
     /// Files with a number below this are being removed, so they are left out of `journal.list`.
     listed_from: u64,

@@ -30,9 +30,11 @@ use crate::{
     },
 };
 
-/// A split copies a segment in pieces. Normally, a piece is the maximum segment size divided by this number.
+/// When a segment is split, the part that stays is copied in chunks. The normal chunk size is the maximum segment size
+/// divided by this number.
 const PIECES: u64 = 8;
-/// On a nearly full disk, a split copies smaller pieces, down to the maximum segment size divided by this number.
+/// When a segment is split, the part that stays is copied in chunks. On a nearly full disk the chunks get smaller. The
+/// lower limit of the chunk size is the maximum segment size divided by this number.
 const SMALL_PIECES: u64 = 128;
 
 /// On a nearly full disk, a segment is split only if that frees at least this many bytes: two blocks of the file
@@ -77,13 +79,14 @@ impl Log {
         self.commit(|layout| layout.trim(1))
     }
 
-    /// Minimum number of bytes that a split must remove to be worth copying the rest of `segment`.
+    /// Minimum number of bytes that must be removable from the front of `segment` to justify a split, which copies the
+    /// rest of the segment.
     ///
-    /// | Case | Minimum to remove | Why |
+    /// | Reason for the removal | Minimum to remove | Why this minimum |
     /// |---|---|---|
     /// | deleted records must be erased | one byte | deleted records must not stay readable |
     /// | the disk is nearly full | a sixteenth of the segment | free space matters more than the cost of copying |
-    /// | a size limit, or a deletion | a fifth of the replica | the replica is then at most a quarter too large |
+    /// | a size limit, or a deletion | a fifth of the replica | the replica stays at most 25 % larger than needed |
     /// | only an age limit | half of the replica | the segment soon expires anyway, unless the limit was lowered |
     fn worthwhile_bytes(&self, segment: &Segment, retention: Retention) -> u64 {
         if retention.is_thorough {
@@ -96,11 +99,12 @@ impl Log {
         if retention.is_urgent { urgent } else { ordinary }
     }
 
-    /// Finds the start of the first frame of `segment` that must stay. Returns `None` if too few bytes come before that
-    /// frame to be worth a split.
+    /// Finds where to split `segment`: at the start of the first frame that `retention` keeps. Returns `None` if the
+    /// part before that frame is too small to justify a split.
     ///
-    /// Uses a binary search, and gives up as soon as too few bytes could be removed. A binary search also works for the
-    /// age limit, because each frame stores the highest timestamp of its segment so far.
+    /// Uses a binary search, which stops early once the removable part is known to be too small. The search also works
+    /// for the age limit: each frame stores the highest timestamp of its segment so far, and that value never
+    /// decreases.
     fn first_kept(&mut self, segment: &Segment, retention: Retention) -> io::Result<Option<Point>> {
         let needed = segment.start.position + self.worthwhile_bytes(segment, retention);
         if segment.end.position <= needed || retention.up_to <= segment.start.offset {
@@ -142,8 +146,9 @@ impl Log {
         })
     }
 
-    /// Divides `segment` from `first` on into pieces to copy, and returns the start of each piece. A piece has at most
-    /// `piece_bytes`, unless it is a single frame. Fails if any of the frames is damaged.
+    /// Divides the part of `segment` that begins at `first` into chunks for copying. Returns the start of each chunk. A
+    /// chunk has at most `piece_bytes` bytes, unless it consists of a single larger frame. Fails if any frame is
+    /// damaged.
     fn starts_of_pieces(&self, segment: &Segment, first: Point, piece_bytes: u64) -> io::Result<Vec<Point>> {
         let mut reader = Reader::new(&self.dir, self.layout.state.salt, segment, first, MAX_READ_BYTES)?;
         let mut starts = vec![first];
@@ -159,8 +164,8 @@ impl Log {
         Ok(starts)
     }
 
-    /// Copies the range `piece` to the temporary file `split`, and syncs the copy. `start` identifies the source
-    /// segment.
+    /// Copies the range `piece` of the segment that begins at `start` to a temporary file named `split`, and syncs that
+    /// file.
     fn copy_piece(&self, start: Point, piece: Range<Point>) -> io::Result<()> {
         let source = self.dir.file(Name::Segment(start))?;
         self.dir.remove(Name::Split)?;
@@ -175,9 +180,10 @@ impl Log {
         copy.sync()
     }
 
-    /// Completes one step of a split. The temporary file `split` holds a copy of the first segment from `at` on.
-    /// Renames that file, so that it becomes a segment of its own. Then truncates the first segment, which begins at
-    /// `start`, to end at `at`.
+    /// Turns the chunk that was just copied into a segment of its own.
+    ///
+    /// The temporary file `split` holds a copy of the first segment from `at` to its end. This method renames that file
+    /// to a segment file. It then truncates the first segment at `at`. `start` is where the first segment begins.
     fn adopt_piece(&mut self, start: Point, at: Point) -> io::Result<()> {
         let copy = self.dir.path_of(Name::Split);
         self.as_unfinished(|| disk::rename(&copy, &self.dir.path_of(Name::Segment(at))))?;

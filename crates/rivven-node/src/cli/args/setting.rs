@@ -1,4 +1,4 @@
-//! Value of `--set`.
+//! Parser for the `KEY=VALUE` argument of the `--set` option.
 
 /// Parses `KEY=VALUE`, or `KEY=` to remove a setting. In the form `KEY = VALUE`, the spaces around `=` are ignored.
 pub(crate) fn setting(text: &str) -> Result<(String, Option<String>), String> {

@@ -73,7 +73,8 @@ struct ConsulKey {
 #[derive(Debug, Default)]
 pub(super) struct Dump {
     pub(super) keys: BTreeMap<String, Bytes>,
-    /// Number of keys that are skipped because they had a lease. After an import, nobody would renew or delete them.
+    /// Number of keys that the import skips because they were attached to a lease. In the new cluster nobody would
+    /// renew that lease or delete the keys.
     pub(super) leased: u64,
     /// Number of keys that had Consul flags. The import drops those flags.
     pub(super) flagged: u64,

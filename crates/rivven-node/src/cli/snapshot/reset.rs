@@ -20,9 +20,9 @@ const FORMER: &str = "former-";
 /// Files and directories that a reset moves aside, in this order. They tie a data directory to the history of its
 /// cluster. An entry `NAME` also covers every `NAME.SUFFIX`.
 ///
-/// The order makes an interrupted reset safe. The identity files move first, and the `founding.*` files and the Raft
-/// log move last. After an interruption, the directory has some of those last files but no identity. A node refuses to
-/// start from such a directory.
+/// The order makes an interrupted reset safe. The identity files move first. The Raft log and the `founding.*` files,
+/// which record how the cluster was formed, move last. An interrupted reset thus leaves a directory that has a Raft log
+/// or `founding.*` files, but no identity. A node refuses to start from such a directory.
 const HISTORY: [&str; 18] = [
     "identity.json",
     "identity.copy",

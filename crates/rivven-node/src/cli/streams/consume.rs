@@ -32,8 +32,8 @@ use crate::{
 /// partitions.
 const END_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An offset in `--until` of at least this value may be a timestamp that lacks its `@`. The value is the number of
-/// seconds from 1970 to 2001.
+/// Threshold for detecting a forgotten `@` in `--until`. An offset of at least this value may be meant as a timestamp.
+/// As a Unix time in seconds, the value is a date in 2001.
 const LOWEST_TIME: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Args)]
@@ -212,8 +212,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
         if !args.exit {
             return Ok(u64::MAX);
         }
-        // In the second half of the timeout, do not wait for a partition to get a leader, but fail at once. With many
-        // leaderless partitions, the waits would otherwise add up.
+        // Once half of the timeout has passed, fail at once for a partition without a leader, instead of waiting for an
+        // election. Otherwise the waits for many leaderless partitions would add up.
         if began.elapsed() > timeout / 2 {
             client.leader_of(topic, log.partition()).await?;
         }
@@ -221,8 +221,8 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
             return Ok(until.offset_in(log).await?.min(log.offsets().await?.end));
         }
         match log.offsets().await {
-            // The leader cannot tell the end offset, because it has too few in-sync replicas. So read without an end
-            // offset. The committed records can still be read, and the first read beyond them fails.
+            // The leader has too few in-sync replicas to report the end offset. Read the partition anyway, with no end
+            // offset. The command then prints the committed records, and fails when it tries to read past them.
             Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
             offsets => offsets.map(|offsets| offsets.end),
         }
@@ -307,7 +307,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         .collect()
         .await;
     // With `--until`, a start offset beyond the end offset just means that there is nothing to print. Without
-    // `--until`, such a start offset is a mistake, so keep the partition and let the read report the error.
+    // `--until`, it is the user's mistake. In that case the partition is still read, so that the read reports the
+    // error.
     let has_until = printer.args.until.is_some();
     let is_empty = |start, end| start == end || (start > end && has_until);
     let mut failure = None;
@@ -320,8 +321,8 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
             (Err(error), _) => failure = failure.or(give_up(&mut sources, key, error)),
         }
     }
-    // Without `--exit`, stop at the first failure. In that mode the other partitions are read for ever, so a failure
-    // that waited for them to finish would never be shown.
+    // With `--exit`, read the other partitions to their ends before reporting a failure. Without `--exit`, reading
+    // never ends, so stop at the first failure. Otherwise the failure would never be reported.
     while !sources.is_empty() && (printer.args.exit || failure.is_none()) {
         let read = tokio::select! {
             biased;

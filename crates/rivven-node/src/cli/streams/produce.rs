@@ -84,7 +84,7 @@ async fn produce(producer: &Producer, args: &ProduceArgs, out: &mut Output) -> R
     run.finish(args)
 }
 
-/// Progress of the command.
+/// State of a running `produce` command: how far it has read the input, and what has become of the records.
 #[derive(Default)]
 struct Run {
     /// Number of the last line that was read, counting empty lines.

@@ -10,22 +10,26 @@ use crate::{
     },
 };
 
-/// A move or swap counts as *thrifty* if it copies at most this many bytes for each byte by which it brings the two
-/// nodes closer to their targets. The same ratio applies when traffic is balanced.
+/// Cost limit for a *thrifty* move or swap, which is one that copies hardly more than necessary. For each byte by which
+/// it brings the two nodes closer to their targets, it may copy at most this many bytes. When traffic is balanced, both
+/// amounts are measured as traffic instead.
 const THRIFTY_COST: f64 = 1.1;
-/// A move or swap may copy at most this many bytes for each byte by which it evens out the two nodes. The same ratio
-/// applies when traffic is balanced. Rounds with `is_thrifty` set use the stricter `THRIFTY_COST` instead.
+/// Cost limit for a move or swap. For each byte of imbalance that it removes between the two nodes, it may copy at most
+/// this many bytes. When traffic is balanced, both amounts are measured as traffic instead. Balancing rounds with
+/// `is_thrifty` set use the stricter limit `THRIFTY_COST`.
 const MAX_COST: f64 = 8.0;
 
-/// A move or swap is skipped if it removes less than this fraction of the imbalance between the two nodes. Rounds with
-/// `is_thrifty` set ignore this threshold.
+/// Minimum benefit of a move or swap, as a fraction of the imbalance between the two nodes. A move or swap that removes
+/// less of the imbalance is skipped. This minimum does not apply to balancing rounds with `is_thrifty` set, which are
+/// limited by `THRIFTY_COST` instead.
 const MIN_GAIN: f64 = 1.0 / 64.0;
 
 /// To find the second replica of a swap, the search tries the replicas that are closest to the ideal size. It tries
 /// this many smaller replicas, and this many larger ones.
 const SWAP_TRIES: usize = 4;
 
-/// The search stops early once it has found this many moves and swaps, and they together shift enough bytes or traffic.
+/// The search for moves and swaps stops early once it has found at least this many, provided that together they shift
+/// enough bytes or traffic to balance the two nodes.
 const ENOUGH_TRADES: usize = 64;
 
 /// Quantity to even out.
@@ -37,14 +41,17 @@ pub(crate) enum Quantity {
 
 /// Tolerated deviations of a node from its target, as fractions of the target.
 pub(super) struct Tolerance {
-    /// Balancing continues while any node exceeds its target by more than the fraction `far_above`. It also continues
-    /// while any node falls short of its target by more than the fraction `far_below`.
+    /// A node is too full if it exceeds its target by more than the fraction `far_above`. It is too empty if it falls
+    /// short of its target by more than the fraction `far_below`. Balancing continues while any node is too full or too
+    /// empty.
     pub(super) far_above: f64,
     pub(super) far_below: f64,
-    /// Two nodes exchange no replicas if their deviations from their targets differ by less than this fraction.
+    /// Two nodes count as balanced, and exchange no replicas, if their deviations differ by less than this value. A
+    /// node's deviation is its planned amount minus its target, as a fraction of the target.
     pub(super) aim: f64,
-    /// Lower bound for the divisor when a node's deviation is computed as a fraction of its target. Without this bound,
-    /// tiny amounts would look like large deviations and cause moves.
+    /// A node's deviation is computed as a fraction of its target. If the target is smaller than this value, this value
+    /// is used as the divisor instead. Otherwise a few bytes on an almost empty node would look like a large deviation,
+    /// and would cause moves.
     least_target: f64,
 }
 
@@ -93,8 +100,9 @@ impl Quantity {
     }
 }
 
-/// Entry in a node's list of movable replicas. Packs two numbers: the index of the replica's topic, and the index of
-/// its partition. The partition index counts only the topic's partitions that the plan may change.
+/// Entry in a node's list of movable replicas. It packs the replica's topic index and partition index into one number.
+/// The partition index is not the partition number: it is an index into the topic's partitions that the plan may
+/// change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held(u32);
 
@@ -122,8 +130,9 @@ struct Offer<'a> {
     place: Place,
     amount: f64,
     bytes: f64,
-    /// Extra copying that the plan needs if this replica moves, measured in bytes or in traffic. Negative if the
-    /// replica returns to its original node, which saves a copy.
+    /// Change in the amount that the plan must copy if this replica moves. The unit is that of the quantity being
+    /// balanced: bytes, or bytes per second for traffic. The value is negative if the replica returns to its original
+    /// node, because that saves a copy.
     cost: f64,
 }
 
@@ -157,15 +166,16 @@ impl<'a> Pair<'a> {
     /// Moves or swaps replicas between the two nodes, and updates the replica lists of both. Returns whether any
     /// replica has moved.
     ///
-    /// With `is_thrifty` set, the round allows only moves and swaps that cause little unnecessary copying, and makes
-    /// all that it finds. Otherwise the round makes only the best move or swap.
+    /// If `is_thrifty` is set, considers only moves and swaps that copy hardly more than necessary, and applies as many
+    /// of them as possible. Otherwise applies only the single best move or swap.
     pub(super) fn trade(&mut self, [of_giver, of_taker]: [&mut Vec<Held>; 2], effort: &mut Effort) -> bool {
         let mut trades = self.search(of_giver, of_taker, effort);
         trades.sort_by(|a, b| b.score.total_cmp(&a.score));
         let mut all_given = Vec::new();
         let mut all_returned = Vec::new();
-        // Within this call, change the two nodes' replica counts of a topic at most once. A node's count must be its
-        // exact share, rounded down or up, so the count can vary only by one.
+        // For each topic, allow at most one move or swap in this call that changes how many of the topic's replicas the
+        // two nodes have. A node's count must stay at its fair share, rounded down or up, so there is room for only one
+        // such change.
         let mut shifted_topics = std::collections::BTreeSet::new();
         for Trade { given, returned, .. } in trades {
             let is_open = |offer: Offer<'_>, from, to| {
@@ -289,8 +299,9 @@ impl<'a> Pair<'a> {
     /// For each replica in `given`, finds the best replica in `returned` to swap it with, and adds that swap to
     /// `trades`.
     fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
-        // Split the candidates into two groups, and search each group. One group has the replicas that would return to
-        // their original node. These replicas are few, and each saves a copy.
+        // Search two groups of candidates separately: the replicas that the swap would return to their original node,
+        // and all others. Returning a replica saves a copy, but such replicas are few, so a single search by size could
+        // miss them.
         let saves = |offer: &Offer<'_>| offer.cost < 0.0;
         returned.sort_unstable_by(|a, b| saves(a).cmp(&saves(b)).then(a.amount.total_cmp(&b.amount)));
         for returned in returned.chunk_by(|a, b| saves(a) == saves(b)) {

@@ -19,15 +19,15 @@ use crate::{
 /// This pass stops filling a node once the node is within this fraction of its target size.
 const NEAR: f64 = 0.01;
 
-/// This quick pass moves replicas off overfull nodes only if the plan has more partitions than this. In a smaller plan,
-/// the full search for moves and swaps relieves those nodes, because it copies less data.
+/// If the plan has at most this many partitions, the quick pass in this module leaves overfull nodes alone. The full
+/// search for moves and swaps then handles those nodes. That search is slower, but its result copies less data.
 const FEW_PARTITIONS: usize = 2_000;
 
 /// Maximum number of nodes that are tried as the destination of one replica.
 const TRIES: usize = 8;
 
-/// Fills the nodes that were far below their target in bytes. Then relieves the nodes that are still far above their
-/// target.
+/// Balances bytes in two steps. First moves replicas to the nodes that were far below their target size before the
+/// plan. Then, in a large plan, moves replicas off the nodes that are still far above their target size.
 pub(super) fn run(draft: &mut Draft, topics: &[Topic<'_>]) {
     let bytes = Quantity::Bytes;
     let nodes = draft.layout.recipients.clone();

@@ -143,8 +143,8 @@ impl Layout {
         span.spares = std::mem::take(&mut self.spares) as f64;
     }
 
-    /// Handles a partition that the plan must leave unchanged: adds its replicas to `fixed`, and to the counts of their
-    /// nodes.
+    /// Adds a partition that the plan must not change. Appends its replicas to `fixed`, and includes them in the
+    /// replica count of each node.
     fn leave(&mut self, cell: &Cell, partition: u32, fixed: &mut Vec<Fixed>) {
         let target = cell.moving().map(|moving| &moving.target);
         let replicas: Vec<Slot> = match target {
@@ -163,8 +163,8 @@ impl Layout {
         }
     }
 
-    /// Adds a partition to the layout. Replicas that can stay keep their nodes. Each missing replica gets a vacant
-    /// position, which the plan must fill.
+    /// Adds a partition to the layout. A replica that can stay on its node is left there. For each replica that the
+    /// partition still needs, adds a vacant position, to which the planner later assigns a node.
     fn push(&mut self, key: PartitionKey, cell: &Cell, (factor, room): (usize, usize), level: usize) {
         let replicas = cell.replicas();
         for replica in replicas {
@@ -219,10 +219,13 @@ impl Layout {
         }
     }
 
-    /// Fast check that all `replicas` of a partition can stay where they are. May return `false` even if they can.
+    /// Fast check that all `replicas` of a partition can stay on their nodes. It may return `false` even if they can.
     ///
-    /// Each replica must be on a node that accepts replicas. `level` is the limit of replicas per zone. If the
-    /// partition has more replicas than `level`, they must also all be in different zones.
+    /// Returns `true` if both conditions hold:
+    ///
+    /// - Each replica is on a node that accepts replicas.
+    /// - No zone can exceed `level`, the maximum number of replicas per zone. That is certain if the partition has at
+    ///   most `level` replicas, or if all its replicas are in different zones.
     fn all_stay(&self, replicas: &[Replica], level: usize) -> bool {
         let mut zones = 0_u64;
         replicas.iter().all(|replica| {
@@ -234,11 +237,11 @@ impl Layout {
         })
     }
 
-    /// Chooses which replicas leave a zone that has too many replicas of one partition. `start` is the index in
-    /// `self.is` of that partition's first replica.
+    /// If a zone has too many replicas of a partition, chooses which of them leave the zone. The partition's planned
+    /// replicas begin at index `start` of the array `self.is`.
     ///
-    /// Prefers to remove replicas from the nodes with the highest load relative to their weight. Otherwise these nodes
-    /// would have to give up another replica later.
+    /// The replicas leave the nodes that hold the most replicas relative to their weight, because those nodes would
+    /// have to give up a replica later anyway.
     fn thin_out_zone(&mut self, start: usize, replicas: &[Replica]) {
         for (at, replica) in replicas.iter().enumerate() {
             let host = self.host(replica.slot);
@@ -277,8 +280,9 @@ impl Layout {
         (held(a) * weight(b)).cmp(&(held(b) * weight(a)))
     }
 
-    /// Shortens the planned replica list of one partition by one position. Removes a vacant position if there is one,
-    /// and otherwise the last replica. `start` is the index in `self.is` at which the list begins.
+    /// Removes one entry from the planned replica list of the partition that is being added. Removes a vacant entry
+    /// (one without a node) if there is one, and otherwise the last replica. The list begins at index `start` of the
+    /// array `self.is`.
     fn drop_one(&mut self, start: usize) {
         let here = self.is.get(start..).unwrap_or_default();
         let vacancy = here.iter().rposition(|slot| *slot == VACANT);
@@ -287,10 +291,10 @@ impl Layout {
     }
 }
 
-/// Prefetches the first partitions of `topics` into the CPU cache.
+/// Prefetches the first few partitions of each topic into the CPU cache, and returns `topics`.
 ///
-/// Reaching a topic's partitions takes four pointer loads. The processor can overlap the loads of several topics, but
-/// only in a very short loop. That is why the prefetching has loops of its own.
+/// Reaching a topic's partitions takes a chain of four pointer loads. The processor can overlap these loads for several
+/// topics, but only if the loop body is very short. So the prefetching runs in separate loops, ahead of the real work.
 fn prefetched<'a>(topics: &'a [&'a Topic]) -> &'a [&'a Topic] {
     for topic in topics {
         black_box(topic.cells.len());

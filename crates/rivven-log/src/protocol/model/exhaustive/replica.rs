@@ -29,8 +29,10 @@ pub(super) struct Leading {
     /// This leader's view of the partition map.
     pub(super) map: Map,
     pub(super) report: Option<Report>,
-    /// Serial number of the last message to each follower. Each follower has its own counter. A shared counter would
-    /// create states that behave the same but differ in their numbers, and the search would visit them all.
+    /// Serial number of the last message sent to each follower.
+    ///
+    /// Each follower has its own counter, to keep the model checker's state space small. With one shared counter, many
+    /// equivalent states would differ only in their serial numbers, and the checker would visit them all.
     serials: [u64; 3],
 }
 
@@ -56,7 +58,8 @@ impl Replica {
         }
     }
 
-    /// Runs `work` with the production `Storage`, which is attached to this replica's disk and memory for the call.
+    /// Runs `work` on the same `Storage` code that a real node uses. The `Storage` is built from this replica's
+    /// simulated disk and memory, and its changes are copied back afterwards.
     pub(super) fn with<T>(&mut self, work: impl FnOnce(&mut Storage, &mut Option<Leading>) -> T) -> T {
         let disk = Disk::default();
         std::mem::swap(&mut *disk.contents(), &mut self.disk);
@@ -74,8 +77,8 @@ impl Replica {
         self.with(|storage, leading| {
             assert!(storage.enter(map.epoch));
             let leading = leading.get_or_insert_with(|| Leading {
-                // Use a lag limit of zero, so that the leader never waits for a timer. All its delays are multiples of
-                // the lag limit.
+                // All delays of the leader are multiples of its lag limit. Set that limit to zero, so that the leader
+                // never waits for a timer.
                 core: Leader::new(me, map.epoch, storage, Duration::ZERO),
                 map: map.clone(),
                 report: None,
@@ -109,7 +112,7 @@ impl Replica {
         });
     }
 
-    /// Removes all records that are known to be committed.
+    /// Simulates retention: removes all records that this replica knows to be committed.
     pub(super) fn trim(&mut self) {
         self.sync();
         self.with(|storage, leading| {
@@ -127,14 +130,14 @@ impl Replica {
 }
 
 impl Leading {
-    /// Whether this leader sees enough in-sync replicas to commit. The model has no lease, so a deposed leader may
-    /// continue indefinitely.
+    /// Whether this leader's partition map lists enough in-sync replicas to commit. The model has no leader lease, so a
+    /// deposed leader with an outdated map can keep acting as the leader indefinitely.
     pub(super) fn may_commit(&self) -> bool {
         self.map.in_sync.len() >= MIN_IN_SYNC
     }
 
-    /// Advances the leader's state machine, as the node's driver does. Returns the replication messages to send, each
-    /// with its follower.
+    /// Advances the leader's state machine, as a real node does. Returns the replication messages that are due, each
+    /// with the follower to send it to.
     pub(super) fn settle(&mut self, storage: &Storage, now: Instant) -> Vec<(Start, Piece)> {
         self.advance(now);
         if self.report.is_none() {
@@ -154,8 +157,8 @@ impl Leading {
                 pieces.push((to, order.with(storage.beginning())));
                 continue;
             };
-            // Send only one batch per replication message, so that the search explores as many interleavings as
-            // possible.
+            // Send only one batch per replication message. More messages let the model checker explore more
+            // interleavings.
             let mut batches = storage.read(after.offset, 0).unwrap();
             batches.retain(|_| has_batches);
             if let Some(last) = batches.last() {

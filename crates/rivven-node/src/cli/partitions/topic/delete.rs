@@ -56,7 +56,7 @@ fn require_confirmation(name: &str, change: &ChangeArgs) -> Result<(), Failure> 
     let endpoint = endpoints::TOPIC_OFFSETS.at(percent_encoded(name));
     let content = change.ask(async |client| match client.call(endpoint).await {
         Ok(topic) => Ok(content(&topic)),
-        // Ask no question about an unknown topic. The deletion itself reports the error.
+        // If the topic does not exist, do not ask for confirmation. The delete request will report the unknown topic.
         Err(error) if error.code() == "unknown-topic" => Ok(None),
         Err(error) if error.code() == "unknown-path" => Ok(Some("may have records".to_owned())),
         Err(error) => Err(error),

@@ -90,10 +90,11 @@ pub(super) fn run(args: &DeleteArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 impl DeleteArgs {
-    /// Deletes the groups.
+    /// Deletes the groups. `plan` is the result of the earlier dry run.
     ///
-    /// If the user has confirmed at a prompt, deletes only the groups in `plan`, even if more groups match by now. If
-    /// the user has passed `--confirm`, deletes all groups that match, which takes far fewer requests.
+    /// If the user has confirmed at a prompt, deletes only the groups that `plan` lists, one request per name, even if
+    /// more groups match by now. If the user has passed `--confirm`, sends the original selection again and deletes all
+    /// groups that match now. That takes far fewer requests.
     fn carry_out(&self, plan: Outcome) -> Result<Outcome, Failure> {
         if self.confirm.is_some() {
             return self.request(self.choices(), false);

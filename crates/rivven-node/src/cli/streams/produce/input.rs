@@ -127,7 +127,8 @@ fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>
             .len();
         input.consume(count);
         if count == 0 {
-            // The input has ended. Do not read from it again: a terminal reports the end of its input only once.
+            // The input has ended, so return only the bytes read so far. Do not read from the input again: a terminal
+            // reports the end of input only once, so another read would block.
             head.drain(..Encoding::for_bom(&head).map_or(0, |(_, mark)| mark));
             return Ok(Box::new(Cursor::new(head)));
         }

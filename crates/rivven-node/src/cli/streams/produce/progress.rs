@@ -25,7 +25,8 @@ const MODE: u32 = 0o644;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) topic_id: TopicId,
-    /// Number of partitions over which the records from `start` to `end` are distributed.
+    /// Number of partitions over which this round's records are distributed. The round covers the input from `start` to
+    /// `end`.
     pub(super) partitions: u32,
     pub(super) start: Point,
     pub(super) end: Point,
@@ -37,7 +38,10 @@ pub(super) struct Progress {
     pub(super) first_sent_ms: BTreeMap<u32, u64>,
 }
 
-/// Content of the progress file, in JSON. If the rule that assigns records to partitions changes, add a new variant.
+/// Content of the progress file, in JSON, tagged with a format version.
+///
+/// A resumed import must assign each record to the same partition as before. So a change to the assignment rule needs a
+/// new version, which is a new variant here.
 #[derive(Serialize, Deserialize)]
 enum Versioned {
     #[serde(rename = "rivven-produce-1")]

@@ -38,9 +38,11 @@ impl Point {
 /// Describes which records of an input are already stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Resume {
-    /// Point in the input just before the first record that is not stored.
+    /// Position in the input up to which all records are stored. The record at this position is the first one that is
+    /// not stored.
     pub(super) gap: Point,
-    /// Indexes of the records after `gap` that are already stored.
+    /// Indexes of the records that are stored although an earlier record of the input is not. All of them lie after
+    /// `gap`.
     pub(super) later: BTreeSet<u64>,
 }
 
@@ -49,13 +51,14 @@ impl Resume {
         index < self.gap.records || self.later.contains(&index)
     }
 
-    /// Whether this input differs from the input of the failed run. Can tell only when `point` has reached `gap`, by
-    /// comparing their checksums.
+    /// Whether the current input differs from the input of the failed run. `point` is the position reached in the
+    /// current input. The check compares checksums, which is possible only when `point` is at the same record as `gap`.
+    /// At any other position, returns `false`.
     pub(super) fn contradicts(&self, point: Point) -> bool {
         point.records == self.gap.records && point != self.gap
     }
 
-    /// Records the fact that all input before `gap` is stored.
+    /// Notes that all records before the input position `gap` are now stored.
     pub(super) fn advance(&mut self, gap: Point) {
         if gap.records > self.gap.records {
             self.later = self.later.split_off(&gap.records);

@@ -193,8 +193,9 @@ impl Import<'_> {
         let refused = errors
             .values()
             .filter(|error| error.outcome() == Outcome::NotDone);
-        // All batches of this round were refused, so remove the round from the progress file. The user may then edit
-        // the round's input lines, for example to shorten an overlong line.
+        // The partitions have refused all batches of this round, so none of its records is stored. Remove the round
+        // from the progress file. The user can then edit these input lines before the next run, for example to shorten
+        // an overlong line.
         if refused.count() == round.batches.len() {
             round.progress.end = round.progress.start;
             round.progress.pending.clear();
@@ -221,8 +222,9 @@ impl Import<'_> {
             .first_sent_ms
             .retain(|partition, _| errors.contains_key(partition));
         for (partition, error) in &errors {
-            // The batch is certainly not stored, so a new producer id cannot cause a duplicate. Switch to a new id,
-            // because the partition might forget the old id before the next attempt.
+            // The batch was refused, and no earlier attempt can have stored it. So it can be sent under a new producer
+            // id without causing a duplicate. Use a new id, because the partition might forget the old one before the
+            // next attempt.
             if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
                 progress.pending.insert(*partition, new_producer()?);
                 progress.first_sent_ms.remove(partition);
@@ -232,8 +234,10 @@ impl Import<'_> {
         Ok(errors)
     }
 
-    /// Appends the round's unacknowledged batches, and returns the errors by partition. For each batch that was sent
-    /// before without an answer, `earlier_ms` has the time of the first attempt.
+    /// Sends the batches of `round` that are not acknowledged yet. Returns the errors by partition.
+    ///
+    /// If a partition's batch was already sent and may be stored, `earlier_ms` maps that partition to the time of the
+    /// first attempt.
     async fn append(
         &mut self,
         round: &mut Round,
@@ -296,8 +300,8 @@ impl Import<'_> {
     fn require_stored(&self, round: &Round, errors: BTreeMap<u32, LogError>) -> Result<(), Failure> {
         let failure = match errors.into_values().next() {
             None => return Ok(()),
-            // Use only the cause of this error. Its full message advises the user to accept duplicates, which
-            // `--progress` avoids.
+            // Show only the cause of this error, not its full message. The full message advises the user to accept
+            // duplicates. That advice is wrong here, because `--progress` prevents duplicates.
             Some(LogError::Unknown { cause }) => Failure::runtime("unknown-outcome", cause),
             Some(error) => error.into(),
         };
@@ -358,7 +362,8 @@ fn size(record: &NewRecord) -> usize {
     RECORD_OVERHEAD + record.value.len() + record.key.as_ref().map_or(0, Bytes::len) + headers.sum::<usize>()
 }
 
-/// Whether the partition has forgotten the producer, or has lost some of the producer's batches.
+/// Whether `error` means that the partition no longer knows the producer id, or has lost batches that were sent under
+/// that id.
 const fn is_forgotten(error: &LogError) -> bool {
     matches!(
         error,
@@ -366,10 +371,10 @@ const fn is_forgotten(error: &LogError) -> bool {
     )
 }
 
-/// Returns the first sequence number of a new producer, whose id is random and never 0.
+/// Creates a random, non-zero producer id, and returns it with the sequence number 0.
 ///
-/// The id lies outside the range that ordinary clients use. A partition forgets an id in that range after two days by
-/// default, even if it still has the producer's records.
+/// The id is chosen outside the range that ordinary clients use. By default a partition forgets the ids in that range
+/// after two days, even if it still has their records.
 fn new_producer() -> io::Result<Sequence> {
     let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
     Ok(Sequence {

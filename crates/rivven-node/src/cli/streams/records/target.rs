@@ -1,8 +1,11 @@
 //! [`Target`]: the topic into which a saved topic is restored.
 //!
-//! A topic is closed to clients while it has [`RESTORING_SETTING`]. The setting's value identifies the backup, so that
-//! an interrupted restore can be continued only from the same backup. The value has the form
-//! `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`.
+//! During a restore, the topic has the setting [`RESTORING_SETTING`], which closes it to clients. The setting's value
+//! identifies the backup, so that an interrupted restore can be continued only from the same backup.
+//!
+//! The value has the form `SAVED-ID/TAKEN-MS/UNTIL-MS:PARTITIONS-WITH-SAVED-EPOCHS`. Its parts are the id of the saved
+//! topic, the time of the backup, the time given with `--until`, and the number of partitions whose records keep their
+//! leader epochs from the backup.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -21,8 +24,9 @@ use crate::{
 /// Feature level of `rivven` that a restore needs.
 const LEVEL: u32 = 8;
 
-/// Name of a topic setting that is not restored. The setting refers to damaged files of the original cluster. The
-/// restored topic does not need it, because the backup has placeholders for the records that were lost in those files.
+/// Name of the topic setting that lists the records whose loss an operator has accepted. A restore drops this setting,
+/// because it refers to damaged files of the original cluster. The restored topic does not need the setting: the backup
+/// has placeholders for the lost records.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Debug, Args)]
@@ -167,8 +171,9 @@ impl<'a> Planner<'a> {
         };
         let mut elections = BTreeMap::new();
         for partition in &partitions {
-            // With `--fill`, check leaderless partitions even when continuing an interrupted restore. That restore may
-            // have closed the topic to clients, and then stopped before it had elected all leaders.
+            // Check that the partition is empty, and choose a leader if it has none. When an interrupted restore is
+            // continued, do this only with `--fill`, and only for leaderless partitions. The interrupted restore may
+            // have stopped after it closed the topic to clients, but before it had elected all leaders.
             if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
                 let node = empty_replica(session, partition).await?;
                 elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
@@ -247,10 +252,11 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
     Failure::runtime("topic-exists", message)
 }
 
-/// Checks that an unfinished restore can be continued from `backup`, and fails if that restore used another backup.
-/// `value` is the setting that the unfinished restore has left on the topic.
+/// Checks that the unfinished restore of `topic` was started from `backup`, and fails otherwise. `value` is the value
+/// of `RESTORING_SETTING`, which the unfinished restore has left on the topic.
 ///
-/// Returns the number of partitions whose records keep their leader epochs from the backup.
+/// Returns the partition count stored in `value`: the number of partitions whose restored records keep their leader
+/// epochs from the backup.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
@@ -285,9 +291,9 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     Err(Failure::runtime("topic-exists", message))
 }
 
-/// Counts the partitions whose records can keep their leader epochs from the backup. A partition qualifies if its
-/// leader will have a higher epoch than all its saved records. Counting begins at partition 0, and stops at the first
-/// partition that does not qualify.
+/// Returns `n` such that the restored records of the first `n` partitions can keep their leader epochs from the backup.
+/// A partition qualifies if the epoch of its current or next leader is higher than the epochs of all its saved records.
+/// Partitions after the first one that does not qualify are not counted.
 fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     let later = partitions
         .iter()
