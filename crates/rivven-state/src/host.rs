@@ -121,8 +121,8 @@ impl Service for Host {
     fn close(&self) -> BoxFuture<'_, ()> {
         let closed = self.replicas.all.values().cloned().map(|replica| async move {
             replica.group.stop().await;
-            // Store the highest acknowledged command index only in an orderly shutdown. If the node is killed, its
-            // files must look as they would after a crash.
+            // Store the highest acknowledged command index only in an orderly shutdown. This code also runs when the
+            // node is killed, and a killed node must leave its files as a crash would.
             if replica.local.node.context.stage() == Stage::Stopping {
                 drop(timeout(CLOSE_TIMEOUT, replica.store_acknowledged()).await);
             }

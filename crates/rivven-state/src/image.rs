@@ -166,7 +166,7 @@ impl<'a> ImageReader<'a> {
         }
     }
 
-    /// Error of the input, if there was one.
+    /// First error that occurred while reading the image, such as an I/O error or a wrong checksum.
     pub(crate) fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }

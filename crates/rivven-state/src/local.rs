@@ -107,8 +107,8 @@ pub(crate) struct Local {
     pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Generation of the Raft group that this process is to start; 0 if there is none. Set once the cluster has
-    /// accepted this process's claim to start the group.
+    /// Generation of the Raft group that this process must create; 0 if there is none. Nodes ask the cluster for the
+    /// right to create a state's group, and this field is set once the cluster has granted that right to this process.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,

@@ -22,7 +22,7 @@ use crate::state::{Context, Stamp, planted::is_planted};
 /// A queue is full at this size in bytes. On a node with a small memory budget, the limit is lower.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Divisor of the node's memory budget. The quotient is the memory limit for the queues of all states together.
+/// The queues of all states together may use `1 / BUDGET_SHARES` of the node's memory budget.
 const BUDGET_SHARES: usize = 4;
 
 /// Size limit in bytes for a batch of commands that are applied together. Once a batch has reached this size, no
@@ -89,11 +89,11 @@ struct LogTime {
 }
 
 impl LogTime {
-    /// Returns the log's latest timestamp, plus 15/16 of the time that has elapsed since `seen`.
+    /// Returns the lowest timestamp for a new command: the log's latest timestamp, plus 15/16 of the time since `seen`.
     ///
-    /// This matters after clocks that ran ahead have been set back, which leaves the log's timestamps in the future.
-    /// The result keeps advancing, so timers still fire. The result advances more slowly than real time, so the
-    /// corrected clocks eventually catch up with the log's timestamps.
+    /// The log's latest timestamp can lie in the future, if the clocks ran ahead and were then corrected. New commands
+    /// then get this value instead of the clock's time. The value keeps advancing, so that timers still fire. It
+    /// advances more slowly than real time, so that the corrected clocks eventually catch up with it.
     fn advanced_ms(self) -> u64 {
         let elapsed = self.seen.elapsed();
         let advance = u64::try_from((elapsed - elapsed / 16).as_millis()).unwrap_or(0);
@@ -129,7 +129,7 @@ pub(crate) enum Mode {
 }
 
 struct Item {
-    /// Index of the last command before this item.
+    /// Index of the last command that precedes this queue item in the log.
     previous: u64,
     since: Instant,
     bytes: usize,
@@ -146,7 +146,8 @@ struct Items {
     bytes: usize,
     /// Index of the last command that the queue has received from the Raft log.
     end: u64,
-    /// Whether the queue has dropped items that a replay of the log would bring back.
+    /// Whether any item has been removed or discarded since the queue was last reset. If so, replaying the Raft log may
+    /// restore commands that the replica lacks.
     has_dropped: bool,
     time: Option<LogTime>,
 }
@@ -323,7 +324,8 @@ impl Queue {
         next
     }
 
-    /// Completes when [`Self::next`] may return something new. Only one task may wait here.
+    /// Waits until the queue has changed, so that the replica should call [`Self::next`] again. Only one task may wait
+    /// here.
     pub(crate) async fn arrival(&self) {
         self.arrived.notified().await;
     }
@@ -379,8 +381,8 @@ impl Queue {
         lock(&self.items).items.iter().map(beyond).sum()
     }
 
-    /// Asks the replica to sync all commands that have been queued so far. Returns whether the Raft log may drop these
-    /// commands.
+    /// Asks the replica to apply all commands that are queued so far, and to sync its data to disk. Returns whether the
+    /// Raft log may now be compacted past these commands.
     pub(crate) async fn sync(&self, is_forced: bool) -> bool {
         let (done, result) = oneshot::channel();
         let mode = self.change(|items| {

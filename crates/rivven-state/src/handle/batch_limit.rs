@@ -10,10 +10,12 @@ const GROWTH: usize = 4;
 
 /// Maximum number of commands in the next batch.
 ///
-/// A replica keeps its latest answers in a fixed amount of memory, so the answers to a large batch could evict one
-/// another before they are sent. The size of the answers is known only after the commands are applied. The limit
-/// therefore starts low, and rises only after a full batch. It is also capped at the number of answers that fit into
-/// one reply, if each is as large as the largest answer to the last batch.
+/// A replica caches its latest answers in a fixed amount of memory. If a batch is too large, its later answers evict
+/// its earlier answers before those are sent. The size of an answer is not known in advance, so the limit adapts:
+///
+/// - The limit starts low, and rises only after a batch has reached it.
+/// - The answers to a batch should fit into one reply. The limit is therefore at most the maximum size of a reply,
+///   divided by the size of the largest answer to the last batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BatchLimit(usize);
 

@@ -200,8 +200,8 @@ impl Batcher {
         if let Ok(answered) = timeout_at(deadline + GRACE, &mut answered).await {
             return answered.unwrap_or_else(|_| Err(self.stopped().or_acted(true)));
         }
-        // The deadline has passed. Close the answer channel while holding the lock, so that the command is never sent
-        // if it is still queued.
+        // The deadline has passed. Close the answer channel, which tells the sending task to drop this command if it is
+        // still queued. Hold the lock meanwhile, so that the task cannot take the command from the queue in between.
         let line = lock(&self.line);
         answered.close();
         let is_sent = line.waiting.front().is_none_or(|first| first.number > number);
@@ -234,7 +234,8 @@ impl Batcher {
                 commands
             };
             self.complete(commands).await;
-            // Lets the callers that were just answered add their next commands.
+            // Yield, so that the callers that were just answered can queue their next commands in time for the next
+            // batch.
             tokio::task::yield_now().await;
         }
     }
@@ -246,8 +247,9 @@ impl Batcher {
                 let refused = |_| Answered::refused(error.clone());
                 commands.iter().map(refused).collect()
             });
-            // A state that has reached its size quota accepts a request only if every command in it frees space. If
-            // such a state has refused a mixed request, resend only the commands that free space.
+            // A state that has reached its size quota refuses a whole request unless every command in it frees space.
+            // Commands that free space may thus be refused only because of the other commands in their batch. Resend
+            // them in a batch of their own.
             let is_mixed = commands.iter().any(|command| !command.proposal.frees_space);
             let goes_again = |(command, result): &(Waiting, Answered)| {
                 let is_refused =
@@ -261,7 +263,8 @@ impl Batcher {
         }
     }
 
-    /// Gives callers their results. Fetches the answers that did not fit into the reply.
+    /// Passes each command's result to its caller. If a command's answer did not fit into the node's reply, first
+    /// fetches that answer from the node.
     async fn deliver(&self, mut open: Vec<(Waiting, Answered)>, deadline: Instant) {
         let count = open.iter().filter(|(_, result)| result.index > 0).count();
         let mut largest_answer = 0;
@@ -288,14 +291,15 @@ impl Batcher {
         lock(&self.line).limit.record(count, largest_answer);
     }
 
-    /// Asks the node for the answers that the commands in `open` still lack. Returns `false` if no answer was fetched.
-    /// That happens, for example, if the node has none of the answers, or runs release 0.1.3, which lacks this call.
+    /// Fetches from the node the missing answers of the commands in `open`. Returns `false` if no answer was fetched,
+    /// for example because the node no longer has the answers, or runs release 0.1.3, which lacks the RPC
+    /// `FetchAnswers`.
     async fn fetch(&self, open: &mut [(Waiting, Answered)], deadline: Instant) -> bool {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();
         indexes.dedup();
-        // The indexes may have gaps, because a repeated command with a key keeps the index of its first attempt. Fetch
-        // each consecutive range separately.
+        // The indexes may have gaps: if a command with an idempotency key was applied before, it keeps its old index.
+        // Fetch each range of consecutive indexes separately.
         for run in indexes.chunk_by(|one, next| one + 1 == *next) {
             let first = run.first().copied().unwrap_or_default();
             let request = self.route.request(first..first + run.len().min(MAX_BATCH) as u64);

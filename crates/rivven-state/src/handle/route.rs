@@ -37,8 +37,8 @@ const MIN_ATTEMPT: Duration = Duration::from_millis(200);
 /// should switch to another node.
 const CHECKS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// After one call has checked which node the client should use, the handle's other calls skip the same check for this
-/// long. This saves many checks if a handle has many watches.
+/// Minimum time between two checks whether the client should switch to another node. All waiting calls of a handle
+/// share this limit, so that a handle with many watches does not make one check per watch.
 const CHECK_AGE: Duration = Duration::from_millis(500);
 
 /// Timeout of one search for a node to talk to.
@@ -52,14 +52,14 @@ pub(super) enum Use {
     Typed(Half),
     /// The call carries JSON, and may be retried.
     Json,
-    /// The call carries JSON, and must be executed at most once.
+    /// The call carries JSON. It must be executed at most once, so it is not retried after an unknown outcome.
     JsonOnce,
 }
 
 /// Result of a call that has succeeded, perhaps after several attempts.
 pub(super) struct Called<R> {
     pub(super) response: R,
-    /// Whether an earlier attempt may have had an effect too.
+    /// Whether one of the failed attempts may also have been executed, because its outcome is unknown.
     pub(super) may_have_acted: bool,
 }
 
@@ -114,8 +114,8 @@ impl Route {
         if usage != Use::JsonOnce {
             retry = retry.idempotent();
         }
-        // Error that a replica has returned for the last attempt. The retry policy gets only a `Rejection` in its
-        // place, so the original error is kept here for the caller.
+        // The retry policy works with `Rejection`s, so a replica's error is converted to one. `answered` keeps the
+        // original error of the last attempt, so that the caller gets that error if no retry succeeds.
         let answered = Mutex::new(None);
         let attempt = || async {
             let attempted = match self.check_types(usage, deadline).await {
@@ -227,8 +227,8 @@ impl Route {
     /// Chooses the node that a client talks to. Every error has the outcome "not done".
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
-        // The search for a node does not notice if the client shuts down, but the retry loop does. Limit the search by
-        // a timeout, so that control returns to the retry loop.
+        // `call_any` keeps searching for a node even if the client shuts down. Give it a timeout, so that control
+        // returns to the retry loop, which does notice a shutdown.
         let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;

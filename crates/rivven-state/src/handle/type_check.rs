@@ -47,8 +47,9 @@ impl TypeCheck {
         }
     }
 
-    /// Returns the hash of the handle's types, which is sent to a node for comparison. Returns `None` if the types in
-    /// `half` have already passed the check, or if the check is postponed.
+    /// Returns the hash of the handle's types, to be sent to a node for the type check. Returns `None` if no check is
+    /// due: either the types that `half` selects (those of commands or of queries) have passed, or the check is
+    /// postponed.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
         let passed = lock(&self.passed);
         let has_passed = match half {
@@ -91,8 +92,9 @@ impl TypeCheck {
     fn difference(&self, half: Half, theirs: &Shapes) -> Option<&'static str> {
         let own = &*self.own;
         match half {
-            // Compare the command types only if both sides have the same version, because the command type may change
-            // between versions. The other message types may not change, so they are always compared.
+            // The command type may change between versions of a state, so compare it only if both sides have the same
+            // version. The types of answers, queries and replies must stay compatible across versions, so always
+            // compare them.
             Half::Commands if own.version == theirs.version && own.command.contradicts(&theirs.command) => {
                 Some("Command")
             }

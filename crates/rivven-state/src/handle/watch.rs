@@ -14,14 +14,15 @@ use crate::{
 
 /// Minimum interval between two calls of a watch if the reply has not changed.
 ///
-/// A node keeps only a limited number of calls waiting on each connection, and answers further calls at once. Without
-/// this interval, a watch whose calls exceed that limit would poll in a busy loop.
+/// A watch uses long polling: the node holds each call until the reply changes. The node holds only a limited number of
+/// calls per connection, and answers further calls at once with "unchanged". Without this interval, the watch would
+/// repeat such a call in a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Replies to one query as they change, from [`Replicated::watch`](crate::Replicated::watch).
+/// Subscription to the changing reply of one query, created by [`Replicated::watch`](crate::Replicated::watch).
 ///
-/// The node evaluates the query again after it has applied commands, and answers once the reply differs. The watch may
-/// skip a reply that is valid only for a moment. Replies never go back to an earlier index.
+/// The node evaluates the query again after it has applied commands, and sends the reply if it has changed. The watch
+/// may skip a reply that is valid only for a moment. A reply never reflects an older state than the reply before it.
 pub struct Watch<M> {
     pub(super) batcher: Arc<Batcher>,
     pub(super) timeout: Duration,

@@ -147,8 +147,8 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
     });
     serve::<Describe, _>(router, host, |host, caller, request| async move {
         let mut routed = Routed::new(request, caller.deadline);
-        // A node of release 0.1.3 cannot describe its types. If the call is relayed to such a node, report the types as
-        // equal.
+        // A node of release 0.1.3 lacks the RPC `Describe`. If the call is relayed to such a node, answer `None`, which
+        // tells the handle that its types match.
         routed.fallback = Some(None);
         let served = route::<Describe, _, _>(&host, routed, |replica, known, _| {
             ready(replica.describe(*known)).boxed()

@@ -72,7 +72,7 @@ impl<B, R> Routed<B, R> {
             return Err(error);
         }
         let other = match &replica {
-            // Relay to the leader: if any replica serves, the leader's replica does.
+            // Relay to the leader, because its replica is the most likely one to be able to serve the request.
             Ok(replica) => replica.leader().filter(|leader| *leader != replica.local.me()),
             Err(_) if node.published.states().records.contains_key(&self.request.name) => {
                 let cause = "this node does not run it, and no member that does serves at present";
@@ -106,8 +106,9 @@ impl<B, R> Routed<B, R> {
             (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
         };
         answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
-            // The other node's program does not include this state. That can be the case even on the cluster's leader.
-            // Return this node's own error instead, since a retry may find a node that has the state.
+            // The other node's program does not include this state, which can happen if that node is the cluster's
+            // leader. `UnknownState` would end the caller's retries, although a third node may have the state. Return
+            // this node's own error instead.
             true => error,
             false => there.or_acted(error.may_have_acted()),
         })

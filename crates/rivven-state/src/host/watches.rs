@@ -1,4 +1,4 @@
-//! [`Watches`]: the watches of states that each client holds on this node.
+//! [`Watches`]: counts each client's open watches on this node, to enforce the quota `client-watches`.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -6,7 +6,7 @@ use rivven_transport_rpc::internal::lock;
 
 use crate::error::{StateError, StateErrorKind};
 
-/// Number of waiting watches, by the name of their client.
+/// For each client name, the number of watches that are waiting on this node for a query's reply to change.
 #[derive(Default)]
 pub(super) struct Watches {
     counts: Mutex<BTreeMap<String, u64>>,

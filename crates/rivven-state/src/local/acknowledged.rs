@@ -1,20 +1,21 @@
-//! [`Acknowledged`]: the highest command that this node may have acknowledged.
+//! [`Acknowledged`]: an upper bound on the command indexes that this node has acknowledged to callers.
 //!
-//! After a crash, a replica restarts at its last sync and replays the later commands. Its index then does not show
-//! which commands it acknowledged before the crash. The node therefore keeps an upper *bound* of the acknowledged
-//! indexes, without a disk write per command:
+//! After a crash, a replica restarts at its last sync, so its index does not show which commands it had acknowledged.
+//! Recording each acknowledgement would cost a disk write per command. The node keeps an upper *bound* instead, which
+//! is the higher of two values:
 //!
-//! - For this process, the bound is the highest index that it has applied.
-//! - For the time before the last restart, the bound is unknown until this process first reaches a leader. The bound is
-//!   then the end of the group's log, because every acknowledged command is committed and therefore in that log.
-//! - When a replica stops, at a failed command or at shutdown, it writes its bound to a file. The next process uses the
-//!   bound from the file, which can be lower than the end of the log. Without the file, a restart would raise the bound
-//!   to the end of the log, and a failed command would look acknowledged.
+//! - For the running process: the highest index that the process has applied.
+//! - For earlier processes: the end of the group's log when the running process first reaches a leader. Every
+//!   acknowledged command is committed, and is therefore in that log. Until a leader is reached, this value is unknown.
 //!
-//! The file is removed before the replica acknowledges a command beyond the stored bound.
+//! The end of the log can be too high: a command that the replica failed to apply is in the log too, and would look
+//! acknowledged after a restart. A replica therefore writes its bound to a file when it stops at a failed command or
+//! shuts down. The next process uses the bound from the file if that bound is lower than the end of the log.
 //!
-//! The file is valid for one restart only. After two restarts, an older release could have run in between, and that
-//! release would not have removed the file.
+//! The replica removes the file before it acknowledges a command beyond the stored bound.
+//!
+//! Only the process that starts directly after the writer trusts the file. Any process in between could have been an
+//! older release, which acknowledges commands without removing the file.
 
 use std::{io, path::PathBuf, sync::Mutex};
 
@@ -33,7 +34,8 @@ struct Bound {
     earlier: Option<u64>,
     /// Highest command index that this process has applied itself, or knows another node to have applied.
     applied: u64,
-    /// Command index that the file `acknowledged` may hold, if this process has tried to write that file.
+    /// Index that this process last tried to write to the file `acknowledged`; 0 if that write failed. `None` if the
+    /// process has not written the file, or has removed it since.
     stored: Option<u64>,
 }
 
@@ -107,8 +109,8 @@ impl Acknowledged {
         let header = self.header(bound.generation, self.node.boot_epoch.0);
         drop(bound);
         if disk::replace(&self.dir.join(FILE), &encode(&header, index), 0o600).is_err() {
-            // The write has failed, so the file may still hold an older index. Set `stored` to 0, so that the next
-            // applied command causes the file to be removed.
+            // The write has failed, so the file may still hold an older index, which a restart must not rely on. Treat
+            // the file as holding index 0, so that the next applied command makes it outdated and triggers its removal.
             lock(&self.bound).stored = Some(0);
         }
     }

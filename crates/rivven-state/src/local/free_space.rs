@@ -59,8 +59,9 @@ impl FreeSpace {
         known.shortage.clone()
     }
 
-    /// Fails if writing a full copy of a state, of size `bytes`, would use up more than half of the space that is
-    /// reserved for the cluster's log. The error names the cause and the remedy. Blocks.
+    /// Checks that the disk has room for an image (a full copy of a state) of size `bytes`. Some disk space is reserved
+    /// for the cluster's log, and at least half of that reserve must stay free. The error names the cause and the
+    /// remedy. Blocks.
     pub(crate) fn check_image(&self, bytes: u64) -> Result<(), String> {
         let reserve = self.reserve.bytes_at(&self.data_dir);
         match disk::space(&self.data_dir) {

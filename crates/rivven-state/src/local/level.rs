@@ -36,7 +36,8 @@ impl Level {
         self.is_finalized.load(Ordering::Relaxed)
     }
 
-    /// Refuses a command of the state `name` until the level is finalised.
+    /// Returns an error unless the cluster has finalised feature level `LEVEL`. `name` is the state that the error
+    /// names.
     pub(crate) async fn require(&self, name: &str) -> Result<(), StateError> {
         if !self.is_finalized().await {
             // Catch up with the cluster's log, because the operator may just have finalised the level through another

@@ -30,7 +30,7 @@ impl ByteSum {
         sum
     }
 
-    /// Sum of the encoding of `value`, computed without storing the encoding in memory.
+    /// Returns the checksum of `value` as postcard encodes it. The encoded bytes are not stored in memory.
     pub(crate) fn of_encoded(value: &impl Serialize) -> postcard::Result<Self> {
         postcard::serialize_with_flavor(value, Self::default())
     }

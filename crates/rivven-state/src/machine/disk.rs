@@ -96,15 +96,15 @@ impl<S: DiskState> Replica<S> {
         Ok(input.sum)
     }
 
-    /// Checks that this new replica has the same data as the node that has sent the image `received`. Without this
-    /// check, the replica could serve different data than the sender.
+    /// Checks that this new replica, which was filled from the image `received`, has the same data as the image's
+    /// sender. `source` is the checksum of that image.
     ///
-    /// `source` is the checksum of the received image. The check passes if an image of this replica has the same
-    /// checksum.
-    ///
-    /// If a state's `write_content` differs from its `write_image`, equal data may have different images. For such a
-    /// state, the check compares checksums of the output of `write_content` instead. The sender appends its checksum to
-    /// the image. Backups and nodes of release 0.1.3 append no checksum, and the check then passes.
+    /// 1. The replica writes an image of its own. If that image has the checksum `source`, the check passes.
+    /// 2. If the state's `write_content` writes the same as its `write_image`, different images mean different data,
+    ///    and the check fails.
+    /// 3. Otherwise equal data may have different images, so the check uses the output of `write_content`. The checksum
+    ///    of that output must equal the one that the sender has appended to the image. Backups and nodes of release
+    ///    0.1.3 append no checksum, and the check then passes.
     fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let sum = |content: Content| {
             let mut sum = ByteSum::default();

@@ -69,7 +69,7 @@ impl EffectKind {
         }))
     }
 
-    /// Up to `most` effects that the replica has not recorded as done. Blocks.
+    /// Returns the effects that the state lists as not yet done, but no more than `most` of them. Blocks.
     pub(crate) fn pending(&self, machine: &dyn Machine, most: usize) -> Result<Vec<Effect>, Failure> {
         run("pending effects", || self.0(machine.state(), most))
     }

@@ -16,8 +16,8 @@ pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<u64, Error> {
     value.serialize(Hasher(0))
 }
 
-/// Whether the type with this `name` yields its items in an arbitrary order. For an iterator adapter such as `map`, the
-/// first type argument decides, because the adapter keeps the order of that iterator.
+/// Whether the Rust type `name` yields its items in an arbitrary order, as a `HashSet` does. Iterator adapters such as
+/// `map` keep the order, so the function looks through them at the iterator that they wrap.
 fn is_unordered(name: &str) -> bool {
     let mut types = name.split('<').map(|name| name.trim_start_matches('&'));
     let source = types.find(|name| !name.starts_with("core::iter::adapters::"));

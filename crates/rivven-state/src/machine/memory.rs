@@ -1,4 +1,4 @@
-//! Replica of a [`State`]: the value in memory, and its last image in a file.
+//! Replica of a [`State`]. The data is held in memory, and each sync writes a full copy of it (an image) to a file.
 
 use std::{
     any::Any,
@@ -34,8 +34,9 @@ pub(crate) struct InMemory<S>(pub(crate) S);
 struct Replica<S> {
     state: S,
     file: PathBuf,
-    /// Size of the last image. After a failed write, it is the larger of the old and the new size: the old file stays
-    /// on disk and must still be replaced, and the next attempt needs room for the new one.
+    /// Size in bytes of the last image file, used to estimate the cost of the next sync. After a failed write, this is
+    /// the larger of two sizes: that of the old file, which must still be replaced, and that of the new image, for
+    /// which the next attempt needs room.
     bytes: AtomicU64,
 }
 

@@ -18,7 +18,7 @@ use crate::{
 /// The version of the last applied migration is stored with the data, in its `Mark`. No migration is therefore repeated
 /// or missed when a replica replays its log, gets a copy of another replica's data, or is restored from a backup.
 pub(crate) struct Migrations {
-    /// Encoded commands, by the version that they lead to.
+    /// Encoded migration commands. The key is the version to which the command migrates the data.
     commands: BTreeMap<u32, Bytes>,
     /// Version in which `commands` are encoded, which is the version of the program.
     encoding: u32,

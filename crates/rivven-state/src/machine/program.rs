@@ -62,7 +62,8 @@ impl Program {
         newest.filter(|version| *version > self.version && !is_planted("state-old-program-goes-on"))
     }
 
-    /// Checks that a command of a caller can be decoded. Does not block.
+    /// Checks that the program can decode `command`, which a caller has encoded for `version` of the state. Does not
+    /// block.
     pub(crate) fn check(&self, version: u32, command: &[u8]) -> Result<Checked, Failure> {
         (self.check)(version, command)
     }

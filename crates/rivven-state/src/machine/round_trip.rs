@@ -72,8 +72,9 @@ pub(crate) fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(),
     check_decoded(&decode::<T>(bytes)?, bytes)
 }
 
-/// Fails if some message of `M` would decode to a different value than was encoded. A message that cannot be decoded at
-/// all is tolerated: only that message fails when it is sent, and other messages of its type stay usable.
+/// Fails if a sample message of `M` decodes to a different value than was encoded, since such a fault would go
+/// unnoticed at run time. A sample that cannot be decoded at all passes: such a message causes an error when it is
+/// sent, and other messages of its type stay usable.
 pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
     check_samples::<M::Command>("Command", check_unchanged::<M::Command>)?;
     check_samples::<M::Answer>("Answer", check_unchanged::<M::Answer>)?;
@@ -81,8 +82,8 @@ pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
     check_samples::<M::Reply>("Reply", check_unchanged::<M::Reply>)
 }
 
-/// Fails if the state does not survive encoding and decoding, because a restart or a refill from an image would then
-/// lose or change its data.
+/// Checks that values of the state type `S` are unchanged after being encoded and decoded. Otherwise a replica would
+/// lose or change data when it restarts, or when it copies the data of another replica.
 pub(crate) fn check_state<S: State>(initial: &S) -> Result<(), String> {
     check_samples::<S>("State", |bytes| {
         let unreadable = |error| {

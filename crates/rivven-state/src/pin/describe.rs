@@ -278,8 +278,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// Supplies serde with the fields, items or variant of a compound type. `probe` deserializes the one part that is being
-/// inspected. The parts that precede it get made-up values.
+/// Feeds serde the parts of a compound type (its fields, items or variant), up to the one part that is being inspected.
+/// Earlier parts get made-up values. The inspected part is deserialized by `probe`, which records its type.
 struct Parts<'a> {
     /// Number of parts that precede the inspected part.
     skip: usize,

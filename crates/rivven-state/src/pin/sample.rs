@@ -112,7 +112,8 @@ macro_rules! values {
 impl<'de> Deserializer<'de> for Sample<'_> {
     type Error = Error;
 
-    // Numbers are 1, because some types refuse 0. Byte strings have 16 bytes, so that they are valid as a UUID.
+    // Every sample number is 1, because some types refuse 0. Every sample byte string has 16 bytes, so that it is a
+    // valid UUID.
     values!(deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 => [Token::Unsigned], visit_u8(1));
     values!(deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 => [Token::Signed], visit_u8(1));
     values!(deserialize_u8 deserialize_any deserialize_identifier deserialize_ignored_any => [Token::Byte], visit_u8(1));

@@ -19,12 +19,14 @@ use crate::state::{Messages, State, encode};
 /// out. Leaving them out can hide a difference between two types, but never causes a false mismatch.
 const MAX_TOKENS: usize = 8_192;
 
-/// Description of how a type is encoded. It holds one sample value for each variant, field and item of the type. Each
-/// sample value is stored as the list of tokens that make up its encoding.
+/// Description of how a type is encoded, used to detect that two programs have incompatible types. It holds one sample
+/// value for each variant, field and item of the type. Each sample is stored as a list of tokens, one for each element
+/// of its encoding, such as a number or a length.
 ///
-/// Two values of the same type have equal tokens up to the point where they differ in an enum variant or in a length.
-/// If two sample values first differ in any other way, their types must be different. Names and additional variants are
-/// ignored, since neither changes what a value decodes to.
+/// Two samples are compared at the first token in which they differ. If both tokens are enum variants, or both are
+/// lengths, the samples can be two values of the same type. Any other difference proves that the types differ.
+///
+/// Names and additional variants are ignored, since neither changes what a value decodes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Shape(BTreeSet<Vec<Token>>);
 
@@ -102,8 +104,9 @@ impl Shapes {
         })
     }
 
-    /// Detects a change that was made without raising the version. If `other` has the same version, compares the state
-    /// type, `USES_CONTEXT` and the command type. Returns the name of the first of these that differs.
+    /// Detects a program that has changed its types without raising the version of the state. Returns the name of the
+    /// first item that differs from `other`: the state type, `USES_CONTEXT` or the command type. Returns `None` if none
+    /// of them differs, or if `other` has another version.
     pub(crate) fn changed_type(&self, other: &Self) -> Option<&'static str> {
         if self.version != other.version {
             None

@@ -10,8 +10,8 @@ use crate::{
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
-/// Long-term memory limit in bytes for one list of cached answers. The limit applies whenever the oldest answer in the
-/// list is older than `FETCH_TIME`.
+/// Memory limit in bytes for one list of cached answers. Answers that are younger than `FETCH_TIME` may exceed this
+/// limit. Older answers are evicted, oldest first, while the list exceeds it.
 const LASTING_BYTES: usize = 16 << 20;
 
 /// Bytes of memory that are counted for each answer, in addition to its content.
@@ -24,14 +24,15 @@ const MAX_BURST_BYTES: usize = 1 << 30;
 /// Maximum number of answers in one list.
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
-/// Time for which answers are cached under a higher memory limit, so that a handle can fetch those that did not fit
-/// into the node's reply. After this time, a lower limit applies, and the answers may be evicted.
+/// Time that a handle has to fetch the answers that did not fit into the node's reply. Until an answer is this old, a
+/// higher memory limit protects it from eviction.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub(super) enum Kept {
     Answer(Bytes),
-    /// The command was applied, and its answer cannot be encoded or is too large.
+    /// The command was applied, but its answer is unavailable: the answer cannot be encoded, or is too large for a
+    /// reply.
     Lost,
     Skipped,
 }
@@ -91,9 +92,9 @@ impl List {
 
 /// Cache of the answers to the latest commands.
 ///
-/// The size of an answer is known only after its command is applied, so the answers to one batch can be arbitrarily
-/// large. To leave room for such a batch, answers that are younger than [`FETCH_TIME`] may use the state's whole share
-/// of the memory budget.
+/// The answers to one batch can be arbitrarily large, because their size is unknown until the batch is applied. So that
+/// handles can still fetch them, answers that are younger than [`FETCH_TIME`] get a higher memory limit: the state's
+/// whole share of the node's memory budget.
 #[derive(Default)]
 pub(super) struct Answers {
     recent: List,

@@ -39,8 +39,8 @@ const GATHER_TIME: Duration = Duration::from_millis(10);
 /// Longest time for which a state on disk leaves an applied command unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Threshold in bytes for the commands that were applied since the last sync. From this size on, the replica carries
-/// out every requested sync, even if writing the whole state is expensive.
+/// A replica may skip a requested sync if writing the whole state is too expensive. It no longer does so once the
+/// commands that it has applied since the last sync total this many bytes.
 const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
 
 /// Pauses between attempts after a failure.
@@ -80,10 +80,11 @@ pub(super) struct Applier {
     compare: mpsc::Sender<Comparison>,
     /// Index of the last command that the loaded data includes. `None` while no data is loaded.
     pub(super) index: Option<u64>,
-    /// Rises whenever data is opened or replaced.
+    /// Counter that rises whenever the data is opened or replaced. It tells whether the result of a comparison of the
+    /// replicas still refers to the current data.
     data_number: u64,
-    /// Index of the last command in a batch that has failed. The commands of that batch are applied again one by one,
-    /// to find the command that fails.
+    /// After a batch of commands has failed, the index of its last command. Up to this index, the applier retries the
+    /// commands of that batch one by one, to find the command that fails.
     pub(super) careful_until: u64,
     /// Command that is known to fail, because it failed when it was applied alone. The replica stops before this
     /// command.
@@ -216,8 +217,8 @@ impl Applier {
         records.mark_changed();
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
-        // The replica's data may include commands that the Raft log has lost. Request a leader check, which detects and
-        // reports such a loss.
+        // The data may include commands that the Raft log has lost. Wake the group's election task: each time it checks
+        // the leader, it also detects and reports such a loss.
         replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
@@ -273,8 +274,10 @@ impl Applier {
         }
     }
 
-    /// Performs the sync that is due at `sync_at`. A state on disk is always synced. A state in memory is synced only
-    /// if it has shrunk.
+    /// Performs the periodic sync that is due at `sync_at`.
+    ///
+    /// A state on disk is always synced. For a state in memory, a sync rewrites its whole file. That is done here only
+    /// to free disk space, when the state has shrunk to at most half the size of the file.
     async fn sync_by_time(&mut self) -> Result<(), Interruption> {
         let is_due = !self.replica.opener.is_in_memory() || self.shrink_check.run(&self.replica).await;
         if is_due && !self.sync(true).await? {
@@ -283,8 +286,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Stores a description of the program's types on disk. Does nothing until the cluster uses this program's version
-    /// of the state, so the previous version's description stays on disk until then.
+    /// Stores a description of the program's types on disk, so that a later start can detect changed types. During an
+    /// upgrade, the previous version's description is kept until the cluster uses this program's version of the state.
     async fn store_types(&mut self) {
         if self.has_stored_types || self.record.version != self.replica.local.version {
             return;
@@ -296,8 +299,8 @@ impl Applier {
         self.replica.local.blocking(store).await;
     }
 
-    /// Whether to wait for further commands before applying. A follower does so briefly if no caller waits, because
-    /// applying many commands together costs far less than applying each on its own.
+    /// Whether to wait briefly for further commands before applying the queued ones. Applying many commands together
+    /// costs far less than applying each on its own. Only a follower waits, and only while no caller needs the result.
     fn may_gather(&self, commands: usize) -> bool {
         let local = &self.replica.local;
         let leads = self.replica.group.view.borrow().leader == Some(local.me());
@@ -314,8 +317,9 @@ impl Applier {
         } else {
             RUN_ON_DISK
         };
-        // Apply only the commands of the failed batch one by one, and replay earlier commands in full batches. The
-        // failed batch ended at `careful_until`, and had at most `most` commands.
+        // While searching for a failing command, apply the suspects one by one, and earlier commands in full batches.
+        // The suspects are the last `most` commands up to `careful_until`, since the failed batch ended there and
+        // cannot have been longer.
         let before_suspects = self
             .careful_until
             .saturating_sub(index)
@@ -336,9 +340,9 @@ impl Applier {
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
             let is_skipped = self.record.skipped.contains(&command.index());
-            // If an operator has skipped a `NewVersion` entry, keep the entry as `SkippedVersion`, which marks its
-            // migrations as handled. Otherwise the leader would append the entry again, and the migration would fail
-            // again.
+            // A `NewVersion` entry triggers the migrations to a new version. If an operator has skipped the entry, turn
+            // it into `SkippedVersion` instead of dropping it, so that its migrations count as handled. Otherwise the
+            // leader would append a new `NewVersion` entry, and the migration would fail again.
             if is_skipped && command.kind == Kind::NewVersion {
                 command.kind = Kind::SkippedVersion;
                 return false;
@@ -351,8 +355,8 @@ impl Applier {
                 .first()
                 .is_some_and(|command| command.index() == failed.index)
         {
-            // The data is consistent up to the failed command. Sync it, so that a retry of the command need not replay
-            // the log.
+            // The data now includes exactly the commands before the failed one. Sync it, so that a retry of the failed
+            // command can start here instead of replaying the log.
             self.sync(true).await?;
             return Err(Interruption::CommandFailed(failed));
         }
@@ -437,8 +441,8 @@ impl Applier {
             .send_modify(|progress| progress.index = last);
     }
 
-    /// Handles the failure of a batch of commands: makes the applier reopen the last durable data. `last` is the index
-    /// of the batch's last command. If the batch had only one command, `alone` holds that command's failure.
+    /// Handles a failed batch of commands by making the applier reopen the data as it was last synced. `last` is the
+    /// index of the batch's last command. `alone` is the error if the batch had only one command, and `None` otherwise.
     fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
         self.replica.local.queue.set_mode(Mode::Holding);
         self.index = None;
@@ -458,16 +462,17 @@ impl Applier {
             return Ok(true);
         };
         let is_in_memory = self.replica.opener.is_in_memory();
-        // Do not write a state in memory to disk until the cluster has upgraded to this program's version. Before the
-        // upgrade, the node may be rolled back to the older program, which could not read the new version's file.
+        // While this program is newer than the version that the cluster uses, the node may still be rolled back to the
+        // older program. Do not write an in-memory state to disk yet, because the older program could not read the
+        // file.
         if is_in_memory && self.replica.local.version > self.record.version {
             return Ok(false);
         }
         let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
-            // Syncing a state in memory writes the whole state to disk. That cost pays off only once the commands since
-            // the last sync are, in total, as large as the encoded state.
+            // Syncing an in-memory state rewrites the whole state. Unless the sync is forced, do that only once the
+            // commands since the last sync total as many bytes as the state itself, or `MAX_UNSYNCED_BYTES`.
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
@@ -479,8 +484,9 @@ impl Applier {
         match synced.await {
             Some(Ok(Some(()))) => {
                 self.unsynced = None;
-                // A successful sync resets the backoff, unless the replica is stopping at a failed command. In that
-                // case the sync is not progress, and the pauses between the retries of the command must keep growing.
+                // A successful sync shows that the replica works again, so reset the retry backoff. The exception is
+                // the sync just before a command that is known to fail: that sync precedes every retry of the command,
+                // so a reset would keep the backoff from growing.
                 if self.failed.is_none() {
                     self.retry = RETRY;
                 }

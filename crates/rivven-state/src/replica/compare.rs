@@ -100,9 +100,9 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
                 continue;
             }
         }
-        // Treat the restart of a member like a change of the data, so that it triggers a comparison. The restarted node
-        // may have different data. It may also run the same version as the other nodes now, and so have become
-        // comparable.
+        // Besides applied commands, the restart of a member also triggers a comparison. The restarted node may have
+        // different data. It may also have been upgraded to the version of the other nodes, so that its hash can now be
+        // compared with theirs.
         let members = local
             .node
             .context
@@ -126,16 +126,16 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
 /// Stage of the *alignment*, in which the replicas make their data equal before the version of this program comes into
 /// use.
 enum Alignment {
-    /// The replicas need not make their data equal now. Either the program's version is already in use, or some member
-    /// does not run that version yet.
+    /// No upgrade is waiting for equal data. Either this program's version is already in use, or some member does not
+    /// run that version yet.
     NotDue,
     NeedsComparison,
     /// The upgrade needs no further comparison now. Either some replicas are still copying data, or all replicas
     /// already have the same hash.
     ///
-    /// A comparison now could block the upgrade. A replica that copies data takes over the hash of its source, and a
-    /// new comparison would make that hash outdated. If the state is not deterministic, the hashes would then never
-    /// match.
+    /// A comparison at this stage could block the upgrade. A replica that copies data also adopts the last hash of its
+    /// source, which is how the hashes become equal. A new comparison would replace the adopted hashes by fresh ones.
+    /// If the state is not deterministic, fresh hashes may differ every time.
     Proceeds,
 }
 
@@ -181,16 +181,16 @@ async fn compare(
     };
     let hashed = local.blocking(hash).await;
     let took = began.elapsed();
-    // Record the result as that of writing an image, which is a full copy of the data. The exception is a successful
-    // hash of a state in memory. Such a hash writes no image, so it must not clear an earlier failure to write an
-    // image.
+    // The status shows the last failure to write an image (a full copy of the data). Report a failed hash as such a
+    // failure. A successful hash clears the failure only for a state on disk: hashing an in-memory state does not show
+    // that its image can be written.
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
-    // Decide now whether this comparison is part of an upgrade, because the upgrade may finish before the other hashes
-    // arrive. Those hashes would still be from the time of the upgrade, when the replicas were allowed to differ.
+    // Record now whether an upgrade is in progress, during which the replicas may differ. The upgrade may finish before
+    // the other hashes arrive, but those hashes must still be judged by the rules for an upgrade.
     let is_alignment = local.is_upgrading();
     {
         let mut notes = lock(&replica.notes);
@@ -219,7 +219,8 @@ async fn compare(
         return took;
     }
     // During an upgrade the replicas may differ, because each node converts its data at a different point in the log.
-    // Wait until all members run the new version, and only then copy the data of other replicas.
+    // Once all members run the new version, they make their data equal: one set of replicas with equal hashes is
+    // chosen, and the other replicas copy from that set.
     if asked.has_all_upgraded
         && local.is_upgrading()
         && let Some(majority) = asked.poll.side_to_copy()
@@ -273,15 +274,15 @@ fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
     lock(&replica.notes).difference = difference;
 }
 
-/// Marks this replica's copied data as confirmed. Later comparisons then count this replica and its source as two
-/// independent votes.
+/// Removes the record that this replica's data was copied from another replica. When the replicas vote on the correct
+/// hash, a copy and its source count as one vote. After this call, they count as two.
 ///
 /// `counts` are the counters from the time at which the data was hashed. The function does nothing in two cases:
 ///
-/// - The data was replaced after the hash.
-/// - Another replica copied this replica's data after the hash. The data may have diverged between the hash and the
-///   copy, and both replicas would then share the fault. A confirmation would make them count as two votes, because the
-///   other replica is still recorded as a copy of the original source.
+/// - The data was replaced after it was hashed.
+/// - A third replica has copied the data after it was hashed. The data may have been corrupted in between, and both
+///   replicas would then share the fault. The third replica is recorded as a copy of this replica's source. Without
+///   this replica's own record, the two would count as two votes for the corrupt data.
 async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
     // Take the write lock, so that the data can neither be replaced nor be copied for another replica meanwhile.
     let confirmed = replica.write(move |replica, data| {
@@ -347,16 +348,17 @@ async fn ask(
     }
 }
 
-/// Asks the replicas in `digests` whether their data was copied from another node. Returns a map from each copy to its
-/// source. Copies that an earlier comparison has confirmed are left out. Returns `None` if a replica does not answer.
+/// Returns a map from each replica in `digests` whose data is a copy to the node from which the data was copied. A copy
+/// is left out once an earlier comparison has confirmed that its data is correct. Asks each replica, and returns `None`
+/// if one does not answer.
 async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Option<BTreeMap<NodeId, NodeId>> {
     let all_agree = digests
         .values()
         .zip(digests.values().skip(1))
         .all(|(one, next)| one.state == next.state);
     let mut sources = BTreeMap::new();
-    // Skip the calls if their result cannot matter. The sources are needed only to count the votes when the hashes
-    // differ, or to confirm data that this replica has copied.
+    // Knowing which replicas are copies matters in only two cases: to count the votes when the hashes differ, and to
+    // confirm this replica's data if it is a copy itself. Otherwise skip the calls.
     if all_agree && replica.origin().copied_from.is_none() {
         return Some(sources);
     }

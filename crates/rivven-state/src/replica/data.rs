@@ -98,8 +98,9 @@ pub(super) struct DataCounts {
     /// Number of attempts to open the data, or to replace it by a copy. If this number has risen since a hash was
     /// computed, the hash says nothing about the current data.
     pub(super) replacements: u64,
-    /// Number of copies of the data that were taken for other replicas. If this number has risen since a hash was
-    /// computed, the hash must not be used to confirm this replica as an independent vote.
+    /// Number of times that the data was captured to be sent to another replica. If this number has risen since a hash
+    /// was computed, the other replica may have received data that the hash does not cover. The hash must then not be
+    /// used to confirm this replica's data (see `compare::confirm`).
     pub(super) images: u64,
 }
 
@@ -111,8 +112,8 @@ pub(super) struct Notes {
     pub(super) difference: Option<String>,
     pub(super) origin: DataOrigin,
     pub(super) counts: DataCounts,
-    /// Persistent failures of the work that the leader does. The key is 0 for the timers, and otherwise the number of a
-    /// kind of effect.
+    /// Persistent failures of the leader's background tasks. Key 0 is the task that fires timers. Keys from 1 on are
+    /// the tasks that run effects, one for each kind of effect.
     pub(super) work_failures: BTreeMap<usize, String>,
     /// Last failure to write an image, which is a full copy of the data. Cleared by the next successful write.
     pub(super) image_failure: Option<String>,
@@ -124,8 +125,8 @@ pub(super) struct Notes {
 impl Notes {
     /// Records that the data is about to be opened, or replaced by a copy.
     ///
-    /// Also forgets the last hash. During an upgrade, the new data may have been converted at another point in the log,
-    /// so the hash may not describe it.
+    /// Also forgets the last hash, which may not match the new data. During an upgrade, the content of the data depends
+    /// on the log index at which it was converted to the new version, and that index may change now.
     pub(super) const fn begin_replacement(&mut self) {
         self.counts.replacements += 1;
         self.origin.last_hash = LastHash::Missing;
@@ -134,11 +135,11 @@ impl Notes {
     /// Records that an image has replaced the data.
     pub(super) fn refilled(&mut self, origin: DataOrigin, is_upgrading: bool) {
         self.origin = origin;
-        // Drop the hashes of the replaced data. Otherwise a comparison would count them as votes of the node from which
-        // the new data was copied.
+        // Drop the hashes of the replaced data. A comparison counts this replica's hashes as votes of the node from
+        // which it has copied its data, but that node never had the replaced data.
         //
-        // During an upgrade, keep the hashes. Comparisons then ignore where data came from, and slower replicas still
-        // need the hashes of all members.
+        // During an upgrade, keep the hashes, because slower replicas still need a hash from every member. That is
+        // safe, since comparisons during an upgrade ignore which replicas are copies.
         if !is_upgrading {
             self.digests.clear();
         }
@@ -244,10 +245,11 @@ impl Replica {
         })
     }
 
-    /// Image of the data as it is now.
+    /// Captures the current data, and returns a function that writes it as an image (a full copy of the state).
     pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
-        // A state in memory needs no checksum after the copy of its data. The sender has already checked that the
-        // encoded bytes decode to the same value.
+        // For a state on disk, a checksum follows the image, so that the receiving replica can verify the data that it
+        // has loaded. An in-memory state needs none, because the sender checks that the image decodes to the original
+        // value.
         let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
         let this = Arc::clone(self);
         let taken = self.read(move |open| {
@@ -300,8 +302,8 @@ impl Replica {
     }
 }
 
-/// Computes the checksum of `comparable`, and writes it to `out`, where it follows the copy of the data. If the
-/// receiver does not need the checksum, it ends the transfer, which aborts the computation.
+/// Writes the trailer that follows an image to `out`. The trailer holds the checksum of the bytes that `comparable`
+/// produces. A receiver that does not need the checksum ends the transfer, which aborts the computation.
 fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
     let mut summing = Summing {
         sum: ByteSum::default(),

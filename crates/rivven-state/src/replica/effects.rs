@@ -66,8 +66,8 @@ impl Schedule {
         pending
     }
 
-    /// Records the end of an attempt, and schedules a retry even if the attempt has succeeded. `start` cancels the
-    /// retry once the state no longer lists the effect as pending.
+    /// Records the end of an attempt, and schedules a retry. A successful attempt gets a retry too, because its command
+    /// may leave the effect pending. `start` cancels the retry once the state no longer lists the effect as pending.
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
         if let Some(begun) = self.begun.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());

@@ -41,7 +41,7 @@ fn list(dir: &Path) -> io::Result<Listing> {
     })
 }
 
-/// Directory that is in use.
+/// Returns the data directory that the replica uses, which is the newest complete one in `dir`.
 pub(super) fn current(dir: &Path) -> Result<Option<PathBuf>, Failure> {
     let mut listing = list(dir).map_err(|error| Failure::of_file(dir, error))?;
     Ok(listing.complete.pop())
@@ -79,8 +79,8 @@ pub(super) fn create<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, Failur
     Ok(filled)
 }
 
-/// Records that the directory `data` was copied from `node`. When the replicas are compared, the copy and `node` then
-/// count as one vote. `None` removes the record, so that the data counts as an independent vote.
+/// Records that the data directory `data` was copied from `node`, or removes that record if `node` is `None`. When the
+/// replicas vote on the correct hash, a recorded copy and its source count as only one vote.
 pub(super) fn set_source(data: &Path, node: Option<NodeId>) -> io::Result<()> {
     let path = data.with_extension("source");
     match node {

@@ -1,4 +1,5 @@
-//! Checks whether a replica has all acknowledged commands of its state, or has replayed only the first part of them.
+//! Finds out which commands may already have been acknowledged to callers. A restarted replica must replay these
+//! commands before it serves local reads, and an operator is warned before skipping one of them.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -16,7 +17,8 @@ use crate::{
 /// log it must replay before it serves reads.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reason to suspect that a failing command was acknowledged to a client earlier, although no replica can apply it now.
+/// Reason why skipping a command that every replica now fails to apply could lose an acknowledged write. A replica may
+/// have applied the same command successfully in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Risk {
     /// The named node may have applied the command earlier: before a crash, or with another build of the program.
@@ -76,9 +78,9 @@ impl Replica {
         {
             Ok(Some(highest)) => highest >= index,
             Err(error) if error.code() != "unknown-method" => return Some(Risk::Silent(node)),
-            // The node cannot answer the question, because it runs an earlier release or a program without this state.
-            // If the node is a voter in the state's Raft group, it has held a replica before. Assume then that it may
-            // have applied the command.
+            // The node cannot tell what it has acknowledged, because it runs an earlier release or a program without
+            // this state. If the node is a voter in the state's Raft group, it once held a replica, so assume that it
+            // may have applied the command.
             Ok(None) | Err(_) => {
                 let group = self.group.raft();
                 group.is_none_or(|raft| raft.status().voters.contains(&node))
@@ -87,10 +89,10 @@ impl Replica {
         may_have_applied.then_some(Risk::Applied(node))
     }
 
-    /// Index up to which the replica must replay its log after a restart, before it serves a local read. The read then
-    /// sees all commands that this node may have acknowledged.
+    /// Returns the index up to which a restarted replica must replay its log before it serves a local read. A read at
+    /// that index sees all commands that this node may have acknowledged before the restart.
     ///
-    /// The index is never beyond the end of this node's own log, so the replay needs no quorum.
+    /// The index is capped at the end of this node's own log, so the replay needs no quorum.
     pub(super) async fn replay_end(&self, deadline: Instant) -> u64 {
         let local = &self.local;
         let highest = || local.acknowledged.highest(local.progress.borrow().generation);

@@ -7,7 +7,7 @@ use crate::machine::Failure;
 /// Reason why a replica cannot continue to apply commands. The module `mend` recovers from each of these.
 #[derive(Clone, Debug)]
 pub(super) enum Interruption {
-    /// The replica has no data of this state. The text gives the reason.
+    /// The replica's data is missing on disk, or belongs to another cluster or an earlier state. The string says which.
     NoData(String),
     /// The log no longer has the commands that the replica lacks.
     Gap,

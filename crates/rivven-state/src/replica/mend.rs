@@ -8,10 +8,10 @@
 //!
 //! | Interruption | When the replica retries | When the replica is refilled | Status meanwhile |
 //! |---|---|---|---|
-//! | no data | after a pause | at once; the node that creates a Raft group creates the data instead | refilling |
+//! | no data | after a pause | at once, unless it creates the first data of a new Raft group | refilling |
 //! | gap in the log | never | at once | refilling |
-//! | outvoted | during an upgrade, if it has no source | at once, from a node of the majority | refilling |
-//! | an error of the data or of a command | after a pause | once the pause has grown to [`LASTING`] | stopped |
+//! | data differs from the majority's | in an upgrade, if no source exists | at once, from the majority | refilling |
+//! | error of the data or of a command | after a pause | once the retry pause has grown to [`LASTING`] | stopped |
 //! | a panic of the program | never | at once | stopped |
 //! | a program that is too old, or has other types | never | never | stopped |
 //!
@@ -97,15 +97,14 @@ impl Applier {
         let mut retry_at = began + self.retry.advance();
         let mut refill_at = began;
         for attempt in 0.. {
-            // Reload the cluster's record of this state, to learn whether an operator has skipped a command. The call
-            // returns an error if the state's version is too new for this program. That error can be ignored here,
-            // because the replica detects it again when it resumes.
+            // Reload the cluster's metadata of this state, to learn whether an operator has skipped a command. Ignore
+            // the error for a program that is too old: the replica checks for that again when it resumes.
             let _ = self.update_record();
             if self.may_go_on(&interruption, retry_at) {
                 return;
             }
-            // Write to disk the highest index that this node may have acknowledged. Without that index, a restarted
-            // node would have to assume that it has acknowledged the failed command.
+            // Store on disk the highest index that this node may have acknowledged. Otherwise a restarted node could
+            // not rule out that it had once applied and acknowledged the command that now fails.
             if interruption.failed_index().is_some() {
                 replica.store_acknowledged().await;
             }
@@ -156,10 +155,10 @@ impl Applier {
         }
     }
 
-    /// After a command has failed here, records the highest index that the other replicas have applied.
+    /// If this replica has failed to apply a command, records the highest index that any replica reports as applied.
     ///
-    /// Another replica may have applied the failed command, and acknowledged it to a client. With the recorded index,
-    /// this node still knows that if the other replica is lost later.
+    /// The same command may have succeeded on another replica, which may have acknowledged it to a client. The recorded
+    /// index lets this node warn against skipping the command, even if that other replica is lost later.
     fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);
@@ -167,7 +166,7 @@ impl Applier {
         if interruption.failed_index().is_some()
             && let Some(highest) = highest
         {
-            // The next iteration of `mend` writes the raised index to disk.
+            // This raises the index only in memory. The next iteration of the loop in `mend` writes it to disk.
             self.replica.local.acknowledged.raise(generation, highest);
         }
     }
@@ -191,13 +190,15 @@ impl Applier {
         !may_pass || self.retry.pause() >= LASTING
     }
 
-    /// Whether the replica should try to resume now. That is the case if an operator has skipped the failed command. It
-    /// is also the case once `retry_at` has passed, if the interruption is an error or missing data.
+    /// Whether the replica should try to resume now. It should in two cases:
+    ///
+    /// - An operator has skipped the failed command.
+    /// - `retry_at` has passed, and the cause may be temporary: an error (not a panic), or missing data.
     fn may_go_on(&mut self, interruption: &Interruption, retry_at: Instant) -> bool {
         let failed_index = interruption.failed_index();
         let is_skipped = failed_index.is_some_and(|index| self.record.skipped.contains(&index));
         let may_pass = interruption.failure().is_some_and(|failure| !failure.is_panic);
-        // Missing data is worth a retry too, because an operator may have put the files back.
+        // Also retry if the data is missing, because an operator may have restored the files meanwhile.
         let is_worth_retrying = may_pass || matches!(interruption, Interruption::NoData(_));
         let may_go_on = is_skipped || (is_worth_retrying && Instant::now() >= retry_at);
         if may_go_on && failed_index.is_some() {
@@ -280,9 +281,9 @@ impl Applier {
             );
         }
         self.set_phase(phase);
-        // Keep the log from growing for as long as the program fails. If another replica can supply a copy of the data,
-        // this replica may drop its queued commands. If a majority of the voters can supply a copy, the log may also be
-        // compacted past those commands.
+        // Keep the queue and the Raft log from growing while this replica is stopped. If another replica can supply a
+        // copy of the data, this replica does not need its queued commands, and drops them. If a majority of the voters
+        // can supply a copy, the Raft log may drop those commands too.
         if !sources.is_empty() {
             let voters = self
                 .replica
@@ -295,8 +296,8 @@ impl Applier {
         }
     }
 
-    /// Creates the first data of a new Raft group that this node founds. The data is the initial state, or the content
-    /// of a restored backup.
+    /// Creates the first data of a state on the node that starts the state's new Raft group. The data is the initial
+    /// state, or the content of a restored backup.
     async fn begin(&mut self, interruption: &Interruption) -> Result<(), NotRefilled> {
         let mark = self.mark(0);
         let local = &self.replica.local;
@@ -375,14 +376,15 @@ impl Applier {
         Ok(())
     }
 
-    /// Decides what happens to the current data directory after new data has replaced it. Returns the directory if it
-    /// may be deleted, and `None` if it must be kept for the operator.
+    /// Decides whether the current data directory is deleted once new data has replaced it. Returns the directory if it
+    /// is to be deleted, and `None` if it is to be kept.
     ///
-    /// The directory is deleted if its data is only outdated, which means that the log no longer has the commands that
-    /// follow it. Any other directory is kept, because it may hold the last copy of some data.
+    /// By default the directory is kept for the operator, because it may hold the last copy of some data. It is deleted
+    /// in two cases:
     ///
-    /// One exception keeps repeated replacements from filling the disk. If an older directory is already being kept,
-    /// and this process has received the current data from another replica, the current directory is deleted.
+    /// - Its data is merely outdated: the log no longer has the commands that follow it.
+    /// - This process has received the data from another replica, and an older directory is already being kept. This
+    ///   rule keeps repeated replacements from filling the disk.
     async fn replaced_data(&self, interruption: &Interruption) -> Option<PathBuf> {
         let dir = self.replica.local.dir.clone();
         let is_received = self.is_received;

@@ -22,7 +22,8 @@ use self::{
     },
 };
 
-/// Test case: a deliberately injected defect, the rule that the defect breaks, and a script that exposes the defect.
+/// Test case with three parts: the name of a defect to inject, the rule that this defect must break, and the script
+/// that exposes it.
 type Case = (&'static str, Rule, &'static [Event]);
 
 /// Script of an upgrade in which all nodes convert their data at the same index.
@@ -57,7 +58,8 @@ const CASES: &[Case] = &[
     ("state-any-side-is-majority", DriftIsRepaired, &[Propose(1), Drift(1)]),
 ];
 
-/// Returns all faults for each of `nodes`: a crash, lost data, a lost disk, and a snapshot that replaces log entries.
+/// Returns four fault events for each of `nodes`: the node crashes, loses its data, loses its disk, or gets a snapshot
+/// instead of log entries.
 fn faults(nodes: &[NodeId]) -> Vec<Event> {
     let of_node = |&id: &NodeId| [Crash(id), LoseData(id), LoseDisk(id), Snapshot(id)];
     nodes.iter().flat_map(of_node).collect()

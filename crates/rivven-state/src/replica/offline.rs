@@ -49,7 +49,8 @@ fn check_state(states: &Path, name: String) -> FileCheck {
         name,
         ..FileCheck::default()
     };
-    // A restore writes only an image file. The node creates the log and the data from that image when it first starts.
+    // After a restore from a backup, the state has only the file `restored`, a full copy of its data. The log and the
+    // data directory do not exist until the node starts, so check only that file.
     let restored = dir.join("restored");
     let (log, image) = match disk::exists(&restored).unwrap_or(false) {
         true => (Ok(None), check_image(&restored).map(Some)),

@@ -18,7 +18,7 @@ pub(super) enum Event {
     Propose(u8),
     /// A client submits a command of the new version. The command is committed if any node accepts it.
     ProposeNew,
-    /// The last batch is committed again.
+    /// The last batch of commands is committed a second time, as after a retry by the client.
     Repeat,
     Compare,
     /// The script waits until no node has a step to take.
@@ -33,15 +33,14 @@ pub(super) enum Event {
     LoseDisk(NodeId),
     /// The node is lagging, and receives a Raft snapshot instead of the log entries.
     Snapshot(NodeId),
-    /// A call of the given node times out. The node is about to copy data, and the call asks the source where that data
-    /// came from.
+    /// Before the given node copies data from another node, it asks where that data came from. This call times out.
     LoseOrigin(NodeId),
     /// The process syncs its data and exits. The node restarts with the new program.
     Deploy(NodeId),
     /// The node restarts with the old program, before the new version is in use.
     RollBack(NodeId),
-    /// The node restarts with the old program, after the new version has come into use. The node may not know yet that
-    /// the version is in use.
+    /// The node is rolled back too late: it restarts with the old program although the new version is already in use.
+    /// The node itself may not have learned of the upgrade yet.
     RollBackLate(NodeId),
 }
 
@@ -130,7 +129,8 @@ impl World {
     }
 }
 
-/// Models `Replica::admit`, and the check that the node can decode the command.
+/// Whether `node` accepts a command of the new version. Models `Replica::admit`, and the check that the node can decode
+/// the command.
 fn admits_new_command(node: &Node) -> bool {
     let record = StateRecord {
         version: node.version_in_use,

@@ -82,7 +82,8 @@ impl Log {
     /// Returns the commands and migrations that a replica must have applied when it reaches `index`. The result is
     /// computed independently of the production code.
     pub(super) fn expected(&self, index: u64) -> History {
-        // Command and version at each index. An entry that starts a new version takes an index, but has no command.
+        // `places` lists the command and its version for each command index. A `NewVersion` entry occupies an index
+        // too, but has no command.
         let mut places = Vec::new();
         for (position, entry) in self.entries.iter().enumerate() {
             let is_repeat = self.entries[..position].contains(entry);
@@ -116,7 +117,8 @@ pub(super) struct Position {
     pub(super) removed: usize,
 }
 
-/// Simplified [`Next`]: it has only one command at a time, and no requests to sync.
+/// Next step of a modelled replica. Unlike the real [`Next`], it applies one command at a time, and has no sync
+/// requests.
 #[derive(Clone)]
 pub(super) enum Task {
     Apply(Command),

@@ -65,7 +65,8 @@ pub(super) enum Activity {
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct OpenComparison {
     pub(super) own: Digest,
-    /// Whether the replica hashed its data during an upgrade, before the version of its program came into use.
+    /// Whether the hash was computed during an upgrade. That means that the node ran the new program, and had not yet
+    /// learned that the new version is in use.
     pub(super) is_alignment: bool,
     /// Whether the replica has sent its data to another replica since it computed the hash.
     pub(super) has_sent_image: bool,
@@ -97,7 +98,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Creates a node that is a voter of a newly created state.
+    /// Returns a node as it is just after the state was created: a running voter with the old program and empty data.
     pub(super) fn founded() -> Self {
         Self {
             version: OLD,
@@ -166,7 +167,7 @@ impl Node {
         self.version_in_use < self.version
     }
 
-    /// Answer to `AskReport`.
+    /// Status report that the node would return for the RPC `AskReport`. `None` if the node is down.
     pub(super) fn report(&self) -> Option<Report> {
         let applies = self.has_log && self.is_applying();
         let is_stopped = matches!(
@@ -194,7 +195,7 @@ impl Node {
         })
     }
 
-    /// Answer to `AskOrigin`.
+    /// Where the node's data came from, as it would answer the RPC `AskOrigin`. `None` if the node is down.
     pub(super) fn told_origin(&self) -> Option<DataOrigin> {
         self.is_running().then_some(self.origin)
     }

@@ -9,14 +9,15 @@ use crate::{
     state::State,
 };
 
-/// Versions of the program.
+/// `OLD` and `NEW` are the versions of the modelled program before and after the upgrade.
 pub(super) const OLD: u32 = 1;
 pub(super) const NEW: u32 = 2;
 
 /// Command that migrates the data to [`NEW`].
 pub(super) const MIGRATION: u8 = u8::MAX;
 
-/// Types and migrations of the program. The model keeps its data as [`Data`].
+/// Stand-in for a state type of version `NUMBER`. It only supplies the message types and migrations that the production
+/// code needs. The modelled data is in [`Data`].
 #[derive(Serialize, Deserialize)]
 struct Types<const NUMBER: u32>;
 
@@ -60,7 +61,7 @@ impl Programs {
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 pub(super) struct History {
     pub(super) commands: u64,
-    /// Indexes at which the migration was applied.
+    /// Command indexes at which the migration was applied. A correct replica applies it at most once.
     pub(super) migrations: u64,
 }
 

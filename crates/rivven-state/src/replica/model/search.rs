@@ -28,8 +28,8 @@ pub(super) enum Outcome {
     Serves,
     /// No rule is broken, but the replicas cannot all serve after the script.
     Stuck,
-    /// No rule is broken, but an event of the script can never happen. An example is a snapshot for a node that never
-    /// lags.
+    /// No rule is broken, but the script cannot run to its end, because one of its events never becomes possible. For
+    /// example, the script sends a snapshot to a node that never lags.
     NoOccasion,
 }
 
@@ -72,8 +72,8 @@ struct Search {
 }
 
 impl Search {
-    /// Whether `world` is the first state found that breaks a rule. Later violations are hidden from the checker, which
-    /// would otherwise replace the first trace by a longer one.
+    /// Whether `world` is the first state found that breaks a rule. Only that state is reported to the model checker.
+    /// If later ones were reported too, the checker would replace the shortest trace by a longer one.
     fn is_first_breach(&self, world: &World) -> bool {
         !world.broken.is_empty() && self.first_breach.get_or_init(|| world.clone()) == world
     }

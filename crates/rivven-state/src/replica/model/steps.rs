@@ -35,8 +35,8 @@ pub(super) enum NodeStep {
     Ask(NodeId),
     /// The replica installs a copy of its source's data, or abandons that source.
     Receive,
-    /// During an upgrade, the replica should copy the data of others, but finds no source. It continues with its own
-    /// data.
+    /// During an upgrade, the replica was told to copy the data of other replicas, but none of them can send it. The
+    /// replica gives up the copy, and continues with its own data.
     Resume,
     /// The node learns from the cluster's log that the new version is in use.
     LearnVersion,
@@ -51,7 +51,7 @@ pub(super) enum NodeStep {
 }
 
 impl World {
-    /// Steps that may be possible, with their nodes.
+    /// Returns the steps to try next, each with the node that takes it. A step may still turn out to be impossible.
     pub(super) fn candidate_steps(&self, product: &Product) -> Vec<(NodeId, NodeStep)> {
         let mut steps = Vec::new();
         for (id, node) in NODES.into_iter().zip(&self.nodes) {
@@ -102,8 +102,8 @@ impl World {
             NodeStep::Judge => self.judge(id),
         }
         if self.node(id).is_applying() {
-            // If the replica is now idle, keep the position from after the poll. A real replica would have polled its
-            // queue too, which removes the applied items from the queue.
+            // A real replica polls its queue before it goes idle, and the poll removes the applied items. Model that:
+            // if the replica has nothing left to do, store the queue position that results from the poll.
             let polled = self.poll(product, id);
             if matches!(polled.task, Task::Wait) {
                 self.node_mut(id).position = polled.position;
@@ -222,8 +222,8 @@ impl World {
             index: data.index,
             is_converted: source.version < node.version,
         };
-        // Set `has_sent_image` only if the source has itself copied its data, and that copy is not confirmed yet. The
-        // flag has no effect for other sources, and leaving it unset keeps the number of model states small.
+        // `has_sent_image` matters only if the source's own data is still recorded as a copy of another node's data.
+        // Leave the flag unset for other sources, to keep the number of model states small.
         let source = self.node_mut(request.source);
         if let Some(comparison) = &mut source.comparison {
             comparison.has_sent_image = source.origin.copied_from.is_some();

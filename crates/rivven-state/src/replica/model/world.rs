@@ -15,20 +15,21 @@ pub(super) const NODES: [NodeId; 3] = [1, 2, 3];
 pub(super) enum Rule {
     /// Each replica has applied every command up to its index exactly once, in the order of the log.
     EachCommandOnce,
-    /// A replica has applied the migration once, at the first entry of the new version.
+    /// Each replica applies the migration exactly once, when it reaches the first log entry of the new version.
     MigrationAtOneEntry,
     /// No replica receives a command whose version is too new for its program. The exception is a node that was rolled
     /// back after the new version came into use.
     KnownVersion,
     /// When the new version comes into use, all replicas hold the same converted data.
     AlignedAtUpgrade,
-    /// A replica with correct data is never outvoted. The model corrupts at most one replica. If this rule is broken, a
-    /// copy of the corrupt replica must therefore have counted as a second vote.
+    /// A replica with correct data is never outvoted in a comparison. Outvoting takes two votes, and the model corrupts
+    /// at most one replica. A violation therefore means that a copy of the corrupt data has counted as a second vote.
     SoundDataStays,
     /// After the final comparison, all replicas have equal data.
     ///
-    /// The exception is a replica whose data is still recorded as a copy of another replica, and so has no vote of its
-    /// own. While such a replica exists, the data may differ, provided that the disagreement is reported.
+    /// There is one exception. A replica that is still recorded as a copy of another replica has no vote of its own, so
+    /// there may be no majority. If such a replica exists, the data may differ, provided that the difference is
+    /// reported.
     DriftIsRepaired,
 }
 
