@@ -151,6 +151,15 @@ impl Host {
     pub(crate) fn accept_all(&self) -> anyhow::Result<()> {
         self.run("nft delete table inet fault").map(drop)
     }
+
+    /// Refuses every TCP connection that this host opens to `port`.
+    pub(crate) fn reject_outgoing_tcp(&self, port: u16) -> anyhow::Result<()> {
+        let rules = format!(
+            "table inet firewall {{ chain output {{ type filter hook output priority 0; \
+             tcp dport {port} reject with tcp reset; }}; }}"
+        );
+        self.output(command("nft").arg(rules)).map(drop)
+    }
 }
 
 impl DelayLine {

@@ -19,7 +19,7 @@ use rivven_state::prelude::*;
 use tokio::time::timeout;
 
 use self::sales::{Query, Reply, Sales, Total};
-use super::records;
+use super::{records, tcp_clients::TcpClients};
 use crate::cluster_test::context::{Context, STEP_LIMIT, TOPIC};
 
 /// Name under which this program is a node of the example. The harness passes fixed arguments.
@@ -47,15 +47,21 @@ pub(super) async fn start(config: ClusterConfig) -> Result<Cluster> {
 }
 
 /// Runs [`records::run`] beside consumers of the example, and then compares the state with the log.
-pub(super) async fn run(client: &Client, stopped: &AtomicBool, counts: &[AtomicU64]) -> Result<usize> {
+pub(super) async fn run(
+    client: &Client,
+    tcp: &TcpClients<'_>,
+    stopped: &AtomicBool,
+    counts: &[AtomicU64],
+) -> Result<usize> {
     // The member of another group stands for one that has lost its partitions and goes on: it sends the same records.
+    // It uses TCP, so the balancer also delays and loses the answers to its commands.
     let consumers = join3(
         crash_every(Duration::from_secs(3), client, "totals"),
         sales::work(client, "totals", TOPIC),
-        crash_every(Duration::from_secs(7), client, "zombie"),
+        crash_every(Duration::from_secs(7), &tcp.main, "zombie"),
     );
     let checked = async {
-        let stored = Box::pin(records::run(client, stopped, counts)).await?;
+        let stored = Box::pin(records::run(client, tcp, stopped, counts)).await?;
         timeout(STEP_LIMIT, Box::pin(compare(client)))
             .await
             .context("the state has not reached the end of the log")??;

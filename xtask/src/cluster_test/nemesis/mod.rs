@@ -3,6 +3,7 @@
 //! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd, and
 //! [`under_load`] those that only slow a node down. In [`mistakes`] the operator is the fault.
 
+mod balancer;
 mod checker;
 pub(super) mod comparison;
 pub(super) mod etcd;
@@ -17,6 +18,7 @@ pub(super) mod random;
 pub(super) mod records;
 mod schedule;
 pub(crate) mod states;
+mod tcp_clients;
 pub(super) mod under_load;
 mod workload;
 

@@ -9,6 +9,7 @@ use rivven_node::harness::until;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
+    balancer::Balancer,
     checker::Checker,
     exactly_once,
     fault::{Fault, Injected},
@@ -30,6 +31,9 @@ use crate::cluster_test::{
 const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 /// Time within which keys are written and all partitions are served, on the default profile.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(10);
+/// Additional time for clients over TCP. A client gives up a silent connection after 5 s and four round trips, and an
+/// unanswered handshake after 10 s. It then waits for up to 1.6 s before it dials again.
+const TCP_RECOVERY: Duration = Duration::from_secs(20);
 /// Age at which the verdict must name a fault, on the default profile.
 const NAMED_AFTER: Duration = Duration::from_secs(5);
 /// Additional time for the verdict, because all nodes share the cores of one machine.
@@ -45,21 +49,12 @@ const OPERATIONS_FLOOR: usize = 2;
 #[derive(Debug)]
 struct Nemesis {
     workload: Workload,
+    balancer: Balancer,
     /// Nodes with the profile `wan`.
     wan: BTreeSet<NodeId>,
     faults: usize,
     named: usize,
     further_failures: usize,
-}
-
-/// Gives the workload a client over TCP too.
-fn enable_tcp(context: &Context<'_>) -> anyhow::Result<()> {
-    context.harness.ids().into_iter().try_for_each(|node| {
-        context.harness.configure(node, |config| {
-            config.tcp_clients = Some(true);
-            Ok(())
-        })
-    })
 }
 
 /// With states, the nodes are upgraded at the end.
@@ -68,8 +63,9 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
         Extra::States => states::install(context)?,
         Extra::Records => records::enable(context)?,
         Extra::CountedRecords => exactly_once::install(context)?,
-        Extra::Nothing => enable_tcp(context)?,
+        Extra::Nothing => {}
     }
+    let balancer = Balancer::start(context)?;
     let has_records = matches!(extra, Extra::Records | Extra::CountedRecords);
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
@@ -80,10 +76,11 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
         records::require_majority(context).await?;
     }
     let mut leader = healed(context).await?;
-    let workload = Workload::start(context, extra).await?;
+    let workload = Workload::start(context, extra, Some(balancer.address())).await?;
     let began = Instant::now();
     let mut nemesis = Nemesis {
         workload,
+        balancer,
         wan: BTreeSet::new(),
         faults: 0,
         named: 0,
@@ -114,12 +111,17 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
         )?;
     }
     let jobs = nemesis.workload.jobs();
+    let tcp_operations: u64 = nemesis.workload.tcp_counts().operations().into_iter().sum();
+    let tcp_consumed = nemesis.workload.tcp_counts().consumed();
     let (mut histories, stored) = nemesis.workload.finish()?;
+    nemesis.balancer.finish(context);
+    context.floor("operations over TCP", usize::try_from(tcp_operations)?, 1)?;
     if extra == Extra::States {
         histories.extend(jobs.finish(context)?);
     }
     if has_records {
         context.floor("records", stored, usize::try_from(began.elapsed().as_secs())?)?;
+        context.floor("records consumed over TCP", usize::try_from(tcp_consumed)?, 1)?;
     }
     checker.check(&histories)?;
     count_operations(context, &histories, began.elapsed())?;
@@ -133,6 +135,9 @@ impl Nemesis {
         let mut sick = Vec::new();
         let mut healthy = context.harness.ids();
         healthy.retain(|node| round.sick.iter().all(|(sick, _)| sick != node));
+        // The balancer can hit only clients that have recovered from the previous round and from the event.
+        self.progress_over_tcp().await.context("before the faults")?;
+        self.balancer.disturb(&healthy).await?;
         for node in healthy {
             for fault in &round.links {
                 links.push(fault.clone().inject(context, node).await?);
@@ -149,8 +154,13 @@ impl Nemesis {
         if round.large_value {
             large_value(&probes(&context.harness, &sick)).await?;
         }
-        // A fault may need seconds to stop the cluster.
-        self.progress(context, &sick).await?;
+        // A fault may need seconds to stop the cluster. The first check of progress leaves out the clients over TCP:
+        // they need seconds to find their dead connections, which would give the verdict that much more time.
+        let ((), over_tcp) = tokio::try_join!(
+            Box::pin(self.progress(context, &sick)),
+            Box::pin(self.progress_over_tcp())
+        )?;
+        context.facts.time("over TCP", over_tcp);
         if verdict.tolerance.failures >= Some(1) {
             self.further_failures += 1;
             sick.push(Fault::Killed.inject(context, round.victim).await?);
@@ -158,6 +168,8 @@ impl Nemesis {
             progress
                 .with_context(|| format!("node {} was killed after `{}`", round.victim, verdict.summary))?;
         }
+        self.balancer.await_idle_drop().await?;
+        self.balancer.heal();
         // Changes of the membership come last, because they need the other nodes.
         sick.sort_by_key(|sick| sick.fault == Fault::LostDisk);
         for injected in links.into_iter().chain(sick) {
@@ -218,6 +230,16 @@ impl Nemesis {
         context.facts.time("keys", keys);
         context.facts.time("partitions", partitions);
         Ok(())
+    }
+
+    /// Checks that the busy clients over TCP get answers about keys, and that their states or partitions take writes.
+    /// Returns the time that this has taken.
+    async fn progress_over_tcp(&self) -> anyhow::Result<Duration> {
+        let limit = self.scaled(PROGRESS_LIMIT) + TCP_RECOVERY;
+        let before = self.workload.tcp_counts().operations();
+        let served = || async { self.workload.has_served_tcp_since(&before) };
+        let time = first_success(limit, served).await;
+        time.map_err(|error| anyhow!("clients over TCP are served: {error}"))
     }
 
     /// Checks that the verdict of the healthy node `asked` names every fault, and that HEALTHY is true. Returns it.

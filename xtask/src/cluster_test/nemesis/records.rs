@@ -7,12 +7,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use rivven_cluster::{Client, Outcome, Position};
-use rivven_consumer::{Consumer, ConsumerOptions};
+use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions};
+use rivven_group::GroupError;
 use rivven_log::{LogClient, NewRecord, PartitionLog, Record};
 use tokio::time::{sleep, timeout};
 
+use super::tcp_clients::TcpClients;
 use crate::cluster_test::context::{Context, STEP_LIMIT, TOPIC};
 
 /// Pause of a producer between two rounds, each of which has [`AT_ONCE`] records in flight.
@@ -22,17 +24,29 @@ const AT_ONCE: usize = 3;
 /// Time limit of an append.
 const LIMIT: Duration = Duration::from_secs(3);
 
+/// Number of the first record of a producer over TCP. The other producer of its partition begins at 0.
+const FIRST_TCP_NUMBER: u64 = 1_000_000_000;
+
 /// Key of all records.
 pub(super) const KEY: &str = "key";
 
 /// Partition and offset.
 type Place = (u32, u64);
 
-/// Outcomes of the appends to one partition, by the number of the record.
+/// Outcomes of the appends of one producer to its partition, by the number of the record.
 #[derive(Debug, Default)]
 struct Told {
     acknowledged: BTreeMap<u64, u64>,
     unknown: BTreeSet<u64>,
+}
+
+/// The two members of the consumer group, and the records that either of them has got.
+struct Group<'a> {
+    over_quic: Consumer,
+    over_tcp: Consumer,
+    consumed_over_tcp: &'a AtomicU64,
+    /// Number of the record at each place.
+    consumed: BTreeMap<Place, u64>,
 }
 
 pub(super) fn enable(context: &mut Context<'_>) -> Result<()> {
@@ -65,55 +79,77 @@ pub(in crate::cluster_test) async fn require_majority(context: &Context<'_>) -> 
 
 /// Produces and consumes until `stopped`, and counts the acknowledged records of each partition. Then checks the log,
 /// and returns its number of records.
-pub(super) async fn run(client: &Client, stopped: &AtomicBool, counts: &[AtomicU64]) -> Result<usize> {
-    let logs = LogClient::from(client)
-        .with_timeout(LIMIT)
-        .partitions(TOPIC)
-        .await?;
-    let producers = join_all(
-        logs.iter()
-            .zip(counts)
-            .map(|(log, count)| produce(log, stopped, count)),
+///
+/// Every partition has a producer over QUIC. The first ones also have a producer over TCP, one for each of its counts.
+pub(super) async fn run(
+    client: &Client,
+    tcp: &TcpClients<'_>,
+    stopped: &AtomicBool,
+    counts: &[AtomicU64],
+) -> Result<usize> {
+    let logs = open_logs(client).await?;
+    let tcp_logs = open_logs(&tcp.main).await?;
+    let mut group = Box::pin(Group::join(client, tcp)).await?;
+    let producers = join(
+        produce_all(&logs, counts, 0, stopped),
+        produce_all(&tcp_logs, &tcp.counts.commands, FIRST_TCP_NUMBER, stopped),
     );
-    let mut consumed = BTreeMap::new();
-    let mut consumer = Consumer::join(client, "nemesis", [TOPIC], ConsumerOptions::default()).await?;
-    let told = tokio::select! {
+    let (told, told_over_tcp) = tokio::select! {
         biased;
         told = producers => told,
-        failed = consume(&mut consumer, &mut consumed, |_| false) => return failed.map(|()| 0),
+        failed = group.consume(|_| false) => return failed.map(|()| 0),
     };
     let mut stored = BTreeMap::new();
-    for (log, told) in LogClient::from(client).partitions(TOPIC).await?.iter().zip(&told) {
+    for (index, log) in LogClient::from(client)
+        .partitions(TOPIC)
+        .await?
+        .iter()
+        .enumerate()
+    {
         let end = log.offsets().await?.end;
         let mut tail = log.resume(Position::EMPTY);
         let mut numbers = Vec::new();
         while tail.offset() < end {
             numbers.push(number_of(&tail.next().await?)?);
         }
-        told.check(&numbers)
-            .with_context(|| format!("partition {}", log.partition()))?;
+        let producers = Vec::from_iter(told.get(index).into_iter().chain(told_over_tcp.get(index)));
+        check_log(&producers, &numbers).with_context(|| format!("partition {}", log.partition()))?;
         stored.extend((0..).map(|offset| (log.partition(), offset)).zip(numbers));
     }
-    let rest = consume(&mut consumer, &mut consumed, |consumed| {
-        stored.keys().all(|place| consumed.contains_key(place))
-    });
+    let rest = group.consume(|consumed| stored.keys().all(|place| consumed.contains_key(place)));
     timeout(STEP_LIMIT, rest)
         .await
         .context("the group has not got all records")??;
     let differs = stored
         .iter()
-        .find(|(place, number)| consumed.get(place) != Some(number));
+        .find(|(place, number)| group.consumed.get(place) != Some(number));
     ensure!(
         differs.is_none(),
         "the group has got another record than {differs:?}"
     );
-    consumer.close().await?;
+    Box::pin(group.close()).await?;
     Ok(stored.len())
 }
 
-async fn produce(log: &PartitionLog, stopped: &AtomicBool, count: &AtomicU64) -> Told {
+async fn open_logs(client: &Client) -> Result<Vec<PartitionLog>> {
+    let logs = LogClient::from(client).with_timeout(LIMIT);
+    Ok(logs.partitions(TOPIC).await?)
+}
+
+/// Runs a producer for each log that has a count. The numbers of their records begin at `first`.
+async fn produce_all(
+    logs: &[PartitionLog],
+    counts: &[AtomicU64],
+    first: u64,
+    stopped: &AtomicBool,
+) -> Vec<Told> {
+    let counted = logs.iter().zip(counts);
+    join_all(counted.map(|(log, count)| produce(log, count, first, stopped))).await
+}
+
+async fn produce(log: &PartitionLog, count: &AtomicU64, first: u64, stopped: &AtomicBool) -> Told {
     let mut told = Told::default();
-    let mut numbers = 0_u64..;
+    let mut numbers = first..;
     while !stopped.load(Relaxed) {
         let mut receipts = Vec::new();
         for number in numbers.by_ref().take(AT_ONCE) {
@@ -139,23 +175,49 @@ async fn produce(log: &PartitionLog, stopped: &AtomicBool, count: &AtomicU64) ->
     told
 }
 
-/// Notes the number at each place until `is_done`. A record may come again, but no other at its place.
-async fn consume(
-    consumer: &mut Consumer,
-    consumed: &mut BTreeMap<Place, u64>,
-    is_done: impl Fn(&BTreeMap<Place, u64>) -> bool,
-) -> Result<()> {
-    while !is_done(consumed) {
-        let message = consumer.next().await?;
-        let place = (message.partition, message.record.offset);
-        let number = number_of(&message.record)?;
-        let earlier = consumed.insert(place, number);
-        ensure!(
-            earlier.is_none_or(|earlier| earlier == number),
-            "{place:?} had {earlier:?}, and now {number}"
-        );
+impl<'a> Group<'a> {
+    async fn join(client: &Client, tcp: &TcpClients<'a>) -> Result<Self> {
+        // The member over TCP joins first, so that it has partitions before the faults begin.
+        let over_tcp = Consumer::join(&tcp.main, "nemesis", [TOPIC], ConsumerOptions::default()).await?;
+        let over_quic = Consumer::join(client, "nemesis", [TOPIC], ConsumerOptions::default()).await?;
+        Ok(Self {
+            over_quic,
+            over_tcp,
+            consumed_over_tcp: &tcp.counts.consumed,
+            consumed: BTreeMap::new(),
+        })
     }
-    Ok(())
+
+    /// Notes the number at each place until `is_done`. A record may come again, but no other at its place.
+    async fn consume(&mut self, is_done: impl Fn(&BTreeMap<Place, u64>) -> bool) -> Result<()> {
+        while !is_done(&self.consumed) {
+            let message = tokio::select! {
+                message = Box::pin(self.over_quic.next()) => message?,
+                message = Box::pin(self.over_tcp.next()) => {
+                    let message = message.context("the member over TCP")?;
+                    self.consumed_over_tcp.fetch_add(1, Relaxed);
+                    message
+                }
+            };
+            let place = (message.partition, message.record.offset);
+            let number = number_of(&message.record)?;
+            let earlier = self.consumed.insert(place, number);
+            ensure!(
+                earlier.is_none_or(|earlier| earlier == number),
+                "{place:?} had {earlier:?}, and now {number}"
+            );
+        }
+        Ok(())
+    }
+
+    async fn close(self) -> Result<()> {
+        self.over_quic.close().await?;
+        match self.over_tcp.close().await {
+            // The session of this member may have ended while its connection was half-open.
+            Err(ConsumeError::Group(GroupError::Fenced)) => Ok(()),
+            closed => closed.context("the member over TCP"),
+        }
+    }
 }
 
 pub(super) fn number_of(record: &Record) -> Result<u64> {
@@ -167,9 +229,27 @@ pub(super) fn number_of(record: &Record) -> Result<u64> {
     Ok(number)
 }
 
+/// Compares the numbers in the log of a partition with what its producers were told.
+fn check_log(producers: &[&Told], stored: &[u64]) -> Result<()> {
+    for told in producers {
+        told.check_acknowledged(stored)?;
+    }
+    let mut seen = BTreeSet::new();
+    for number in stored {
+        ensure!(seen.insert(number), "record {number} is stored twice");
+        let may_be = producers.iter().any(|told| told.may_be_stored(*number));
+        ensure!(may_be, "record {number} was refused, and is stored");
+    }
+    Ok(())
+}
+
 impl Told {
-    /// Compares with the numbers in the log.
-    fn check(&self, stored: &[u64]) -> Result<()> {
+    fn may_be_stored(&self, number: u64) -> bool {
+        self.acknowledged.contains_key(&number) || self.unknown.contains(&number)
+    }
+
+    /// Checks that the acknowledged records are at their offsets, in their order.
+    fn check_acknowledged(&self, stored: &[u64]) -> Result<()> {
         for (number, offset) in &self.acknowledged {
             let found = stored.get(usize::try_from(*offset)?);
             ensure!(
@@ -181,12 +261,6 @@ impl Told {
             self.acknowledged.values().is_sorted(),
             "acknowledged records are out of order"
         );
-        let mut seen = BTreeSet::new();
-        for number in stored {
-            ensure!(seen.insert(number), "record {number} is stored twice");
-            let may_be = self.acknowledged.contains_key(number) || self.unknown.contains(number);
-            ensure!(may_be, "record {number} was refused, and is stored");
-        }
         Ok(())
     }
 }
@@ -202,11 +276,28 @@ mod tests {
             unknown: [2].into(),
         };
         for stored in [&[0, 1][..], &[0, 1, 2]] {
-            told([(0, 0), (1, 1)]).check(stored).unwrap();
+            check_log(&[&told([(0, 0), (1, 1)])], stored).unwrap();
         }
         for stored in [&[0][..], &[0, 1, 1], &[0, 1, 3]] {
-            assert!(told([(0, 0), (1, 1)]).check(stored).is_err(), "{stored:?}");
+            assert!(
+                check_log(&[&told([(0, 0), (1, 1)])], stored).is_err(),
+                "{stored:?}"
+            );
         }
-        assert!(told([(0, 1), (1, 0)]).check(&[1, 0]).is_err());
+        assert!(check_log(&[&told([(0, 1), (1, 0)])], &[1, 0]).is_err());
+    }
+
+    #[test]
+    fn the_records_of_two_producers_may_alternate_and_both_are_checked() {
+        let told = |acknowledged: [(u64, u64); 2]| Told {
+            acknowledged: acknowledged.into(),
+            unknown: BTreeSet::new(),
+        };
+        let first = told([(0, 0), (1, 2)]);
+        let second = told([(10, 1), (11, 3)]);
+        check_log(&[&first, &second], &[0, 10, 1, 11]).unwrap();
+        for stored in [&[0, 10, 1][..], &[0, 10, 1, 11, 11], &[0, 10, 1, 11, 12]] {
+            assert!(check_log(&[&first, &second], stored).is_err(), "{stored:?}");
+        }
     }
 }

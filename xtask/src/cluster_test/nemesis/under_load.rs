@@ -103,7 +103,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let checker = Checker::build(context.root)?;
     super::start(context, false).await?;
     healed(context).await?;
-    let workload = Workload::start(context, Extra::Nothing).await?;
+    let workload = Workload::start(context, Extra::Nothing, None).await?;
     let mut faults = Vec::new();
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -15,21 +16,22 @@ use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::join_all};
 use rivven_admin::CreateTokenBody;
 use rivven_cluster::{
-    Client, ClientConfig, ClusterConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome,
-    WriteError, transport::Carrier,
+    Client, ClientConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome, WriteError,
 };
 use rivven_node::{
     client::{AdminClient, ReadLevel},
     harness::until,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
+    balancer::{IDLE_LIMIT, NODE_PORT},
     exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
     probes::Attempt,
     records,
     states::{self, Accounts, STATES, jobs::Jobs},
+    tcp_clients::{TcpClients, TcpCounts},
 };
 use crate::cluster_test::{
     client::Shell,
@@ -46,6 +48,14 @@ const STATE_WORKERS: usize = 3;
 const STATE_PAIRS: u64 = 1 << 32;
 /// Pause of a worker between operations.
 const PAUSE: Duration = Duration::from_millis(40);
+/// Pause of a busy worker of keys over TCP.
+const TCP_PAUSE: Duration = Duration::from_millis(100);
+/// Pause of the idle one, in which the balancer drops its connection.
+const IDLE_PAUSE: Duration = IDLE_LIMIT.saturating_mul(2);
+/// Number of states that also have a worker over TCP which pays: the bank and the ledger.
+const TCP_STATES: usize = 2;
+/// Number of partitions that also have a producer over TCP.
+const TCP_PARTITIONS: usize = 3;
 /// Time limit of an operation.
 const LIMIT: Duration = Duration::from_secs(3);
 
@@ -77,9 +87,19 @@ struct Shared {
     extra: Extra,
     /// Number of acknowledged writes of each state or partition; empty if the nodes have only keys.
     commands: Vec<AtomicU64>,
-    /// Error that has ended the [`Extra`] workload. The workers of keys go on.
+    /// Counts of the clients over TCP. They are separate, because those clients get more time to make progress.
+    tcp_counts: TcpCounts,
+    /// Error that has kept the clients over TCP from connecting, or has ended the [`Extra`] workload.
     failure: OnceLock<String>,
     jobs: Arc<Jobs>,
+}
+
+/// Worker that reads and writes keys.
+struct Worker<'a> {
+    access: Access,
+    pause: Duration,
+    /// Count of its answered operations, if its progress is checked.
+    answered: Option<&'a AtomicU64>,
 }
 
 /// Way of a worker to the cluster.
@@ -91,11 +111,22 @@ enum Access {
 impl Workload {
     /// Starts the workers, on a host of their own, and waits until they work. Their start is not repeated after an
     /// error, so no fault may hit it.
-    pub(super) async fn start(context: &Context<'_>, extra: Extra) -> anyhow::Result<Self> {
+    ///
+    /// Some workers use TCP through `balancer`. Only [`Extra::Nothing`] works without one.
+    pub(super) async fn start(
+        context: &Context<'_>,
+        extra: Extra,
+        balancer: Option<SocketAddr>,
+    ) -> anyhow::Result<Self> {
         let counters = match extra {
             Extra::Nothing => 0,
             Extra::States => STATES,
             Extra::Records | Extra::CountedRecords => usize::try_from(PARTITIONS)?,
+        };
+        let tcp_counters = match extra {
+            Extra::Nothing => 0,
+            Extra::States => TCP_STATES,
+            Extra::Records | Extra::CountedRecords => TCP_PARTITIONS,
         };
         let shared = Arc::new(Shared {
             began: Instant::now(),
@@ -104,10 +135,15 @@ impl Workload {
             histories: Mutex::default(),
             extra,
             commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
+            tcp_counts: TcpCounts::new(tcp_counters),
             failure: OnceLock::new(),
             jobs: Arc::new(Jobs::new()),
         });
         let shell = Shell::new(context)?;
+        if balancer.is_some() {
+            // A client over TCP first tries the node's own address, and would bypass the balancer.
+            shell.host.reject_outgoing_tcp(NODE_PORT)?;
+        }
         let mut addresses = Vec::new();
         let mut http = Vec::new();
         // A node with a new disk has a new token of its own; a named token stays valid.
@@ -124,20 +160,18 @@ impl Workload {
             .await?
             .token;
         for node in context.harness.ids() {
-            addresses.push(format!("node-{node}:9093").parse()?);
+            addresses.push(format!("node-{node}:{NODE_PORT}").parse()?);
             let client = context.harness.node(node)?.client();
             http.push(client.with_token(&token).with_timeout(LIMIT));
         }
         let config = ClientConfig::new(&shell.tls_dir, addresses);
-        let has_tcp =
-            ClusterConfig::from_yaml_file(&context.harness.node(1)?.spec().config)?.tcp_clients == Some(true);
         let workers = Arc::clone(&shared);
         let thread = thread::Builder::new().name("workload".into()).spawn(move || {
             shell.host.inside(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread()
                     .enable_all()
                     .build()?;
-                Ok(runtime.block_on(workers.run(config, has_tcp, http)))
+                Ok(runtime.block_on(workers.run(config, balancer, http)))
             })?
         });
         let workload = Self {
@@ -146,9 +180,11 @@ impl Workload {
         };
         let nothing = vec![0; counters];
         let works = || async {
+            workload.has_written_since(&nothing)?;
             let has_operation = !workload.shared.histories().is_empty();
-            has_operation.then_some(()).ok_or("no key is read or written")?;
-            workload.has_written_since(&nothing)
+            has_operation
+                .then_some(())
+                .ok_or_else(|| "no key is read or written".to_owned())
         };
         until("the workload runs", STEP_LIMIT, works).await?;
         Ok(workload)
@@ -165,14 +201,16 @@ impl Workload {
 
     /// Checks that each state or partition has acknowledged a write since [`Self::commands`] returned `before`.
     pub(super) fn has_written_since(&self, before: &[u64]) -> Attempt {
-        if let Some(failure) = self.shared.failure.get() {
-            return Err(format!("the workload has failed: {failure}"));
-        }
-        let now = self.commands();
-        match now.iter().zip(before).all(|(now, before)| now > before) {
-            true => Ok(()),
-            false => Err(format!("{before:?}, then {now:?}")),
-        }
+        self.have_all_grown(before, &self.commands())
+    }
+
+    pub(super) fn tcp_counts(&self) -> &TcpCounts {
+        &self.shared.tcp_counts
+    }
+
+    /// Checks that each count of [`TcpCounts::operations`] has grown since it returned `before`.
+    pub(super) fn has_served_tcp_since(&self, before: &[u64]) -> Attempt {
+        self.have_all_grown(before, &self.tcp_counts().operations())
     }
 
     /// Histories of the job queue, which are complete after [`Self::finish`].
@@ -190,6 +228,16 @@ impl Workload {
             .context("the workload has panicked")??;
         Ok((self.shared.histories().values().cloned().collect(), records))
     }
+
+    fn have_all_grown(&self, before: &[u64], now: &[u64]) -> Attempt {
+        if let Some(failure) = self.shared.failure.get() {
+            return Err(format!("the workload has failed: {failure}"));
+        }
+        match now.iter().zip(before).all(|(now, before)| now > before) {
+            true => Ok(()),
+            false => Err(format!("{before:?}, then {now:?}")),
+        }
+    }
 }
 
 impl Drop for Workload {
@@ -201,53 +249,41 @@ impl Drop for Workload {
 impl Shared {
     async fn run(
         &self,
-        mut config: ClientConfig,
-        has_tcp: bool,
+        config: ClientConfig,
+        balancer: Option<SocketAddr>,
         http: Vec<AdminClient>,
     ) -> anyhow::Result<usize> {
-        let client = Client::connect(config.clone()).await?;
-        config.carrier = Carrier::Tcp;
-        let over_tcp = match has_tcp {
-            true => Some(Client::connect(config).await?),
-            false => None,
+        let note_failure = |error: &anyhow::Error| {
+            self.failure.get_or_init(|| format!("{error:#}"));
         };
-        let clients = (0..REMOTE_WORKERS).map(|_| &client).chain(&over_tcp);
-        let remote = clients.map(|client| Access::Remote(client.kv().with_timeout(LIMIT)));
-        let http = http.into_iter().map(|client| Access::Http(Box::new(client)));
+        let client = Client::connect(config.clone()).await?;
         let states = Accounts::both(&client, LIMIT)?;
+        let mut tcp = None;
+        let mut tcp_states: Vec<Accounts> = Vec::new();
+        if let Some(balancer) = balancer {
+            let connected = TcpClients::connect(config, balancer, &self.tcp_counts).await;
+            let clients = connected.inspect_err(note_failure)?;
+            tcp_states.extend(Accounts::both(&clients.main, LIMIT)?);
+            tcp = Some(clients);
+        }
+        let of_keys = key_workers(&client, tcp.as_ref(), http);
         let of_states = (1..)
             .zip(&states)
             .zip(&self.commands)
-            .filter(|_| self.extra == Extra::States)
-            .flat_map(|state| [state; STATE_WORKERS]);
-        let records = async {
-            match (self.extra, self.commands.last()) {
-                (Extra::Records, _) => Box::pin(records::run(&client, &self.stopped, &self.commands)).await,
-                (Extra::CountedRecords, _) => {
-                    Box::pin(exactly_once::run(&client, &self.stopped, &self.commands)).await
-                }
-                (Extra::States, Some(puts)) => Box::pin(self.jobs.run(&client, &self.stopped, puts))
-                    .await
-                    .map(|()| 0),
-                (Extra::Nothing | Extra::States, _) => Ok(0),
-            }
-        };
-        let records = records.inspect_err(|error| {
-            self.failure.get_or_init(|| format!("{error:#}"));
-        });
+            .flat_map(|state| [state; STATE_WORKERS])
+            .chain((1..).zip(&tcp_states).zip(&self.tcp_counts.commands))
+            .filter(|_| self.extra == Extra::States);
         let (records, ..) = tokio::join!(
-            records,
-            join_all(remote.chain(http).map(|access| self.work(access))),
+            self.run_extra(&client, tcp.as_ref()).inspect_err(note_failure),
+            join_all(of_keys.into_iter().map(|worker| self.work(worker))),
             join_all(of_states.map(|((number, accounts), commands)| self.pay(
                 accounts,
                 number * STATE_PAIRS,
                 commands
             )))
         );
-        if let Some(client) = &over_tcp {
-            let put = client.kv().put("after the faults", "").await;
-            put.context("the client over TCP has not recovered")?;
-            client.shutdown().await;
+        if let Some(tcp) = &tcp {
+            tcp.finish().await?;
         }
         // These reads find writes that were lost long after their pair was last used.
         let pairs: Vec<u64> = self.histories().keys().copied().collect();
@@ -275,13 +311,30 @@ impl Shared {
         records
     }
 
-    async fn work(&self, mut access: Access) {
+    /// Runs the producers and consumers, or the job queue. Returns the number of checked records.
+    async fn run_extra(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<usize> {
+        let tcp = tcp.context("this workload needs a balancer");
+        match (self.extra, self.commands.last()) {
+            (Extra::Records, _) => Box::pin(records::run(client, tcp?, &self.stopped, &self.commands)).await,
+            (Extra::CountedRecords, _) => {
+                Box::pin(exactly_once::run(client, tcp?, &self.stopped, &self.commands)).await
+            }
+            (Extra::States, Some(puts)) => {
+                let over_tcp = &tcp?.main;
+                Box::pin(self.jobs.run(client, over_tcp, &self.stopped, puts)).await?;
+                Ok(0)
+            }
+            (Extra::Nothing | Extra::States, _) => Ok(0),
+        }
+    }
+
+    async fn work(&self, mut worker: Worker<'_>) {
         while !self.stopped.load(Relaxed) {
             let number = self.next.fetch_add(1, Relaxed);
             let pair = number / OPERATIONS_PER_PAIR;
             let key = usize::from(number % 5 < 2);
             let called_us = self.now_us();
-            let result = match (&mut access, number % 3) {
+            let result = match (&mut worker.access, number % 3) {
                 (access, 0) => access.put(pair, key, number).await,
                 (Access::Remote(kv), 1) => txn(kv, pair, self.last_seen(pair), number).await,
                 (access, _) => access.get(pair, key).await,
@@ -290,8 +343,20 @@ impl Shared {
             if let Some(result) = result {
                 self.record(pair, called_us, result);
             }
+            if let Some(count) = worker.answered {
+                count.fetch_add(answered.into(), Relaxed);
+            }
             // A node that refuses at once must not fill the histories with operations of unknown outcome.
-            sleep(if answered { PAUSE } else { 10 * PAUSE }).await;
+            let least = if answered { PAUSE } else { 10 * PAUSE };
+            self.rest(worker.pause.max(least)).await;
+        }
+    }
+
+    /// Sleeps for `time`, but does not delay the end of the run.
+    async fn rest(&self, time: Duration) {
+        let end = Instant::now() + time;
+        while Instant::now() < end && !self.stopped.load(Relaxed) {
+            sleep_until(end.min(Instant::now() + 10 * PAUSE)).await;
         }
     }
 
@@ -346,6 +411,28 @@ impl Shared {
     fn histories(&self) -> MutexGuard<'_, BTreeMap<u64, Vec<Record>>> {
         self.histories.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Workers of keys: over QUIC, over TCP, and through the HTTP API of each node.
+fn key_workers<'a>(client: &Client, tcp: Option<&TcpClients<'a>>, http: Vec<AdminClient>) -> Vec<Worker<'a>> {
+    let remote = |client: &Client, pause, answered| Worker {
+        access: Access::Remote(client.kv().with_timeout(LIMIT)),
+        pause,
+        answered,
+    };
+    let mut workers = Vec::from_iter((0..REMOTE_WORKERS).map(|_| remote(client, PAUSE, None)));
+    if let Some(tcp) = tcp {
+        let counts = tcp.counts;
+        workers.push(remote(&tcp.main, TCP_PAUSE, Some(&counts.main_keys)));
+        workers.push(remote(&tcp.second, TCP_PAUSE, Some(&counts.second_keys)));
+        workers.push(remote(&tcp.idle, IDLE_PAUSE, None));
+    }
+    workers.extend(http.into_iter().map(|client| Worker {
+        access: Access::Http(Box::new(client)),
+        pause: PAUSE,
+        answered: None,
+    }));
+    workers
 }
 
 /// Operation, and whether its outcome is known. `None` if it certainly had no effect: a later read of its value is then

@@ -24,6 +24,7 @@ use crate::cluster_test::{
 /// Start of a line in the log of a node, which the body of a dead job follows.
 pub(super) const DEAD_LETTER: &str = "dead letter: ";
 
+/// Number of workers over QUIC. One more uses TCP.
 const WORKERS: usize = 2;
 
 /// Pause of the producer between jobs, and before a command is repeated.
@@ -56,10 +57,13 @@ impl Jobs {
     pub(in crate::cluster_test::nemesis) async fn run(
         &self,
         client: &Client,
+        over_tcp: &Client,
         stopped: &AtomicBool,
         puts: &AtomicU64,
     ) -> Result<()> {
         let queue = client.state::<Queue>("jobs")?.with_timeout(LIMIT);
+        let queue_over_tcp = over_tcp.state::<Queue>("jobs")?.with_timeout(LIMIT);
+        let workers = [&queue; WORKERS].into_iter().chain([&queue_over_tcp]);
         let produce = async {
             while !stopped.load(Relaxed) {
                 let job = puts.load(Relaxed);
@@ -76,7 +80,7 @@ impl Jobs {
         };
         tokio::select! {
             produced = produce => produced,
-            worked = try_join_all((0..WORKERS).map(|_| self.work(&queue))) => worked.map(drop),
+            worked = try_join_all(workers.map(|queue| self.work(queue))) => worked.map(drop),
         }
     }
 
