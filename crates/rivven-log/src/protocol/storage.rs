@@ -230,6 +230,7 @@ impl Storage {
         let mut batches = Vec::new();
         let mut accept =
             |proposal: &Proposal| match self.index.producers.judge(proposal.sequence, proposal.count) {
+                BatchOrder::Repeated { .. } if is_planted("repeat-at-end") => Accepted::At(end),
                 BatchOrder::Repeated { offset } => Accepted::At(offset),
                 BatchOrder::OutOfSequence { expected } => Accepted::OutOfSequence { expected },
                 BatchOrder::Next if self.may_be_forgotten(proposal, time_ms) => Accepted::Forgotten,

@@ -117,6 +117,7 @@ const CASES: &[Case] = &[
     ("no-epoch-check", SINGLE, &[Fault::Election], Rule::CommittedRecordsStay),
     ("no-patch-check", SINGLE, &[Fault::Election], Rule::PatchesChangeNothing),
     ("restart-without-producers", SINGLE, &[Fault::Trim, Fault::EmptyDisk, Fault::Election], Rule::NoRecordTwice),
+    ("repeat-at-end", SINGLE, &[], Rule::OffsetsAreTrue),
     ("no-reader-check", SINGLE, &[Fault::Lag, Fault::UncleanElection], Rule::ReadersLearnOfLosses),
 ];
 
