@@ -28,6 +28,23 @@ const ELSEWHERE: [&str; 2] = ["docker build", "kubectl apply -k"];
 const READY: &str = "
 timeout 90 sh -c 'until [ -s logs/disks ] && kubectl get serviceaccount/default; do sleep 0.2; done'
 kubectl wait --for=condition=Ready node/machine";
+/// Writes and reads a key through `kubectl port-forward` to each pod, so two of the pods must relay to the leader. A
+/// routing rule refuses direct connections to the pods, as for a client outside Kubernetes.
+const PORT_FORWARD: &str = r#"
+direct='iif lo to 10.244.0.0/24 ipproto tcp dport 9093 prohibit'
+ip rule add $direct
+if kv get place --carrier tcp --timeout 1s; then exit 1; fi
+outside() { rivven-node kv "$@" --server 127.0.0.1:9093 --carrier tcp --tls-dir client; }
+for pod in rivven-0 rivven-1 rivven-2; do
+    kubectl port-forward "$pod" 9093 >"logs/forward-$pod" 2>&1 &
+    forward=$!
+    retry grep --quiet Forwarding "logs/forward-$pod"
+    outside put forwarded "$pod"
+    [ "$(outside get forwarded)" = "$pod" ]
+    kill "$forward"
+    wait "$forward" || true
+done
+ip rule delete $direct"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -94,6 +111,7 @@ const STEPS: &[Step] = &[
         "write a key",
         "ln -s authority/client-billing client; kv put place kept",
     ),
+    Script("forward a port", PORT_FORWARD),
     Script("rollout while a pod is down", ROLLOUT),
     Page("back up", &["origin    proven"]),
     Script(
