@@ -36,7 +36,7 @@ pub(super) struct Purged {
 pub(super) struct EarlyPurge {
     /// Position of the newest truncation in the journal: the number of frames up to and including that truncation.
     truncated: u64,
-    /// Newest purge in the journal. Cleared when the purge is passed to a checkpoint.
+    /// Newest purge in the journal, while it waits for a checkpoint that may apply it to redb early.
     waiting: Option<Waiting>,
     /// Index up to which checkpoints have purged the log early. `None` until a checkpoint is given a purge.
     taken: Option<u64>,

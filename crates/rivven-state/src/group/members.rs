@@ -1,5 +1,5 @@
-//! [`Plan`]: chooses the leader's next step, so that a state's Raft group gets the same members and leader as the
-//! cluster's own group.
+//! Each replicated state has a Raft group of its own, which should have the same members and leader as the cluster's
+//! main Raft group. [`Plan`] chooses the next change that the leader of the state's group makes to get there.
 
 use std::{collections::BTreeSet, fmt};
 

@@ -132,8 +132,8 @@ impl Replica {
         installed
     }
 
-    /// Fails if the program of `source` has the same version as this program, but different types. A node of release
-    /// 0.1.3 does not report its types, and passes the check.
+    /// Fails if the program of `source` declares the same version of the state as this program, but encodes it with
+    /// other Rust types. A node of release 0.1.3 does not report its types, and passes the check.
     async fn check_types_of(&self, source: NodeId) -> Result<(), NotRefilled> {
         let request = Request {
             name: self.local.name.clone(),
