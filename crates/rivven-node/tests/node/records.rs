@@ -3,26 +3,25 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::Context as _;
+use cluster_rig::Rig;
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
-use rivven_cluster::{Cluster, ClusterConfig, TopicSpec};
+use rivven_cluster::{Cluster, NodeId, TopicSpec};
 use rivven_log::{Log, LogClient, LogOptions, PartitionLog, SegmentStore, SetAside};
 use tokio::{net::TcpListener, task::block_in_place};
 
 use crate::support::{LIMIT, fails, prints, program, until};
 
-async fn start(config: &ClusterConfig, store: &Path) -> Cluster {
-    let log = Log::open(SegmentStore::open(store).unwrap(), LogOptions::default()).unwrap();
-    Cluster::start_with(config.clone(), log).await.unwrap()
+/// Boots `node` with the store `NAME-NODE`.
+async fn boot(rig: &mut Rig, node: NodeId, name: &str) {
+    let store = SegmentStore::open(rig.path().join(format!("{name}-{node}"))).unwrap();
+    let log = Log::open(store, LogOptions::default()).unwrap();
+    rig.boot_with(node, log).await;
 }
 
-/// Starts two nodes with the stores `NAME-1` and `NAME-2`.
-async fn start_both(configs: &[ClusterConfig], dir: &Path, name: &str) -> [Cluster; 2] {
-    let first = start(&configs[0], &dir.join(format!("{name}-1"))).await;
-    let nodes = [first, start(&configs[1], &dir.join(format!("{name}-2"))).await];
-    for node in &nodes {
-        node.wait_ready(LIMIT).await.unwrap();
-    }
-    nodes
+async fn boot_both(rig: &mut Rig, name: &str) {
+    boot(rig, 1, name).await;
+    boot(rig, 2, name).await;
+    rig.wait_ready().await;
 }
 
 async fn orders(node: &Cluster) -> PartitionLog {
@@ -35,25 +34,23 @@ async fn orders(node: &Cluster) -> PartitionLog {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() {
-    let temp = tempfile::tempdir().unwrap();
-    let dir = temp.path();
-    let mut configs = ClusterConfig::dev_cluster(temp.path(), 2).unwrap();
-    configs
-        .iter_mut()
-        .for_each(|config| config.raft.election_timeout_min_ms = Some(400));
+    let mut rig = Rig::new(2);
+    rig.configure(|config| config.raft.election_timeout_min_ms = Some(400));
+    let dir = rig.path().to_owned();
     let command = |words: &str| {
         let mut command = program(words.split(' '));
-        command.current_dir(dir);
+        command.current_dir(&dir);
         command
     };
-    let nodes = start_both(&configs, dir, "records").await;
+    boot_both(&mut rig, "records").await;
     let spec = TopicSpec::new(1).setting("min-in-sync-replicas", "2");
-    nodes[0].partitions().create_topic("orders", spec).await.unwrap();
-    orders(&nodes[0]).await.append_all(["a", "b", "c"]).await.unwrap();
-    tokio::join!(nodes[0].shutdown(), nodes[1].shutdown());
-    drop(nodes);
+    let first = rig.node(1);
+    first.partitions().create_topic("orders", spec).await.unwrap();
+    orders(first).await.append_all(["a", "b", "c"]).await.unwrap();
+    rig.stop_all().await;
 
-    let [first, second] = start_both(&configs, dir, "unmounted").await;
+    boot_both(&mut rig, "unmounted").await;
+    let first = rig.node(1).clone();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let admin = format!("--admin {} --admin-token token", listener.local_addr().unwrap());
     let token = AdminToken::load_or_create(&dir.join("token"), AdminToken::from_random([7; _])).unwrap();
@@ -84,9 +81,8 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
     });
     assert_eq!(orders(&first).await.append("new").await.unwrap(), 0);
 
-    second.shutdown().await;
-    drop(second);
-    let second = start(&configs[1], &dir.join("records-2")).await;
+    rig.stop(2).await;
+    boot(&mut rig, 2, "records").await;
     let listed = async || SetAside::list(&dir.join("records-2"))?.pop().context("no file");
     let file = until("the records are set aside", listed).await;
     let server_addr = first.local_addr();
@@ -109,8 +105,8 @@ async fn an_operator_accepts_a_loss_replays_what_returns_and_salvages_a_store() 
 
     block_in_place(|| fails(&mut command("store check records-2"), 1, "store-unusable"));
     server.abort();
-    tokio::join!(first.shutdown(), second.shutdown());
-    salvage(dir, command);
+    rig.stop_all().await;
+    salvage(&dir, command);
 }
 
 fn salvage(dir: &Path, command: impl Fn(&str) -> Command) {

@@ -15,7 +15,8 @@ use std::{
 };
 
 use anyhow::ensure;
-use futures_util::future::{join_all, try_join_all};
+use cluster_rig::Rig;
+use futures_util::future::join_all;
 use rivven_admin::{AdminOptions, AdminService, AdminToken, TOKEN_BYTES};
 use rivven_cluster::{
     Cluster, ClusterConfig, GroupStatus, HealthState, Profile, StoreStatus, TopicStatus, offline,
@@ -29,21 +30,17 @@ use self::outbox::Outbox;
 use crate::support::{LIMIT, program, said, until};
 
 /// Starts a node for each list of services.
-async fn start(dir: &Path, services: Vec<Vec<Arc<dyn Service>>>) -> Vec<Cluster> {
-    let configs = ClusterConfig::dev_cluster(dir, services.len().try_into().unwrap()).unwrap();
-    let nodes = configs.into_iter().zip(services).map(|(mut config, services)| {
-        config.profile = Profile::Wan;
+async fn start(services: Vec<Vec<Arc<dyn Service>>>) -> (Rig, Vec<Cluster>) {
+    let mut rig = Rig::new(services.len().try_into().unwrap());
+    rig.configure(|config| config.profile = Profile::Wan);
+    let start_node = |config: ClusterConfig| {
+        let own = services[usize::try_from(config.node_id).unwrap() - 1].iter();
         let builder = Cluster::builder(config);
-        services
-            .into_iter()
-            .fold(builder, |builder, service| builder.service(service))
+        own.fold(builder, |builder, service| builder.service(service.clone()))
             .start()
-    });
-    let nodes = try_join_all(nodes).await.unwrap();
-    try_join_all(nodes.iter().map(|node| node.wait_ready(LIMIT)))
-        .await
-        .unwrap();
-    nodes
+    };
+    let nodes = rig.start_all_with(start_node).await;
+    (rig, nodes)
 }
 
 /// Output of `rivven-node` with `words`, for the admin API of `node`.
@@ -104,10 +101,9 @@ impl Service for Everywhere {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end() {
-    let temp = tempfile::tempdir().unwrap();
-    let dir = temp.path();
     let outbox = Arc::new(Outbox::default());
-    let nodes = start(dir, vec![vec![Arc::new(Everywhere)], vec![outbox.clone()]]).await;
+    let (rig, nodes) = start(vec![vec![Arc::new(Everywhere)], vec![outbox.clone()]]).await;
+    let dir = rig.path();
     outbox
         .waiting
         .lock()
@@ -144,9 +140,9 @@ async fn a_service_has_rows_findings_a_part_of_the_backup_a_hand_over_and_an_end
     let file = dir.join("backup");
     let text = ask(&nodes[1], dir, &["snapshot", "save", file.to_str().unwrap()]).await;
     assert!(text.contains("service   outbox, 5 bytes"), "{text}");
-    let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);
-    offline::restore(config.clone(), &file).await.unwrap();
-    let restored = config.data_dir.unwrap().join("services/outbox/restored/mails");
+    let target = Rig::new(1);
+    offline::restore(target.config(1), &file).await.unwrap();
+    let restored = target.data_dir(1).join("services/outbox/restored/mails");
     assert_eq!(fs::read_to_string(restored).unwrap(), "a\nb\nc");
 
     let reduced = dir.join("reduced");
@@ -261,7 +257,6 @@ impl Service for Faulty {
 /// Provokes and resolves `service-failed`.
 #[tokio::test]
 async fn services_that_panic_block_or_flood_stop_neither_status_nor_backup_nor_shutdown() {
-    let temp = tempfile::tempdir().unwrap();
     let faults = [
         ("panics", Fault::Panics),
         ("blocks", Fault::Blocks),
@@ -270,7 +265,7 @@ async fn services_that_panic_block_or_flood_stop_neither_status_nor_backup_nor_s
     let faulty = faults.map(|(name, fault)| Faulty::new(name, fault));
     let mut services: Vec<Arc<dyn Service>> = vec![Arc::new(Outbox::default())];
     services.extend(faulty.iter().map(|service| service.clone() as Arc<dyn Service>));
-    let nodes = start(temp.path(), vec![Vec::new(), services]).await;
+    let (rig, nodes) = start(vec![Vec::new(), services]).await;
     let node = &nodes[1];
 
     until("the node names the services", async || {
@@ -304,7 +299,7 @@ async fn services_that_panic_block_or_flood_stop_neither_status_nor_backup_nor_s
     );
     node.kv().put("keys", "go on").await.unwrap();
 
-    let file = temp.path().join("backup");
+    let file = rig.path().join("backup");
     let lacking = [
         ("blocks", None),
         ("floods", None),
@@ -364,8 +359,7 @@ async fn services_that_panic_block_or_flood_stop_neither_status_nor_backup_nor_s
 #[tokio::test]
 #[expect(deprecated, reason = "released programs call these methods")]
 async fn the_released_methods_still_report_records_and_groups() {
-    let temp = tempfile::tempdir().unwrap();
-    let nodes = start(temp.path(), vec![Vec::new()]).await;
+    let (_rig, nodes) = start(vec![Vec::new()]).await;
     let mut store = StoreStatus::default();
     store.free_bytes = Some(1);
     store.disk_bytes = Some(1 << 30);

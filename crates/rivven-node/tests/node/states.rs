@@ -4,15 +4,16 @@
 #[path = "../../../rivven-state/examples/jobs.rs"]
 mod jobs;
 
-use std::{fs, future::pending, path::Path, process::Command};
+use std::{fs, future::pending, process::Command};
 
+use cluster_rig::Rig;
 use rivven_admin::{AdminOptions, AdminService, AdminToken, bind_admin};
-use rivven_cluster::{Cluster, ClusterConfig};
+use rivven_cluster::Cluster;
 use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::support::{LIMIT, fails, prints, program};
+use crate::support::{fails, prints, program};
 
 /// State that has not opted in.
 #[derive(Serialize, Deserialize)]
@@ -29,11 +30,14 @@ impl State for Closed {
     fn query(&self, (): ()) {}
 }
 
-/// Starts a node with the admin API. Returns it with the address of that; the token is in `dir/admin.token`.
-async fn start(dir: &Path, config: ClusterConfig) -> (Cluster, String) {
-    let builder = Cluster::builder(config).state("jobs", jobs::Queue::default());
-    let node = builder.state("closed", Closed).start().await.unwrap();
-    let token = AdminToken::load_or_create(&dir.join("admin.token"), AdminToken::from_random([7; 32]));
+/// Starts a node with the admin API. Returns it with the address of that; the token is in the rig's `admin.token`.
+async fn start(rig: &Rig) -> (Cluster, String) {
+    let start_node = |config| {
+        let builder = Cluster::builder(config).state("jobs", jobs::Queue::default());
+        builder.state("closed", Closed).start()
+    };
+    let node = rig.start_all_with(start_node).await.remove(0);
+    let token = AdminToken::load_or_create(&rig.path().join("admin.token"), AdminToken::from_random([7; 32]));
     let options = AdminOptions {
         token: token.unwrap(),
         host_names: Vec::new(),
@@ -43,20 +47,18 @@ async fn start(dir: &Path, config: ClusterConfig) -> (Cluster, String) {
     let address = listener.local_addr().unwrap().to_string();
     node.tasks()
         .spawn(AdminService::new(node.clone(), options).serve(listener, pending()));
-    node.wait_ready(LIMIT).await.unwrap();
     (node, address)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_query_and_change_a_state_within_their_grants_and_check_its_files() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = ClusterConfig::dev_cluster(dir.path(), 1).unwrap().remove(0);
-    let data_dir = config.data_dir.clone().unwrap();
-    let (node, address) = start(dir.path(), config).await;
+    let rig = Rig::new(1);
+    let data_dir = rig.data_dir(1);
+    let (node, address) = start(&rig).await;
     let as_holder = |token: &str, words: &str| {
         let mut command = program(words.split(' '));
         command.args(["--admin", &address, "--admin-token", token]);
-        command.current_dir(dir.path());
+        command.current_dir(rig.path());
         command
     };
     let admin = |words: &str| as_holder("admin.token", words);
@@ -111,7 +113,7 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
             "{words}"
         );
     }
-    let token = fs::read_to_string(dir.path().join("admin.token")).unwrap();
+    let token = fs::read_to_string(rig.path().join("admin.token")).unwrap();
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--noproxy", "*", "--data", r#"{"Put":"bill"}"#]);
     curl.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);

@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use cluster_rig::Rig;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rivven_admin::{AdminOptions, AdminService, AdminToken};
 use rivven_cluster::{
@@ -37,11 +38,11 @@ use crate::support::{LIMIT, prints, program, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_states_records_and_groups_work_through_one_port_that_leads_to_a_follower() {
-    let temp = tempfile::tempdir().unwrap();
-    let dir = temp.path();
+    let rig = Rig::new(3);
+    let dir = rig.path();
     let mut nodes = Vec::new();
-    for config in ClusterConfig::dev_cluster(dir, 3).unwrap() {
-        nodes.push(Box::pin(HiddenNode::start(dir, config)).await);
+    for node in rig.founders() {
+        nodes.push(Box::pin(HiddenNode::start(dir, rig.config(node))).await);
     }
     create_topic(&nodes).await;
     let leader = until("a node leads", async || {
@@ -50,7 +51,7 @@ async fn keys_states_records_and_groups_work_through_one_port_that_leads_to_a_fo
     .await;
     let entry = nodes.iter().find(|node| node.cluster.node_id() != leader);
     let entry = entry.unwrap();
-    let mut forwarder = Forwarder::start(entry.bound).await;
+    let mut forwarder = Forwarder::start(rig.quic(entry.cluster.node_id())).await;
 
     let mut config = ClientConfig::new(dir.join("certs/client-app"), [PeerAddr::from(forwarder.address)]);
     config.carrier = Carrier::Tcp;
@@ -195,7 +196,6 @@ impl State for Counter {
 /// because the program `rivven-node` has no states.
 struct HiddenNode {
     cluster: Cluster,
-    bound: SocketAddr,
     _admin: AdminService,
     /// Sockets that keep other tests from taking the advertised address.
     _advertised: (TcpSocket, UdpSocket),
@@ -207,7 +207,6 @@ impl HiddenNode {
         config.advertise_address = Some(udp.local_addr().unwrap().into());
         // A busy machine would not renew the short leases of the local profile in time.
         config.profile = Profile::Lan;
-        let bound = config.bind_address;
         let store = SegmentStore::open(dir.join(format!("records-{}", config.node_id))).unwrap();
         let log = Log::open(store, LogOptions::default()).unwrap();
         let builder = Cluster::builder(config).data_plane(log);
@@ -221,7 +220,6 @@ impl HiddenNode {
         let admin = AdminService::new(cluster.clone(), options).with_remote_operators();
         Self {
             cluster,
-            bound,
             _admin: admin,
             _advertised: (tcp, udp),
         }
