@@ -9,7 +9,7 @@ use rivven_cluster::{
 use rivven_state::prelude::*;
 
 use crate::{
-    rig::{Program, Rig, secs},
+    state_simulation::{Program, StateSimulation, secs},
     states::{Command, Query},
 };
 
@@ -23,19 +23,19 @@ methods! {
 #[test]
 fn a_replica_is_refilled_by_a_node_that_tells_neither_its_types_nor_its_origin() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(&world, 3, Program::First).await;
-        rig.add(1, 5).await;
-        rig.host(3).stop().await;
-        rig.remove(3, "data").await;
+        let sim = StateSimulation::start(&world, 3, Program::First).await;
+        sim.add(1, 5).await;
+        sim.host(3).stop().await;
+        sim.remove(3, "data").await;
         for node in [1, 2] {
-            let router = rig.node(node).router();
+            let router = sim.node(node).router();
             router.unregister::<Describe>();
             router.unregister::<AskOrigin>();
         }
-        rig.host(3).boot().await;
-        rig.verdict(|_| rig.status(3).condition == StateCondition::Serving)
+        sim.host(3).boot().await;
+        sim.verdict(|_| sim.status(3).condition == StateCondition::Serving)
             .await;
-        assert_eq!(rig.handle(3).query(Linearizable, Query::Total).await, Ok(5));
+        assert_eq!(sim.handle(3).query(Linearizable, Query::Total).await, Ok(5));
     });
 }
 
@@ -43,19 +43,19 @@ fn a_replica_is_refilled_by_a_node_that_tells_neither_its_types_nor_its_origin()
 fn a_voter_that_lacks_the_call_may_have_acknowledged_a_command_and_one_that_fails_it_is_silent() {
     rivven_sim::run(0, |world| async move {
         world.allow_panics("poison");
-        let rig = Rig::start(&world, 3, Program::First).await;
-        rig.add(1, 1).await;
-        rig.assert_all_have(1).await;
-        let router = rig.node(3).router();
+        let sim = StateSimulation::start(&world, 3, Program::First).await;
+        sim.add(1, 1).await;
+        sim.assert_all_have(1).await;
+        let router = sim.node(3).router();
         router.unregister::<AskAcknowledged>();
-        rig.handle(1).propose(Command::Poison).await.unwrap_err();
-        let advises = |advice: &str| rig.status(1).cause.is_some_and(|cause| cause.contains(advice));
-        rig.verdict(|_| advises("node 3 may have acknowledged it and later commands"))
+        sim.handle(1).propose(Command::Poison).await.unwrap_err();
+        let advises = |advice: &str| sim.status(1).cause.is_some_and(|cause| cause.contains(advice));
+        sim.verdict(|_| advises("node 3 may have acknowledged it and later commands"))
             .await;
-        rig.node(1).backup(secs(10)).await.unwrap_err();
+        sim.node(1).backup(secs(10)).await.unwrap_err();
 
         router
             .register::<AskAcknowledged, _, _>(|_, ()| ready(Err(Rejection::new("not-running", "it stops"))));
-        rig.verdict(|_| advises("node 3 does not answer")).await;
+        sim.verdict(|_| advises("node 3 does not answer")).await;
     });
 }

@@ -13,7 +13,7 @@ use rivven_state::prelude::*;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    rig::{Handle, NAME, Program, Rig, secs, seeds},
+    state_simulation::{Handle, NAME, Program, StateSimulation, secs, seeds},
     states::{Command, Query},
 };
 
@@ -42,7 +42,7 @@ async fn work(handle: impl Fn() -> Option<Handle>, seen: &Mutex<Seen>, until: In
 }
 
 async fn apply_once_through_faults(world: World) {
-    let rig = Rig::start(&world, 3, Program::of(&world)).await;
+    let sim = StateSimulation::start(&world, 3, Program::of(&world)).await;
     let seen = Arc::<Mutex<Seen>>::default();
     let client = world.client().await.state(NAME).unwrap();
     let until = Instant::now() + secs(20);
@@ -74,7 +74,7 @@ async fn apply_once_through_faults(world: World) {
     );
     for host in world.hosts::<Cluster>() {
         assert_eq!(
-            rig.handle(host.id()).query(Linearizable, Query::Total).await,
+            sim.handle(host.id()).query(Linearizable, Query::Total).await,
             Ok(total)
         );
     }
@@ -93,48 +93,48 @@ fn every_command_is_applied_once_through_all_faults() {
 #[test]
 fn commands_go_on_soon_after_the_leader_has_lost_power() {
     rivven_sim::run(seeds(0), |world| async move {
-        let rig = Rig::start(&world, 3, Program::of(&world)).await;
+        let sim = StateSimulation::start(&world, 3, Program::of(&world)).await;
         let client: Handle = world.client().await.state(NAME).unwrap();
         client.propose(Command::Add(1)).await.unwrap();
-        let [leader, other, _] = rig.roles();
+        let [leader, other, _] = sim.roles();
         let began = Instant::now();
-        rig.host(leader).kill().await;
-        let (_, receipt) = tokio::join!(rig.add(other, 1), client.propose(Command::Add(1)));
+        sim.host(leader).kill().await;
+        let (_, receipt) = tokio::join!(sim.add(other, 1), client.propose(Command::Add(1)));
         assert!(
             receipt.is_ok() && began.elapsed() < secs(3),
             "{:?}",
             began.elapsed()
         );
-        rig.host(leader).boot().await;
-        rig.assert_all_have(3).await;
+        sim.host(leader).boot().await;
+        sim.assert_all_have(3).await;
     });
 }
 
 #[test]
 fn without_a_quorum_a_command_is_not_done_and_local_queries_go_on() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(&world, 3, Program::First).await;
-        let [leader, other, last] = rig.roles();
-        let receipt = rig.handle(last).propose(Command::Add(5)).await.unwrap();
+        let sim = StateSimulation::start(&world, 3, Program::First).await;
+        let [leader, other, last] = sim.roles();
+        let receipt = sim.handle(last).propose(Command::Add(5)).await.unwrap();
         assert_eq!(
-            rig.handle(last).query(AtLeast(receipt.index), Query::Total).await,
+            sim.handle(last).query(AtLeast(receipt.index), Query::Total).await,
             Ok(5)
         );
-        rig.host(leader).kill().await;
-        rig.host(other).kill().await;
+        sim.host(leader).kill().await;
+        sim.host(other).kill().await;
         sleep(secs(5)).await;
-        let error = rig.handle(last).propose(Command::Add(1)).await.unwrap_err();
+        let error = sim.handle(last).propose(Command::Add(1)).await.unwrap_err();
         assert_eq!(
             (error.code(), error.outcome()),
             ("state-unavailable", Outcome::NotDone),
             "{error}"
         );
-        assert_eq!(rig.handle(last).query(Local, Query::Total).await, Ok(5));
-        rig.handle(last)
+        assert_eq!(sim.handle(last).query(Local, Query::Total).await, Ok(5));
+        sim.handle(last)
             .query(Linearizable, Query::Total)
             .await
             .unwrap_err();
-        rig.handle(last)
+        sim.handle(last)
             .query(AtLeast(receipt.index + 1), Query::Total)
             .await
             .unwrap_err();
@@ -144,20 +144,20 @@ fn without_a_quorum_a_command_is_not_done_and_local_queries_go_on() {
 #[test]
 fn a_node_that_is_behind_the_log_is_refilled_and_the_logs_stay_short() {
     rivven_sim::run(seeds(1), |world| async move {
-        let rig = Rig::start(&world, 3, Program::of(&world)).await;
-        let [leader, _, away] = rig.roles();
-        rig.host(away).stop().await;
+        let sim = StateSimulation::start(&world, 3, Program::of(&world)).await;
+        let [leader, _, away] = sim.roles();
+        sim.host(away).stop().await;
         for _ in 0..40 {
-            rig.handle(leader)
+            sim.handle(leader)
                 .propose(Command::Pad("x".repeat(700_000)))
                 .await
                 .unwrap();
-            rig.add(leader, 1).await;
+            sim.add(leader, 1).await;
             sleep(Duration::from_millis(200)).await;
         }
-        rig.host(away).boot().await;
-        rig.assert_all_have(40).await;
-        let dir = rig.host(away).config().data_dir.unwrap().join("states/sum");
+        sim.host(away).boot().await;
+        sim.assert_all_have(40).await;
+        let dir = sim.host(away).config().data_dir.unwrap().join("states/sum");
         let names = rivven_disk::names(&dir).unwrap();
         assert_eq!(
             Vec::from_iter(names.iter().filter(|name| name.starts_with("data"))),
@@ -170,26 +170,26 @@ fn a_node_that_is_behind_the_log_is_refilled_and_the_logs_stay_short() {
 #[test]
 fn a_replica_without_its_data_or_its_log_never_begins_empty() {
     rivven_sim::run(seeds(0), |world| async move {
-        let rig = Rig::start(&world, 3, Program::of(&world)).await;
+        let sim = StateSimulation::start(&world, 3, Program::of(&world)).await;
         for (total, lost) in (1..).zip(["data", "log", ""]) {
-            let [leader, other, _] = rig.roles();
-            rig.add(other, 1).await;
-            rig.host(leader).stop().await;
-            rig.remove(leader, lost).await;
-            rig.host(leader).boot().await;
-            rig.assert_all_have(total).await;
+            let [leader, other, _] = sim.roles();
+            sim.add(other, 1).await;
+            sim.host(leader).stop().await;
+            sim.remove(leader, lost).await;
+            sim.host(leader).boot().await;
+            sim.assert_all_have(total).await;
         }
         // The volume of the states is not mounted on any node.
         for node in 1..=3 {
-            rig.host(node).stop().await;
-            rig.remove(node, "data").await;
+            sim.host(node).stop().await;
+            sim.remove(node, "data").await;
         }
         join_all(world.hosts::<Cluster>().iter().map(|host| host.boot())).await;
-        rig.finding("state-behind", &[1, 2, 3], "it has no data").await;
-        rig.finding("state-unavailable", &[], "No replica").await;
-        rig.handle(1).query(Local, Query::Total).await.unwrap_err();
+        sim.finding("state-behind", &[1, 2, 3], "it has no data").await;
+        sim.finding("state-unavailable", &[], "No replica").await;
+        sim.handle(1).query(Local, Query::Total).await.unwrap_err();
         assert_eq!(
-            rig.handle(1)
+            sim.handle(1)
                 .propose(Command::Add(1))
                 .await
                 .unwrap_err()
@@ -202,17 +202,17 @@ fn a_replica_without_its_data_or_its_log_never_begins_empty() {
 #[test]
 fn a_state_on_disk_resumes_at_its_mark() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(&world, 3, Program::Disk).await;
+        let sim = StateSimulation::start(&world, 3, Program::Disk).await;
         for _ in 0..10 {
-            rig.add(1, 1).await;
+            sim.add(1, 1).await;
         }
-        rig.deploy(1, Program::Disk).await;
+        sim.deploy(1, Program::Disk).await;
         sleep(secs(2)).await;
-        rig.host(2).kill().await;
-        rig.host(2).boot().await;
-        rig.assert_all_have(10).await;
+        sim.host(2).kill().await;
+        sim.host(2).boot().await;
+        sim.assert_all_have(10).await;
         assert_eq!(
-            [1, 2].map(|node| rig.knobs(node).lock().unwrap().applied),
+            [1, 2].map(|node| sim.knobs(node).lock().unwrap().applied),
             [10, 10]
         );
     });

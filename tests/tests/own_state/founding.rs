@@ -6,7 +6,7 @@ use rivven_state::prelude::*;
 use tokio::time::sleep;
 
 use crate::{
-    rig::{NAME, Program, Rig, secs},
+    state_simulation::{NAME, Program, StateSimulation, secs},
     states::{Command, FIRST, Query, Sum},
 };
 
@@ -34,42 +34,42 @@ fn all_replicas_begin_with_the_initial_value_of_one_node() {
 #[test]
 fn a_founder_keeps_its_group_and_its_data_while_it_waits_for_a_majority() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(&world, 3, Program::Without).await;
-        rig.deploy(1, Program::First).await;
+        let sim = StateSimulation::start(&world, 3, Program::Without).await;
+        sim.deploy(1, Program::First).await;
         // After this time, a voter would have replaced the group of a silent founder.
         sleep(secs(15)).await;
-        let waiting = rig.status(1);
+        let waiting = sim.status(1);
         assert_eq!(waiting.condition, StateCondition::Founding);
         assert_eq!(waiting.leader, Some(1));
         assert_eq!(waiting.set_aside, None);
         for node in [2, 3] {
-            rig.deploy(node, Program::First).await;
+            sim.deploy(node, Program::First).await;
         }
-        rig.assert_all_have(0).await;
+        sim.assert_all_have(0).await;
     });
 }
 
 #[test]
 fn after_a_restore_the_voters_wait_for_the_node_that_has_the_backup() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(&world, 3, Program::First).await;
-        rig.add(1, 7).await;
-        let backup = rig.backup(1).await;
-        rig.deploy(3, Program::Without).await;
+        let sim = StateSimulation::start(&world, 3, Program::First).await;
+        sim.add(1, 7).await;
+        let backup = sim.backup(1).await;
+        sim.deploy(3, Program::Without).await;
         for host in world.hosts::<Cluster>() {
             host.kill().await;
             host.replace(Volume::DataDir, &Image::default()).await;
         }
-        rig.restore(3, backup).await;
-        rig.verdict(|_| rig.node(1).status().voters.len() == 3).await;
+        sim.restore(3, backup).await;
+        sim.verdict(|_| sim.node(1).status().voters.len() == 3).await;
         for _ in 0..4 {
             sleep(secs(1)).await;
             for node in [1, 2] {
-                let status = rig.status(node);
+                let status = sim.status(node);
                 assert_eq!(status.condition, StateCondition::Founding, "{status:?}");
             }
         }
-        rig.deploy(3, Program::First).await;
-        rig.assert_all_have(7).await;
+        sim.deploy(3, Program::First).await;
+        sim.assert_all_have(7).await;
     });
 }

@@ -17,9 +17,9 @@ mod migrations;
 mod old_copies;
 mod operations;
 mod replays;
-mod rig;
 mod scheduled;
 mod shrinking;
+mod state_simulation;
 mod states;
 mod upgrades;
 

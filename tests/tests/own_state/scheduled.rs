@@ -15,7 +15,7 @@ use rivven_state::prelude::*;
 use tokio::time::sleep;
 
 use crate::{
-    rig::{NAME, secs},
+    state_simulation::{NAME, secs},
     states::{Command, FIRST, FIXED, Sum},
 };
 

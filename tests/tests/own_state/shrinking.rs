@@ -8,7 +8,7 @@ use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::rig::{NAME, secs};
+use crate::state_simulation::{NAME, secs};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Text(String);

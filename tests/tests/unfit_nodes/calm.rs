@@ -5,14 +5,14 @@ use rivven_sim::World;
 use rivven_transport::CallCtx;
 use tokio::time::sleep;
 
-use crate::rig::{Kind, Rig, link, ms};
+use crate::fitness_simulation::{FitnessSimulation, Kind, link, ms};
 
 #[test]
 fn nothing_moves_for_stalls_of_200_ms() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let before = (rig.epochs(), rig.job(), rig.node(1).status().term);
-        for host in rig.ids().map(|id| rig.host(id)) {
+        let sim = FitnessSimulation::start(world, 3).await;
+        let before = (sim.epochs(), sim.job(), sim.node(1).status().term);
+        for host in sim.ids().map(|id| sim.host(id)) {
             for _ in 0..2 {
                 host.hang_disk();
                 sleep(ms(200)).await;
@@ -21,45 +21,45 @@ fn nothing_moves_for_stalls_of_200_ms() {
                 host.pause();
                 sleep(ms(200)).await;
                 host.resume();
-                rig.throughout(500, "all is served", || rig.all_served(1)).await;
+                sim.throughout(500, "all is served", || sim.all_served(1)).await;
             }
         }
-        assert_eq!((rig.epochs(), rig.job(), rig.node(1).status().term), before);
+        assert_eq!((sim.epochs(), sim.job(), sim.node(1).status().term), before);
     });
 }
 
 #[test]
 fn nothing_moves_when_all_disks_are_slow_or_hang() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let before = rig.epochs();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let before = sim.epochs();
         for sync_ms in [Some(300), Some(2_000), None] {
-            for host in rig.ids().map(|id| rig.host(id)) {
+            for host in sim.ids().map(|id| sim.host(id)) {
                 sync_ms.map_or_else(|| host.hang_disk(), |sync_ms| host.slow_disk(ms(sync_ms)));
             }
             sleep(ms(8_000)).await;
-            rig.ids().for_each(|id| rig.host(id).heal_disk());
+            sim.ids().for_each(|id| sim.host(id).heal_disk());
             sleep(ms(6_000)).await;
-            assert_eq!(rig.epochs(), before, "syncs of {sync_ms:?} ms");
-            assert!(rig.all_served(1));
+            assert_eq!(sim.epochs(), before, "syncs of {sync_ms:?} ms");
+            assert!(sim.all_served(1));
         }
     });
 }
 
 /// Checks that leases hold at this round trip under each controller, and that a dead node is still found.
 async fn distant(world: World, profiles: [Profile; 3], round_trip_ms: u64) {
-    let rig = Rig::with_profiles(world, Kind::Data, profiles.into()).await;
-    let before = rig.epochs();
-    rig.world.network().default_link(link(round_trip_ms));
-    for controller in rig.ids() {
-        rig.node(controller).transfer_leader(controller).await.unwrap();
+    let sim = FitnessSimulation::with_profiles(world, Kind::Data, profiles.into()).await;
+    let before = sim.epochs();
+    sim.world.network().default_link(link(round_trip_ms));
+    for controller in sim.ids() {
+        sim.node(controller).transfer_leader(controller).await.unwrap();
         sleep(ms(2_000)).await;
-        rig.throughout(5_000, "all is served", || rig.all_served(1)).await;
+        sim.throughout(5_000, "all is served", || sim.all_served(1)).await;
     }
-    assert_eq!(rig.epochs(), before);
-    rig.host(1).kill().await;
-    rig.within(15_000, "fail-over", || {
-        rig.has_given_way(2, 1) && rig.all_served(2) && rig.job().is_some()
+    assert_eq!(sim.epochs(), before);
+    sim.host(1).kill().await;
+    sim.within(15_000, "fail-over", || {
+        sim.has_given_way(2, 1) && sim.all_served(2) && sim.job().is_some()
     })
     .await;
 }
@@ -89,19 +89,19 @@ methods! {
 #[test]
 fn calls_of_the_program_starve_no_lease_no_singleton_and_no_write() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let before = (rig.epochs(), rig.job(), rig.node(1).status().term);
-        for node in rig.ids().map(|id| rig.node(id)) {
+        let sim = FitnessSimulation::start(world, 3).await;
+        let before = (sim.epochs(), sim.job(), sim.node(1).status().term);
+        for node in sim.ids().map(|id| sim.node(id)) {
             node.router().serve(Fetch, &(), |(), ()| std::future::pending());
             node.router()
                 .serve(UrgentFetch, &(), |(), ()| std::future::pending());
         }
         let mut calls = tokio::task::JoinSet::new();
-        let pairs = rig
+        let pairs = sim
             .ids()
             .flat_map(|from| [(from, from % 3 + 1), (from % 3 + 1, from)]);
         for (from, to) in pairs.flat_map(|pair| [pair; 300]) {
-            let node = rig.node(from);
+            let node = sim.node(from);
             let ctx = CallCtx::timeout(ms(60_000));
             calls.spawn(async move {
                 tokio::join!(
@@ -110,11 +110,11 @@ fn calls_of_the_program_starve_no_lease_no_singleton_and_no_write() {
                 )
             });
         }
-        rig.throughout(6_000, "all is served", || rig.all_served(1)).await;
-        for id in rig.ids() {
-            rig.node(id).kv().put("k", "v").await.unwrap();
+        sim.throughout(6_000, "all is served", || sim.all_served(1)).await;
+        for id in sim.ids() {
+            sim.node(id).kv().put("k", "v").await.unwrap();
         }
         assert!(calls.try_join_next().is_none(), "the calls are still open");
-        assert_eq!((rig.epochs(), rig.job(), rig.node(1).status().term), before);
+        assert_eq!((sim.epochs(), sim.job(), sim.node(1).status().term), before);
     });
 }

@@ -8,8 +8,8 @@
 
 mod calm;
 mod disks;
+mod fitness_simulation;
 mod links;
-mod rig;
 mod slow;
 
 rivven_sim::seeded_entropy!();

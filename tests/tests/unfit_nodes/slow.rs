@@ -8,7 +8,7 @@ use rivven_transport::LinkProfile;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::rig::{Kind, Rig, link, ms};
+use crate::fitness_simulation::{FitnessSimulation, Kind, link, ms};
 
 /// Runs `check` while `fault` goes on.
 async fn during<T>(fault: impl Future, check: impl Future<Output = T>) -> T {
@@ -21,10 +21,15 @@ async fn during<T>(fault: impl Future, check: impl Future<Output = T>) -> T {
 
 /// Writes `bytes` every `interval_ms` through `nodes` in turn for a minute, whatever the results. Counts the writes
 /// that fail.
-async fn load(rig: &Rig, nodes: &[NodeId], (bytes, interval_ms): (usize, u64), failed: &AtomicU32) {
+async fn load(
+    sim: &FitnessSimulation,
+    nodes: &[NodeId],
+    (bytes, interval_ms): (usize, u64),
+    failed: &AtomicU32,
+) {
     let write = async |(number, node): (u64, &NodeId)| {
         sleep(ms(number * interval_ms)).await;
-        let written = rig.node(*node).kv().put("bulk", vec![7; bytes]).await;
+        let written = sim.node(*node).kv().put("bulk", vec![7; bytes]).await;
         failed.fetch_add(written.is_err().into(), Relaxed);
     };
     join_all((0..60_000 / interval_ms).zip(nodes.iter().cycle()).map(write)).await;
@@ -38,10 +43,15 @@ fn thin(bytes_per_second: u64) -> LinkProfile {
 }
 
 /// Waits until `asked` has a finding with `code` about `node`, or none if `code` is empty.
-async fn says(rig: &Rig, asked: NodeId, (code, node): (&str, NodeId), limit_ms: u64) -> ClusterHealth {
+async fn says(
+    sim: &FitnessSimulation,
+    asked: NodeId,
+    (code, node): (&str, NodeId),
+    limit_ms: u64,
+) -> ClusterHealth {
     let begun = Instant::now();
     loop {
-        let health = rig.node(asked).health().await;
+        let health = sim.node(asked).health().await;
         let mut findings = health.findings.iter();
         if findings.any(|found| found.code == code && found.nodes.contains(&node))
             || (code.is_empty() && health.state == HealthState::Healthy)
@@ -54,62 +64,62 @@ async fn says(rig: &Rig, asked: NodeId, (code, node): (&str, NodeId), limit_ms: 
 }
 
 /// Checks that `sick` soon leads nothing, and is the only node that `well` blames.
-async fn gives_way(rig: &Rig, (sick, well): (NodeId, NodeId), code: &str) {
+async fn gives_way(sim: &FitnessSimulation, (sick, well): (NodeId, NodeId), code: &str) {
     let begun = Instant::now();
     let limit_ms = if code == "link-flapping" { 30_000 } else { 10_000 };
-    says(rig, well, (code, sick), limit_ms).await;
-    rig.within(limit_ms, "it leads nothing", || {
-        let is_replaced = rig
+    says(sim, well, (code, sick), limit_ms).await;
+    sim.within(limit_ms, "it leads nothing", || {
+        let is_replaced = sim
             .node(well)
             .status()
             .controller
             .is_some_and(|node| node != sick);
-        is_replaced && rig.map(well).leaders_of(sick) == 0
+        is_replaced && sim.map(well).leaders_of(sick) == 0
     })
     .await;
     assert!(begun.elapsed() < ms(limit_ms));
-    rig.within(3_000, "all is served", || rig.all_served(well)).await;
+    sim.within(3_000, "all is served", || sim.all_served(well)).await;
     // A new controller observes the fault anew.
-    let health = says(rig, well, (code, sick), 3_000).await;
+    let health = says(sim, well, (code, sick), 3_000).await;
     let first = (
         health.state,
         &*health.findings[0].code,
         &*health.findings[0].nodes,
     );
     assert_eq!(first, (HealthState::Degraded, code, &[sick][..]), "{health:#?}");
-    let others = || rig.ids().filter(|node| *node != sick);
-    rig.throughout(5_000, "the others keep their partitions", || {
-        others().all(|node| rig.map(well).leaders_of(node) > 0) && rig.map(well).leaders_of(sick) == 0
+    let others = || sim.ids().filter(|node| *node != sick);
+    sim.throughout(5_000, "the others keep their partitions", || {
+        others().all(|node| sim.map(well).leaders_of(node) > 0) && sim.map(well).leaders_of(sick) == 0
     })
     .await;
 }
 
 /// Checks that the finding ends with its cause, and for one seed that leaders return later.
-async fn returns(rig: &Rig, (sick, well): (NodeId, NodeId)) {
-    says(rig, well, ("", sick), 5_000).await;
-    if rig.world.seed() == 1 {
-        rig.within(60_000, "leaders return", || rig.map(well).leaders_of(sick) > 0)
+async fn returns(sim: &FitnessSimulation, (sick, well): (NodeId, NodeId)) {
+    says(sim, well, ("", sick), 5_000).await;
+    if sim.world.seed() == 1 {
+        sim.within(60_000, "leaders return", || sim.map(well).leaders_of(sick) > 0)
             .await;
     }
 }
 
 /// The controller for even seeds, else a follower; and another node.
-fn sick_and_well(rig: &Rig) -> (NodeId, NodeId) {
-    let roles = rig.roles();
-    (roles[usize::from(rig.world.seed() % 2 == 1)], roles[2])
+fn sick_and_well(sim: &FitnessSimulation) -> (NodeId, NodeId) {
+    let roles = sim.roles();
+    (roles[usize::from(sim.world.seed() % 2 == 1)], roles[2])
 }
 
 /// Provokes and resolves `disk-slow`.
 #[test]
 fn a_node_with_a_slow_disk_gives_way_and_stays_in_sync() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let (sick, well) = sick_and_well(&rig);
-        rig.host(sick).slow_disk(ms(280));
-        gives_way(&rig, (sick, well), "disk-slow").await;
-        assert_eq!(rig.map(well).node(sick).unwrap().status, NodeStatus::Active);
-        rig.host(sick).heal_disk();
-        returns(&rig, (sick, well)).await;
+        let sim = FitnessSimulation::start(world, 3).await;
+        let (sick, well) = sick_and_well(&sim);
+        sim.host(sick).slow_disk(ms(280));
+        gives_way(&sim, (sick, well), "disk-slow").await;
+        assert_eq!(sim.map(well).node(sick).unwrap().status, NodeStatus::Active);
+        sim.host(sick).heal_disk();
+        returns(&sim, (sick, well)).await;
     });
 }
 
@@ -117,19 +127,19 @@ fn a_node_with_a_slow_disk_gives_way_and_stays_in_sync() {
 #[test]
 fn a_starved_node_gives_way() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let (sick, well) = sick_and_well(&rig);
+        let sim = FitnessSimulation::start(world, 3).await;
+        let (sick, well) = sick_and_well(&sim);
         let starve = async {
             loop {
-                rig.host(sick).pause();
+                sim.host(sick).pause();
                 sleep(ms(160)).await;
-                rig.host(sick).resume();
+                sim.host(sick).resume();
                 sleep(ms(10)).await;
             }
         };
-        during(starve, gives_way(&rig, (sick, well), "process-starved")).await;
-        rig.host(sick).resume();
-        returns(&rig, (sick, well)).await;
+        during(starve, gives_way(&sim, (sick, well), "process-starved")).await;
+        sim.host(sick).resume();
+        returns(&sim, (sick, well)).await;
     });
 }
 
@@ -137,39 +147,39 @@ fn a_starved_node_gives_way() {
 #[test]
 fn a_node_whose_link_flaps_gives_way() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let (sick, well) = sick_and_well(&rig);
+        let sim = FitnessSimulation::start(world, 3).await;
+        let (sick, well) = sick_and_well(&sim);
         let flap = async {
             loop {
-                rig.ids().for_each(|other| rig.cut(sick, other));
+                sim.ids().for_each(|other| sim.cut(sick, other));
                 sleep(ms(500)).await;
-                rig.world.network().heal();
+                sim.world.network().heal();
                 sleep(ms(700)).await;
             }
         };
-        during(flap, gives_way(&rig, (sick, well), "link-flapping")).await;
-        rig.world.network().heal();
-        returns(&rig, (sick, well)).await;
+        during(flap, gives_way(&sim, (sick, well), "link-flapping")).await;
+        sim.world.network().heal();
+        returns(&sim, (sick, well)).await;
     });
 }
 
 #[test]
 fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::start(world, 5).await;
-        let roles = rig.roles();
+        let sim = FitnessSimulation::start(world, 5).await;
+        let roles = sim.roles();
         let begun = Instant::now();
         for other in &roles[1..] {
             let lossy = LinkProfile { loss: 0.6, ..link(2) };
-            rig.world.network().link(*other, roles[0], lossy);
+            sim.world.network().link(*other, roles[0], lossy);
         }
-        while rig
+        while sim
             .node(roles[1])
             .status()
             .controller
             .is_none_or(|node| node == roles[0])
         {
-            let health = rig.node(roles[1]).health().await;
+            let health = sim.node(roles[1]).health().await;
             let mut flapping = health
                 .findings
                 .iter()
@@ -185,15 +195,15 @@ fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
 #[test]
 fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again() {
     rivven_sim::run(0..3, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let (sick, well) = sick_and_well(&rig);
-        let network = rig.world.network();
-        let others: Vec<NodeId> = rig.ids().filter(|node| *node != sick).collect();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let (sick, well) = sick_and_well(&sim);
+        let network = sim.world.network();
+        let others: Vec<NodeId> = sim.ids().filter(|node| *node != sick).collect();
         let shape = |profile| {
             for other in &others {
                 network.link(*other, sick, profile);
                 // The third leader only receives slowly.
-                if rig.world.seed() % 3 < 2 {
+                if sim.world.seed() % 3 < 2 {
                     network.link(sick, *other, profile);
                 }
             }
@@ -201,14 +211,14 @@ fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again
         shape(thin(125_000));
         let failed = AtomicU32::new(0);
         let check = async {
-            gives_way(&rig, (sick, well), "bandwidth-low").await;
+            gives_way(&sim, (sick, well), "bandwidth-low").await;
             failed.store(0, Relaxed);
             sleep(ms(5_000)).await;
             assert_eq!(failed.load(Relaxed), 0);
         };
-        during(load(&rig, &others, (100_000, 250), &failed), check).await;
+        during(load(&sim, &others, (100_000, 250), &failed), check).await;
         shape(link(2));
-        returns(&rig, (sick, well)).await;
+        returns(&sim, (sick, well)).await;
     });
 }
 
@@ -216,35 +226,35 @@ fn a_node_whose_link_is_too_thin_for_the_load_gives_way_and_writes_succeed_again
 #[test]
 fn a_load_beyond_equal_links_is_named_moves_nothing_and_lets_small_writes_pass() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let roles = rig.roles();
-        let before = rig.epochs();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
+        let before = sim.epochs();
         let failed = AtomicU32::new(0);
-        rig.world.network().default_link(thin(125_000));
+        sim.world.network().default_link(thin(125_000));
         let check = async {
             sleep(ms(15_000)).await;
-            let health = says(&rig, roles[1], ("link-full", roles[0]), 1_000).await;
+            let health = says(&sim, roles[1], ("link-full", roles[0]), 1_000).await;
             assert_eq!(health.findings[0].effects[0].code, "writes-slow", "{health:#?}");
             assert_eq!(health.state, HealthState::Degraded);
             for node in &roles {
-                let kv = rig.node(*node).kv().with_timeout(ms(3_000));
+                let kv = sim.node(*node).kv().with_timeout(ms(3_000));
                 kv.put("small", "v").await.unwrap();
             }
         };
-        during(load(&rig, &roles[1..], (50_000, 100), &failed), check).await;
-        says(&rig, roles[1], ("", 0), 5_000).await;
-        assert_eq!((rig.epochs(), rig.roles()), (before, roles));
+        during(load(&sim, &roles[1..], (50_000, 100), &failed), check).await;
+        says(&sim, roles[1], ("", 0), 5_000).await;
+        assert_eq!((sim.epochs(), sim.roles()), (before, roles));
     });
 }
 
 #[test]
 fn bulk_writers_on_the_leader_leave_a_share_of_its_full_link_to_others() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let roles = rig.roles();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
         let failed = [0, 0].map(AtomicU32::new);
-        rig.world.network().default_link(thin(125_000));
-        let write = |at: usize| load(&rig, &roles[at..=at], (50_000, 250), &failed[at]);
+        sim.world.network().default_link(thin(125_000));
+        let write = |at: usize| load(&sim, &roles[at..=at], (50_000, 250), &failed[at]);
         tokio::join!(write(0), write(1));
         let written = failed.map(|failed| 240 - failed.into_inner());
         assert!(written.iter().all(|count| *count >= 30), "{written:?}");
@@ -255,42 +265,42 @@ fn bulk_writers_on_the_leader_leave_a_share_of_its_full_link_to_others() {
 #[test]
 fn forwarded_writes_that_fail_make_the_cluster_unhealthy() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let roles = rig.roles();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
         let failed = AtomicU32::new(0);
-        rig.world.network().link(roles[1], roles[0], thin(30_000));
-        let check = says(&rig, roles[2], ("requests-failing", roles[1]), 20_000);
-        let health = during(load(&rig, &roles[1..2], (3_500, 25), &failed), check).await;
+        sim.world.network().link(roles[1], roles[0], thin(30_000));
+        let check = says(&sim, roles[2], ("requests-failing", roles[1]), 20_000);
+        let health = during(load(&sim, &roles[1..2], (3_500, 25), &failed), check).await;
         assert_eq!(health.state, HealthState::Unhealthy);
         assert!(failed.load(Relaxed) > 0);
-        rig.world.network().link(roles[1], roles[0], link(2));
-        says(&rig, roles[2], ("", 0), 5_000).await;
+        sim.world.network().link(roles[1], roles[0], link(2));
+        says(&sim, roles[2], ("", 0), 5_000).await;
     });
 }
 
 #[test]
 fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let roles = rig.roles();
-        let before = rig.epochs();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
+        let before = sim.epochs();
         let written = AtomicU32::new(0);
-        rig.world.network().default_link(thin(1_500_000));
-        rig.world.network().link(roles[0], roles[1], thin(1_000_000));
+        sim.world.network().default_link(thin(1_500_000));
+        sim.world.network().link(roles[0], roles[1], thin(1_000_000));
         let import = async |_| {
             loop {
-                let kv = rig.node(roles[0]).kv();
+                let kv = sim.node(roles[0]).kv();
                 kv.put("bulk", vec![7; 200_000]).await.unwrap();
                 written.fetch_add(1, Relaxed);
             }
         };
         let check = async {
-            rig.throughout(15_000, "all is served", || rig.all_served(1))
+            sim.throughout(15_000, "all is served", || sim.all_served(1))
                 .await;
             assert!(written.load(Relaxed) >= 50, "{} of 75", written.load(Relaxed));
-            assert_eq!(rig.epochs(), before);
+            assert_eq!(sim.epochs(), before);
             let begun = Instant::now();
-            rig.node(roles[2]).transfer_leader(roles[1]).await.unwrap();
+            sim.node(roles[2]).transfer_leader(roles[1]).await.unwrap();
             assert!(begun.elapsed() < ms(1_500));
         };
         during(join_all((0..16).map(import)), check).await;
@@ -300,14 +310,14 @@ fn an_import_is_slowed_to_the_pace_of_the_slower_follower() {
 #[test]
 fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
     rivven_sim::run(0, |world| async move {
-        let rig = Rig::start(world, 3).await;
-        let roles = rig.roles();
-        let before = rig.epochs();
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
+        let before = sim.epochs();
         let failed = AtomicU32::new(0);
-        rig.ids().for_each(|node| rig.host(node).slow_disk(ms(600)));
+        sim.ids().for_each(|node| sim.host(node).slow_disk(ms(600)));
         let verdicts = async {
             loop {
-                let health = rig.node(roles[1]).health().await;
+                let health = sim.node(roles[1]).health().await;
                 let found: Vec<_> = health
                     .findings
                     .iter()
@@ -324,18 +334,18 @@ fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
             sleep(ms(15_000)).await;
             during(
                 verdicts,
-                rig.throughout(10_000, "all is served", || rig.all_served(1)),
+                sim.throughout(10_000, "all is served", || sim.all_served(1)),
             )
             .await;
         };
-        during(load(&rig, &roles, (1, 100), &failed), check).await;
+        during(load(&sim, &roles, (1, 100), &failed), check).await;
         assert_eq!(
-            (rig.epochs(), rig.roles(), failed.load(Relaxed)),
+            (sim.epochs(), sim.roles(), failed.load(Relaxed)),
             (before, roles, 0)
         );
-        rig.ids().for_each(|node| rig.host(node).heal_disk());
-        rig.within(10_000, "the lease is short again", || {
-            rig.map(1).leader_lease_ms() <= 2_000
+        sim.ids().for_each(|node| sim.host(node).heal_disk());
+        sim.within(10_000, "the lease is short again", || {
+            sim.map(1).leader_lease_ms() <= 2_000
         })
         .await;
     });
@@ -344,15 +354,16 @@ fn leases_adapt_to_disks_that_are_all_slow_and_no_election_is_claimed() {
 #[test]
 fn a_member_hands_over_before_it_is_removed() {
     rivven_sim::run(0..2, |world| async move {
-        let rig = Rig::with_profiles(world, Kind::Data, vec![rivven_cluster::Profile::Lan; 4]).await;
-        let (leaves, well) = sick_and_well(&rig);
+        let sim =
+            FitnessSimulation::with_profiles(world, Kind::Data, vec![rivven_cluster::Profile::Lan; 4]).await;
+        let (leaves, well) = sick_and_well(&sim);
         let mut served = Instant::now();
         let mut longest = ms(0);
         let measure = async {
             loop {
                 sleep(ms(10)).await;
                 longest = longest.max(served.elapsed());
-                served = if rig.all_served(well) {
+                served = if sim.all_served(well) {
                     Instant::now()
                 } else {
                     served
@@ -360,7 +371,7 @@ fn a_member_hands_over_before_it_is_removed() {
             }
         };
         let remove = async {
-            let node = rig.node(well);
+            let node = sim.node(well);
             let change = MemberChange::Remove { node: leaves };
             node.change_membership(change, MemberOptions::default())
                 .await
@@ -368,7 +379,7 @@ fn a_member_hands_over_before_it_is_removed() {
             sleep(ms(2_000)).await;
         };
         during(measure, remove).await;
-        assert_eq!(rig.map(well).leaders_of(leaves), 0);
+        assert_eq!(sim.map(well).leaders_of(leaves), 0);
         assert!(
             longest < ms(500),
             "a successor has waited for a lease: {longest:?}"

@@ -1,4 +1,4 @@
-//! [`Rig`]: a simulated cluster with a topic and a singleton, and what the tests observe of it.
+//! [`FitnessSimulation`]: a simulated cluster with a topic and a singleton, and what the tests observe of it.
 
 use std::{
     collections::BTreeMap,
@@ -105,13 +105,13 @@ async fn start(node: Node, kind: Kind, profile: Profile) -> Result<Program, Star
     })
 }
 
-pub(crate) struct Rig {
+pub(crate) struct FitnessSimulation {
     pub(crate) world: World,
     kind: Kind,
     hosts: Vec<Host<Program>>,
 }
 
-impl Rig {
+impl FitnessSimulation {
     /// Starts `count` nodes with the default profile.
     pub(crate) async fn start(world: World, count: usize) -> Self {
         let kind = Kind::of(&world);
@@ -125,17 +125,17 @@ impl Rig {
         let hosts = world
             .cluster(count, move |node| start(node.clone(), kind, profile(&node)))
             .await;
-        let rig = Self { world, kind, hosts };
+        let sim = Self { world, kind, hosts };
         let spec = TopicSpec::new(PARTITIONS).replication_factor(3);
-        rig.node(1).partitions().create_topic("t", spec).await.unwrap();
+        sim.node(1).partitions().create_topic("t", spec).await.unwrap();
         let is_settled = |map: PartitionMap| {
             map.leader_lease().is_some() && map.longest_leader_lease_ms() == map.leader_lease_ms()
         };
-        rig.within(20_000, "the start", || {
-            rig.ids().all(|id| is_settled(rig.map(id))) && rig.all_served(1) && rig.job().is_some()
+        sim.within(20_000, "the start", || {
+            sim.ids().all(|id| is_settled(sim.map(id))) && sim.all_served(1) && sim.job().is_some()
         })
         .await;
-        rig
+        sim
     }
 
     pub(crate) fn host(&self, id: NodeId) -> &Host<Program> {

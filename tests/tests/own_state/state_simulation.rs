@@ -1,4 +1,4 @@
-//! [`Rig`]: a simulated cluster with the state `sum`, whose nodes run programs of the test's choice.
+//! [`StateSimulation`]: a simulated cluster with the state `sum`, whose nodes run programs of the test's choice.
 
 use std::{
     collections::BTreeMap,
@@ -102,13 +102,13 @@ async fn start(
     builder.start().await
 }
 
-pub(crate) struct Rig {
+pub(crate) struct StateSimulation {
     pub(crate) world: World,
     pub(crate) mail_server: Arc<Mutex<MailServer>>,
     plans: Plans,
 }
 
-impl Rig {
+impl StateSimulation {
     pub(crate) async fn start(world: &World, count: u64, program: Program) -> Self {
         let plans = Plans::default();
         let shared = Arc::clone(&plans);
