@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::{disk, raft::internal::MISSING_DIRECTORY_REMEDY};
+use rivven_cluster::disk;
 use rivven_group::GroupError;
 use rivven_log::LogError;
 
@@ -149,7 +149,7 @@ impl From<GroupError> for ArchiveError {
 
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::NotFound => MISSING_DIRECTORY_REMEDY,
+        io::ErrorKind::NotFound => "create the directory, or mount its disk",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "name a directory",
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             "give the user of this process access there"
