@@ -157,6 +157,7 @@ impl Leader {
                     follower.answered(Next::Batches(offset));
                 }
                 (follower.is_stale, follower.is_full) = (false, false);
+                follower.probed = None;
                 if follower.standing == Standing::Late && offset >= end {
                     follower.standing = Standing::Joining;
                 }
@@ -359,7 +360,8 @@ impl Leader {
     pub(crate) fn lag(&self) -> u64 {
         let start = self.epochs.start();
         // A follower with a full disk confirms no batch, so only a probe shows which records it has.
-        let reached = |follower: &Progress| follower.matched.or(follower.probed).unwrap_or(start);
+        let probed = |follower: &Progress| follower.probed.map_or(start, |offset| offset.max(start));
+        let reached = |follower: &Progress| follower.matched.unwrap_or_else(|| probed(follower));
         let slowest = self.followers.values().map(reached).min();
         slowest.map_or(0, |offset| self.epochs.end() - offset)
     }

@@ -31,8 +31,8 @@ const MAX_STREAMED: usize = 4;
 pub(super) struct Progress {
     /// Offset up to which the follower has synced the leader's log, if that is known.
     pub(super) matched: Option<u64>,
-    /// Offset up to which the follower had the leader's log at the last probe that it could not match. These records may
-    /// not be synced, so they count only for the reported lag.
+    /// Offset up to which the follower has the leader's log, if it has answered with a mismatch and confirmed nothing
+    /// since. These records may not be synced, so they count only for the reported lag.
     pub(super) probed: Option<u64>,
     pub(super) next: Next,
     pub(super) link: Link,

@@ -292,6 +292,8 @@ fn the_lag_of_a_follower_with_a_full_disk_leaves_out_the_records_that_it_has() {
     assert_eq!(pair.core.full_follower(), Some(FOLLOWER.node));
     assert_eq!(pair.core.lag(), 2);
     assert_eq!(pair.advance(Duration::ZERO, &[ME, FOLLOWER]), (0, false));
+    pair.core.handle_trimmed(2);
+    assert_eq!(pair.core.lag(), 1, "the lag never exceeds the log");
 }
 
 #[test]
