@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, hint::black_box, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use rivven_partition::{Liveness, PartitionCommand, PartitionState, Reconciler};
 use rivven_types::NodeId;
 
@@ -67,7 +67,7 @@ fn lookups(state: &PartitionState, topics: usize, passes: u32, report: &mut Repo
 fn failover(world: &World, passes: u32, report: &mut Report) -> Result<()> {
     let mut times = [Duration::MAX; 3];
     let mut apply = Duration::MAX;
-    let mut first = None;
+    let mut changed = 0;
     for _ in 0..passes {
         let mut reconciler = Reconciler::default();
         let mut look = |members: &BTreeMap<NodeId, Liveness>, now_ms| {
@@ -82,28 +82,35 @@ fn failover(world: &World, passes: u32, report: &mut Report) -> Result<()> {
         let (commands, time) = look(&members, 1);
         times = keep(times, 2, time);
         let mut state = world.state.clone();
-        let command = commands
-            .get(1)
-            .context("the death of a node decides nothing")?
-            .clone();
-        let index = state.generation() + 1;
-        let mut applied = None;
-        apply = apply.min(once(|| applied = Some(state.apply(index, command))));
-        applied.context("not applied")??;
-        first = Some(commands);
+        changed = commands.iter().map(changed_partitions).sum();
+        ensure!(
+            changed > 0,
+            "the death of a node changes no partition: {commands:?}"
+        );
+        let mut applied = Ok(());
+        let time = once(|| {
+            applied = commands
+                .into_iter()
+                .try_for_each(|command| state.apply(state.generation() + 1, command).map(drop));
+        });
+        applied?;
+        apply = apply.min(time);
     }
-    let elected = match first.as_ref().and_then(|commands| commands.get(1)) {
-        Some(PartitionCommand::ChangePartitions { changes, .. }) => changes.len(),
-        _ => 0,
-    };
     let [fresh, idle, dead] = times;
     report.add("first look at everything", "decision", millis(fresh), &[]);
     report.add("nothing has changed", "decision", millis(idle), &[]);
-    let name = format!("death of the leader of {elected}");
+    let name = format!("death of a node, {changed} changes");
     let base = [("first look", millis(fresh).0)];
     report.add(name.clone(), "decision", millis(dead), &base);
     report.add(name, "apply", millis(apply), &[]);
     Ok(())
+}
+
+fn changed_partitions(command: &PartitionCommand) -> usize {
+    match command {
+        PartitionCommand::ChangePartitions { changes, .. } => changes.len(),
+        _ => 0,
+    }
 }
 
 fn keep<const N: usize>(mut times: [Duration; N], at: usize, time: Duration) -> [Duration; N] {
