@@ -103,8 +103,9 @@ impl Archive {
     /// Finds the selected topics for which an earlier backup has records that the selected backup lacks. Maps the name
     /// of each such topic to the number of that earlier backup.
     ///
-    /// Not all earlier backups are searched. The search covers the backups that are kept because the cluster has since
-    /// lost some of their records. If [`Selection::until_ms`] is set, it also covers the last backup before that time.
+    /// Only these earlier backups are searched:
+    /// - Backups that are protected from deletion, because they hold records that the cluster has since lost.
+    /// - If [`Selection::until_ms`] is set, the last backup before that time.
     #[must_use]
     pub fn earlier_records(&self) -> BTreeMap<String, u64> {
         let mut found = BTreeMap::new();
@@ -118,8 +119,8 @@ impl Archive {
             .collect();
         let mut after_time = selected.clone();
         after_time.retain(|_, topic| self.until_ms.is_some_and(|until_ms| topic.taken_ms >= until_ms));
-        // Ignore errors in reading manifests. A backup with an unreadable manifest cannot be restored, so there is no
-        // point in reporting its records.
+        // Skip manifests that cannot be read. Their backups cannot be restored, so it would not help to tell the caller
+        // about them.
         for name in directory.layout.manifests().unwrap_or_default().into_iter().rev() {
             let is_other_history = name.kind == Kind::OtherHistory;
             if !is_other_history && after_time.is_empty() {
@@ -196,11 +197,11 @@ impl fmt::Debug for Archive {
 }
 
 impl Selection {
-    /// Chooses, for each selected topic, the backup from which the topic is read. `manifests` must be ordered newest
-    /// first.
+    /// For each selected topic, chooses the backup to read it from. `manifests` must be ordered newest first.
     ///
-    /// By default, this is the newest backup that contains the topic. If `until_ms` is set, the first backup taken at
-    /// or after that time is preferred, because later backups may lack old records that were deleted in the meantime.
+    /// By default, a topic is read from the newest backup that contains it. If `until_ms` is set, the oldest backup
+    /// taken at or after that time is preferred. That backup has all records up to `until_ms`, whereas newer backups
+    /// may lack old records that have since been deleted.
     fn choose(
         &self,
         path: &Path,

@@ -106,9 +106,10 @@ impl SavedPartition {
 
     /// Whether this saved partition has records that are missing from `later`, the same partition in a later backup.
     ///
-    /// Records count as missing if `later` starts at a higher offset, or if it starts with a different file. A
-    /// different first file is a sign of loss, because a backup begins new files when the cluster has lost records of
-    /// the partition.
+    /// Records count as missing in two cases:
+    /// - `later` starts at a higher offset.
+    /// - `later` starts with a different batch file. Backups normally continue the same files, but start new files when
+    ///   the cluster has lost records of the partition.
     fn has_more_than(&self, later: &Self) -> bool {
         let first_file = |partition: &Self| partition.files.first().map(SavedFile::name);
         !self.offsets.is_empty()

@@ -225,8 +225,9 @@ enum Stage {
 }
 
 impl Partition {
-    /// Counts `batches` as restored, and returns those that must still be sent to the partition's leader. Batches from
-    /// the time `until_ms` on are neither counted nor returned.
+    /// Adds `batches` to this partition's restore progress, and returns the batches that must be sent to the
+    /// partition's leader. The first batch with a timestamp at or after `until_ms` is dropped without being counted,
+    /// and so are all later batches.
     fn take(&mut self, mut batches: Vec<Batch>, until_ms: u64) -> Vec<Batch> {
         batches.retain(|batch| {
             if self.stage == Stage::Unread {
@@ -242,8 +243,8 @@ impl Partition {
                 self.records += batch.end() - batch.offset();
                 self.oldest_ms.get_or_insert(batch.time_ms());
             }
-            // Skip the batches that an earlier restore attempt has already stored, except for the last one. Sending
-            // that batch again lets the leader check that the topic holds the same records as the backup.
+            // An interrupted restore may already have stored some batches. Skip them, but resend the last stored batch.
+            // The leader uses that batch to check that the topic holds the same records as the backup.
             batch.end() >= self.stored_end
         });
         batches
@@ -304,13 +305,15 @@ impl Drop for Call {
 }
 
 /// Computes the committed offsets that a restore must write for each consumer group of the target topic `id`.
-/// `restored` holds the range of restored records in each partition. `present` holds the group offsets that the cluster
-/// already has.
+/// `restored` holds the range of restored records in each partition.
 ///
-/// An offset in `present` normally takes precedence over the offset saved with the records. It was restored together
-/// with the key-value map and the replicated states, so it matches the data that the consumer has written there. It
-/// loses that precedence if it lies before the restored records, or if the target topic has a different id from the
-/// saved topic.
+/// A group can have two offsets for a partition: one that the cluster already has (`present`), and one in the backup of
+/// the records (`topic`). The cluster's offset normally wins. It was restored together with the key-value map and the
+/// replicated states, so it matches the data that the consumer has written there.
+///
+/// The backup's offset wins in two cases:
+/// - The cluster's offset lies before the restored records.
+/// - The target topic has a different id from the saved topic.
 ///
 /// An offset beyond the end of its partition is lowered to that end. Otherwise the group would skip new records.
 pub(crate) fn changed_offsets(
@@ -336,9 +339,9 @@ pub(crate) fn changed_offsets(
                 .get(&number)
                 .filter(|offset| offset.position >= range.start)
             {
-                // The records were restored into a different topic than they were saved from. The group's existing
-                // offset in that topic says nothing about these records. Replace it with the saved offset, or else with
-                // the start of the restored records.
+                // The target topic is not the topic that was saved. An offset that the group already has in the target
+                // topic is therefore unrelated to the restored records. Replace it with the offset from the backup. If
+                // the backup has none, use the offset of the first restored record.
                 Some(_) if id != topic.id => saved.remove(&number).or_else(|| Some(range.start.into())),
                 Some(offset) => {
                     let has_valid_epoch =

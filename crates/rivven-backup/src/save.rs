@@ -31,11 +31,12 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SaveOptions {
-    /// Whether the topics to save are all topics of the cluster. Default `false`.
+    /// Whether the list of topics to save contains every topic of the cluster. Default `false`.
     ///
-    /// If `false`, a topic of the previous backup that is not saved this time is carried over unchanged into the new
-    /// backup. If `true`, such a topic counts as deleted, and is left out. `true` also skips the saving of topics that
-    /// are being restored.
+    /// This decides what happens to a topic that is in the previous backup, but not in the list. If `false`, the topic
+    /// is carried over unchanged into the new backup. If `true`, the topic counts as deleted, and is left out.
+    ///
+    /// If `true`, topics that are currently being restored are not saved.
     pub is_whole_cluster: bool,
     /// Number of backups that a directory keeps. Default: all.
     pub keep: Option<NonZeroUsize>,
@@ -152,8 +153,9 @@ impl Backups {
             Kind::Incomplete
         };
         let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Only a complete backup of the whole cluster leaves out deleted topics. A backup in which some topics have
-        // failed is only provisional, because the next backup replaces it. It therefore still lists the deleted topics.
+        // Decide whether topics that were deleted from the cluster are left out of the new backup. They are left out
+        // only if the backup covers the whole cluster, and every topic was saved successfully. A backup with failed
+        // topics keeps them, because it is only provisional: the next backup replaces it.
         let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
         let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
         let other_history = directory.kept_previous();

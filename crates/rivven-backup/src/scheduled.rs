@@ -132,8 +132,8 @@ impl Schedule {
     }
 
     async fn options(&self) -> Result<SaveOptions, ArchiveError> {
-        // A linearizable read brings this node's partition map up to date. With an old map, new topics would look
-        // deleted.
+        // The result of this scan is not used. The scan is a linearizable read, so it brings this node's partition map
+        // up to date. With an outdated map, newly created topics would look deleted.
         self.backups.groups.scan("").next().await?;
         let cluster = self.cluster.upgrade().ok_or(ArchiveError::Stopped)?;
         let map = cluster.partitions().assignments();
@@ -155,8 +155,8 @@ impl Schedule {
 }
 
 struct Attempt {
-    /// Time of the latest key-value backup that existed when this attempt to save the records began, in seconds since
-    /// 1970. A newer key-value backup triggers the next attempt.
+    /// Time of the node's latest backup of the key-value map, as known when this attempt began, in seconds since 1970.
+    /// When that time changes, the records are saved again.
     keys_s: Option<u64>,
     ended: Instant,
     has_failed: bool,

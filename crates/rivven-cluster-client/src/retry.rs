@@ -85,9 +85,9 @@ impl Retry {
         self
     }
 
-    /// Lets [`Requester::retry`](crate::Requester::retry) keep retrying, even if several nodes crash or stop answering
-    /// during the call. Use this only for a request that cannot itself crash a node, and that must survive a restart of
-    /// the whole cluster.
+    /// Disables the rule that [`Requester::retry`](crate::Requester::retry) gives up once two nodes seem to have
+    /// crashed during the call. Use this only if the request cannot be the cause of a crash, and if its retries must
+    /// continue through a restart of the whole cluster.
     pub const fn despite_lost_nodes(mut self) -> Self {
         self.stops_at_lost_nodes = false;
         self
@@ -137,12 +137,14 @@ fn is_temporary(error: &CallError) -> bool {
     }
 }
 
-/// Whether a failed call had no effect, and may succeed if it is retried. Refines [`is_temporary`] for two errors: a
-/// method that the node does not know, and a request that is too large ever to be sent.
+/// Whether a failed call had no effect, and may succeed if it is retried. Like [`is_temporary`], but also considers the
+/// method `M` and the request. The method decides whether `unknown-method` is temporary. A request that exceeds the
+/// method's size limit can never be sent, so that failure is permanent.
 pub(crate) fn is_temporary_for<M: Method>(error: &CallError, request: &M::Request) -> bool {
     match error {
-        // A node rejects a method as unknown if it is still starting, or if it runs an earlier release. Assume that it
-        // is starting, and retry, unless the caller has a fallback for earlier releases.
+        // `unknown-method` has two possible causes: the node is still starting, or it runs an earlier release that
+        // lacks the method. By default, assume that the node is starting, and retry. If the method sets `HAS_FALLBACK`,
+        // fail at once, so that the caller can use its code path for earlier releases.
         CallError::Rejected(rejection) if rejection.code == "unknown-method" => !M::HAS_FALLBACK,
         CallError::NotSent { .. } => {
             postcard::to_allocvec(request).is_ok_and(|body| body.len() <= M::MAX_REQUEST)

@@ -45,8 +45,8 @@ pub(crate) async fn ask(
     let nodes: Vec<NodeId> = map.nodes().filter(runs).map(Node::id).collect();
     let ask_node = |node| async move {
         let mut question = Question { detail, after: None };
-        // Allow one page more than the partition count requires. A node may also report old replicas that it has not
-        // closed yet.
+        // Limit the number of pages to what one replica of every partition would fill, plus one page. The extra page
+        // leaves room for old replicas that the node has not closed yet.
         for _ in 0..=map.partition_count().div_ceil(MAX_PAGE_REPLICAS) {
             let answer = context
                 .transport

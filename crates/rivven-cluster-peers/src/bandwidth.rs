@@ -24,9 +24,9 @@ const MAX_RATE: u64 = 16_000_000;
 /// traffic uses only some of the node's connections, and not always both directions.
 const FULL: u64 = 3;
 
-/// Minimum pause before a bandwidth measurement is repeated because it has failed or has found an unusually low rate.
-/// The pause is shorter than the interval at which the node observes its link. In practice, the measurement is
-/// therefore repeated at the next observation.
+/// Minimum pause before the node repeats a bandwidth measurement that has failed, or has found an unusually low rate.
+/// The node checks only once per observation interval whether a measurement is due. This pause is shorter than that
+/// interval, so in practice the measurement is repeated at the next check.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(250);
 
 /// Maximum number of quick retries after consecutive failed bandwidth measurements. A quick retry waits only for
@@ -102,8 +102,9 @@ pub(crate) struct LinkWatch {
     failures: u32,
     /// Time of the last measurement that found the link full.
     was_full: Instant,
-    /// Rate that most voters reach on their own links. The value is cleared once this node's link counts as normal, so
-    /// that a later measurement is not compared with an outdated rate.
+    /// Cached bandwidth that most voters have measured on their own links. This node's bandwidth is compared with it.
+    /// The cache is cleared when this node's link counts as normal, so that a later comparison does not use an outdated
+    /// value.
     usual: Option<UsualRate>,
     /// Earliest time of the next measurement.
     next: Instant,
@@ -168,9 +169,9 @@ impl LinkWatch {
             self.pause = MIN_PAUSE;
             self.failures = 0;
         }
-        // Shorten the pause before the next measurement if the last result may be outdated. There are two signs of
-        // that. Traffic that has halved suggests that the link has become slower. A packet queue that has emptied
-        // suggests that the link is no longer full.
+        // If the last measurement may be outdated, measure again sooner. It may be outdated in two cases:
+        // - The traffic has halved since then, which suggests that the link has become slower.
+        // - Packets have stopped queueing, which suggests that the link is no longer full.
         if self.traffic < self.measured_traffic / 2 || (has_queue_emptied && self.found.is_some()) {
             self.next = self.next.min(now + MIN_PAUSE);
             self.pause = MIN_PAUSE;
@@ -178,8 +179,8 @@ impl LinkWatch {
         self.symptoms >= 2 && now >= self.next
     }
 
-    /// Rate, in bytes per second, at which a bandwidth measurement can stop early. A link that reaches this rate is
-    /// neither saturated nor slow, so its exact bandwidth does not matter.
+    /// Rate, in bytes per second, that is high enough to show that the link is neither saturated nor slow. A bandwidth
+    /// measurement can stop as soon as it reaches this rate, because the exact bandwidth then does not matter.
     pub(crate) fn sufficient_rate(&self) -> u64 {
         match self.speed {
             Speed::Normal => MAX_RATE.min(self.traffic.saturating_mul(FULL).saturating_add(1)),
@@ -273,9 +274,11 @@ impl LinkWatch {
         });
     }
 
-    /// Whether this node's link may be a bottleneck, so that its measured rate `own` is worth comparing with the rates
-    /// of the other voters. This is the case if the node's traffic saturates the link, or if the previous comparison
-    /// found the link much slower than theirs.
+    /// Whether this node's link may be a bottleneck, given its measured rate `own`. Only then is `own` worth comparing
+    /// with the rates of the other voters.
+    ///
+    /// The link may be a bottleneck if the node's traffic saturates it, or if the previous comparison found it much
+    /// slower than the other voters' links.
     fn may_be_limited(&self, own: u64) -> bool {
         own < MAX_RATE && (self.is_full(own) || self.speed != Speed::Normal)
     }

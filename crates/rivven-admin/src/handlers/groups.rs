@@ -335,11 +335,12 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
     })
 }
 
-/// Records that `group` begins to read each topic in `moves`, along with the topic's current last partition. Does
-/// nothing for a topic that the group has already begun to read.
+/// For each topic in `moves`, stores the topic's current last partition with `group`. Skips a topic that the group has
+/// already begun to read.
 ///
-/// A reset of a single partition may leave the topic's other partitions without an offset. The recorded last partition
-/// lets a reader tell those partitions from partitions that are added later, which it should read from the beginning.
+/// A reader needs this value for a partition without a committed offset. A partition with a higher number was added
+/// later, and should be read from its beginning. Any other partition already existed, and may lack an offset merely
+/// because a reset covered only a single partition.
 async fn begin_topics(
     api: &Api,
     group: &Group,

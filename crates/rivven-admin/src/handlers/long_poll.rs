@@ -1,8 +1,8 @@
 //! Long polls: reads that wait for a change, for clients that cannot read server-sent events.
 //!
-//! A node that is cut off from the cluster must fail a poll instead of answering "no change". A poll waits on a watch,
-//! but the watch needs seconds to notice that the node is cut off, and a short poll ends sooner. Each poll therefore
-//! begins with a linearizable read, which fails on such a node.
+//! Each poll begins with a linearizable read, so that a node that is cut off from the cluster fails the poll instead of
+//! answering "no change". The watch on which the poll then waits is not enough for this. A watch needs seconds to
+//! notice that the node is cut off, and a short poll times out before then.
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,8 +39,8 @@ impl Wait {
 
     /// Waits for `change`, and returns `None` on timeout.
     ///
-    /// The node limits the number of concurrent watches, and this wait counts as one watch. If the node gives this
-    /// wait's slot to another caller, the wait ends early and also returns `None`.
+    /// The wait holds one of the permits with which the node limits its concurrent watches. If the node revokes that
+    /// permit in favor of another caller, the wait ends early and also returns `None`.
     pub(super) async fn until<T>(
         self,
         api: &Api,

@@ -10,8 +10,10 @@ use rivven_cluster::{TopicId, transport::TaskGroup};
 use rivven_log::Producer;
 use tokio::time::{Instant, sleep};
 
-/// A producer is dropped after it has been unused for this long. A partition remembers only a limited number of
-/// producers. With a timeout of one hour, this node adds at most 24 new producers to a partition per day.
+/// A cached producer is dropped after it has been unused for this long.
+///
+/// The time is long because the next append creates a new producer, and a partition remembers only a limited number of
+/// producers. With one hour, this node adds at most 24 new producers to a partition per day.
 const IDLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// Interval at which unused producers, and the producers of deleted topics, are dropped.

@@ -167,9 +167,11 @@ pub(crate) fn read(params: &mut Params<'_>) -> Prepared<RecordsBody> {
         };
         let mut fetched = log.read_after(from, PAGE_BYTES, Duration::ZERO).await?;
         if fetched.records.is_empty() && !wait.is_zero() {
-            // Wait for new records with a read whose result is discarded, and fetch the records with a second read
-            // below. Thousands of long polls may wake at once, so a poll must not hold records before it has reserved
-            // memory for them. `idle` reserves that memory when the wait ends.
+            // Read twice. This first read only waits until new records exist, and its result is discarded. The second
+            // read, below, fetches the records.
+            //
+            // Thousands of long polls may wake at once, so a poll must reserve memory before it fetches records. `idle`
+            // releases this request's reservation during the wait, and restores it before the second read.
             let news = async { Ok(log.read_after(from, 0, Duration::MAX).await.map(drop)) };
             if idle(wait.until(&api, Box::pin(news)))
                 .await?

@@ -23,9 +23,9 @@ use crate::{
 /// Maximum number of groups that a response lists.
 const MAX_GROUPS: usize = 100;
 
-/// Timeout of the second step of a request. The first step queries the partition leaders, and the second step queries
-/// the consumer groups and the replicas. The timeout leaves room for the 2 s that a query waits for a replica that does
-/// not answer.
+/// Timeout for querying the consumer groups and the replicas of a topic. These queries are the second step of a
+/// request, after the partition leaders have been queried. The timeout is longer than the 2 s for which a query waits
+/// for an unresponsive replica.
 const SECOND_STEP_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn describe(params: &mut Params<'_>) -> Prepared<TopicOffsetsBody> {

@@ -24,9 +24,11 @@ pub fn date_ms(text: &str) -> Option<u64> {
 /// Checks that the timestamp `number` is in milliseconds. A timestamp in seconds would be misread as a time in 1970. A
 /// timestamp in a finer unit would be misread as later than all records.
 ///
+/// `prefix` is the text that the user has typed before the number, such as `time_ms=`. It is used only in the error
+/// message.
+///
 /// # Errors
-/// The timestamp seems to be in another unit. The message suggests the value in milliseconds. Each number in the
-/// message follows `prefix`, such as `time_ms=`, so that the user sees what to type.
+/// The timestamp seems to be in another unit. The message suggests the value in milliseconds.
 pub fn checked_ms(prefix: &str, number: u64) -> Result<u64, String> {
     // A timestamp in milliseconds has 12 to 14 digits if it lies between the years 1973 and 5138.
     let (unit, time_ms) = match number.checked_ilog10().map_or(1, |log| log + 1) {

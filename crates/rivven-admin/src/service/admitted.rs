@@ -93,8 +93,9 @@ fn with_retry_after(api: &Api, cost: Cost, error: ApiError) -> ApiError {
         return error;
     }
     let wait = match api.admission.time_until_turn(cost) {
-        // The caller is within the quota of admission control, so the exceeded limit must be the separate quota that
-        // Raft keeps for key-value requests. Charging 0 bytes to that quota only returns the time to wait.
+        // Two quotas can cause this error: the quota of admission control, and the separate quota that Raft keeps for
+        // key-value requests. Admission control reports no wait, so ask the Raft quota. With 0 bytes, `charge_answer`
+        // charges nothing, and only returns the time to wait.
         Duration::ZERO => api.cluster.charge_answer(&caller(), 0),
         wait => wait,
     };
@@ -111,8 +112,8 @@ fn declared_as_read() -> ApiError {
     )
 }
 
-/// Remainder of a response after its buffered body has been split off. Only the buffered body counts against the memory
-/// budget of admission control.
+/// Everything in a response except its buffered body. A response is split into these two parts because only the
+/// buffered body counts against the memory budget of admission control.
 enum Rest {
     /// Head of a response with a complete body.
     Head(response::Parts),

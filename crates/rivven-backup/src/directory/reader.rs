@@ -165,8 +165,8 @@ impl FileReader {
             Ok(batch) if self.offset < self.file.offsets.end || self.checksum == self.file.crc32c => {
                 return Ok(batch);
             }
-            // Each batch has passed its own check, but the checksum of the whole file is wrong. The file therefore
-            // holds valid batches that are not the saved ones.
+            // The last batch has been read, and every batch was valid, but the checksum of the whole file differs from
+            // the one in the manifest. So the file holds other batches than the backup wrote.
             Ok(_) => (
                 self.file.offsets.start,
                 "it has other batches than were saved".to_owned(),

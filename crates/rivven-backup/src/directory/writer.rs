@@ -176,11 +176,11 @@ impl DirectoryWriter {
         (name.kind == Kind::OtherHistory).then_some(name.number)
     }
 
-    /// Returns a writer that saves the records of a partition from the offset `start` on.
+    /// Returns a writer that saves the records of a partition, beginning at the offset `start`.
     ///
-    /// `head` describes the files that earlier backups have saved for this partition. The writer continues those files
-    /// if they include the record at `start` and none of them is missing or truncated. Otherwise it saves the partition
-    /// into new files.
+    /// `head` lists the files that earlier backups have written for this partition. The writer appends to those files
+    /// if they contain the record at `start`, and if all of them still exist at their full length. Otherwise the writer
+    /// starts new files.
     pub(crate) fn partition(
         self: Arc<Self>,
         topic: TopicId,
@@ -259,8 +259,8 @@ impl DirectoryWriter {
         disk::sync_dir(&dir).map_err(ArchiveError::io(&dir))
     }
 
-    /// Deletes the oldest backups beyond the limit `keep`. Then deletes the batch files that neither a manifest nor
-    /// `heads` refers to.
+    /// Deletes the oldest backups beyond the limit `keep`. Then deletes the batch files that are no longer needed. A
+    /// batch file is needed if it is listed in a manifest, or in the progress file `heads`.
     fn prune(&self) -> Result<(), ArchiveError> {
         let mut needed = BTreeSet::new();
         let mut complete = 0;

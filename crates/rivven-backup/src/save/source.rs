@@ -84,7 +84,8 @@ impl Backups {
             {
                 continue;
             }
-            // The scan omits the metadata of offsets, so read this group's offsets again.
+            // A committed offset can carry metadata, which the scan does not return. Read the group's offsets again to
+            // get that metadata.
             for (partition, offset) in self.groups.group(&group.name)?.offsets().await? {
                 if let Some(id) = partition.topic.filter(|id| topics.contains(id)) {
                     let offsets = all.entry(id).or_default().entry(group.name.clone()).or_default();
@@ -118,8 +119,8 @@ async fn end_at(log: &PartitionLog, offset: u64) -> Result<Option<End>, LogError
     match log.read_batches(last, 0).await {
         Ok(batches) => Ok(Some(match batches.first() {
             Some(batch) => End::within(batch, offset),
-            // The record no longer exists, because the log has just been truncated. Return an end with epoch 0. No real
-            // record has that epoch, so the caller's comparison fails.
+            // The log has just been truncated, and no longer has the record. Return an `End` with epoch 0, which no
+            // real record has. `Source::continues` then sees that the log no longer matches the saved records.
             None => SavedPartition::empty_at(offset).end(),
         })),
         Err(LogError::OffsetOutOfRange { available, .. }) if last < available.start => Ok(None),

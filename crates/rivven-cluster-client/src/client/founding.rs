@@ -59,7 +59,8 @@ impl FoundingAnswer {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Identity of the cluster that this client uses; `None` until a node has served the client.
+    /// Identity of the cluster that this client is tied to. `None` until the client has reached a node that serves
+    /// requests.
     own: Option<FoundingAnswer>,
     /// Cache of the nodes' answers to the question which cluster they belong to. Each entry also identifies the process
     /// that answered. The answer is `None` for a node of an earlier release, which does not support the question.
@@ -75,18 +76,20 @@ impl Known {
         if is_next && theirs.serves {
             self.own = Some(theirs.clone());
         }
-        // The client may be about to adopt this node's cluster as its own (`is_next`), but does so only once the node
-        // serves requests. Until then, do not cache the answer, so that the node is asked again before the next call.
+        // `is_next` means that the client will adopt this node's cluster id as soon as the node serves requests. If
+        // such a node does not serve requests yet, do not cache its answer. The client then asks the node again before
+        // the next call, and can adopt the id at that point.
         if !is_next || theirs.serves {
             self.nodes.insert(peer.node, (peer, Some(theirs.clone())));
         }
     }
 
-    /// Fails if `node` belongs to a different cluster than this client. `theirs` is the node's answer about its
-    /// cluster.
+    /// Fails if `node` belongs to a different cluster than this client. `theirs` is the cluster identity that the node
+    /// has reported.
     ///
-    /// A recovery gives a cluster a new id, and a node that has missed the recovery still reports the old id. Such a
-    /// node passes this check, but the client avoids it when it searches for the Raft leader.
+    /// A disaster recovery gives a cluster a new id, but the old id still counts as the same cluster. So a node that
+    /// has missed the recovery, and still reports the old id, passes this check. The client merely avoids such a node
+    /// when it searches for the Raft leader.
     fn judge(&self, node: NodeId, theirs: &FoundingAnswer) -> Result<(), CallError> {
         let is_other =
             |own: &&FoundingAnswer| own.id != theirs.id && !own.succeeds(theirs) && !theirs.succeeds(own);
@@ -117,7 +120,8 @@ fn check(
     node: NodeId,
     deadline: Instant,
 ) -> PeerVerdict<CallError> {
-    // Use a cached answer only while the node is connected, because a new connection may lead to another process.
+    // Use the node's cached answer only if the process that gave it is still connected. While disconnected, the node
+    // may have restarted as a member of another cluster.
     let connected = transport
         .peer(node)
         .filter(|_| transport.status(node) == PeerStatus::Up);

@@ -44,8 +44,9 @@ pub(super) trait Backend: fmt::Debug + Send + Sync {
 
     fn lease(&self, lease: LeaseId, options: ReadOptions) -> Reading<'_, Option<KvLease>>;
 
-    /// Finds the predecessor of a key: among the keys of a range, the newest key that was created before the given key.
-    /// Returns `None` if the node does not support this query. The caller must then list the keys instead.
+    /// Among the keys in `query.range`, finds the key that was created most recently before the revision
+    /// `query.created`. Returns `None` if the node does not support this query. The caller must then list the keys
+    /// instead.
     fn predecessor<'a>(
         &'a self,
         query: &'a PredecessorQuery,

@@ -32,7 +32,8 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// Current replica sizes. `None` means that the controller must wait for a fetch before it starts to copy replicas.
+    /// Returns the cached replica sizes, or `None` if they must be fetched first. While the result is `None`, the
+    /// controller must not start to copy replicas.
     pub(super) fn current(&self, map: &PartitionMap) -> Option<Arc<Usage>> {
         match map.effective().in_sync() {
             InSyncRule::LiveReplica => Some(Arc::default()),
@@ -40,7 +41,7 @@ impl Reports {
         }
     }
 
-    /// Fetches the sizes whenever the controller wants them. Never returns.
+    /// Fetches the replica sizes from the nodes whenever the controller sets `are_wanted`. Never returns.
     pub(super) async fn fetch(&self, context: &Context, published: &Published, peers: &Peers) {
         let mut are_wanted = self.are_wanted.subscribe();
         while are_wanted.wait_for(|are_wanted| *are_wanted).await.is_ok() {

@@ -58,10 +58,10 @@ pub(super) struct Holdings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Lack {
     extent: Extent,
-    /// Set if the replica may have had more data than `extent` says. The value identifies the storage that would hold
-    /// this additional data.
+    /// Set if the replica may have received more data after `extent` was recorded. The value is the id of the storage
+    /// to which that data would have been written.
     grown_in: Option<StoreId>,
-    /// Boot epoch (restart counter) of the process that first found the data missing.
+    /// Boot epoch (restart counter) that this node had when it first detected the loss.
     since: BootEpoch,
 }
 
@@ -75,8 +75,8 @@ pub(super) struct Found<'a> {
     pub(super) positions: &'a [(PartitionKey, Position)],
     /// Replicas that were repaired, and may have lost their newest data in the repair.
     pub(super) incomplete: &'a [PartitionKey],
-    /// Whether the stored data may differ from the data with which this node last registered with the cluster. This is
-    /// the case if the process that registered has crashed, or if the data was modified after that process had stopped.
+    /// Whether the stored data may have changed since this node last registered with the cluster. `true` if the process
+    /// that made that registration has crashed, or if the data was modified while the node was stopped.
     pub(super) has_changed: bool,
 }
 
@@ -91,9 +91,9 @@ impl Holdings {
     ///
     /// Returns whether the set of replicas that lack data has changed.
     pub(super) fn start(&mut self, found: Found<'_>, held: impl Iterator<Item = PartitionKey>) -> bool {
-        // If the storage is empty although data was recorded, the node may have been started on the wrong storage. Then
-        // even the replicas that had no data count as lacking data. Otherwise they would accept writes, and those
-        // writes would disappear once the original storage is put back.
+        // If the storage is empty but should contain data, the node may have been started on the wrong storage. In that
+        // case, mark all replicas as lacking data, including those that are supposed to be empty. An unmarked replica
+        // would accept writes, and these writes would disappear once the operator puts the original storage back.
         let is_missing = found.positions.is_empty() && !self.extents.is_empty();
         let grown_in = (is_missing || (found.has_changed && !self.is_final)).then_some(self.store);
         let before = std::mem::take(&mut self.lacking);
@@ -107,9 +107,9 @@ impl Holdings {
             if !is_end_known && found.incomplete.contains(&key) {
                 lack.extent.end = UNKNOWN_END;
             }
-            // Check whether the replica's newest data may be in another storage than the current one. If the current
-            // storage has no id, do not assume so: it may be the original storage, which has merely lost the file with
-            // its id.
+            // Check whether the replica's newest data may have been written to a different storage than the one now in
+            // use. This is decided by comparing the ids of the two storages. A current storage without an id does not
+            // count as different, because it may be the original storage that has merely lost its label file.
             let is_elsewhere =
                 found.store.is_some() && lack.grown_in.is_some_and(|store| store != found.store);
             let position = found.position(key);
@@ -133,13 +133,15 @@ impl Holdings {
         !before.keys().eq(self.lacking.keys())
     }
 
-    /// Drops obsolete entries. A replica no longer counts as lacking data once it has been in sync after the loss. A
-    /// replica that is no longer assigned to this node is forgotten entirely.
+    /// Drops obsolete entries:
+    /// - A replica that was marked as lacking data loses that mark once it has been in sync after the loss.
+    /// - A replica that is no longer assigned to this node is forgotten entirely.
     ///
     /// `in_sync` returns the state of a replica:
     /// - `None`: the replica is no longer assigned to this node.
     /// - `Some(None)`: the replica is not in sync.
-    /// - `Some(Some(epoch))`: the replica is recorded as in sync for the node's process with this boot epoch.
+    /// - `Some(Some(epoch))`: the replica is listed as in sync. `epoch` is the boot epoch (restart counter) of the
+    ///   process that the listing refers to. It tells whether the listing dates from before the loss.
     pub(super) fn settle(&mut self, in_sync: impl Fn(PartitionKey) -> Option<Option<BootEpoch>>) {
         self.lacking
             .retain(|key, lack| in_sync(*key).is_some_and(|start| start < Some(lack.since)));
@@ -151,7 +153,8 @@ impl Holdings {
     pub(super) fn note(&mut self, extents: impl Iterator<Item = (PartitionKey, Extent)>, is_final: bool) {
         self.is_final = is_final;
         for (key, Extent { acknowledged, end }) in extents {
-            // While the node runs, record only acknowledged data, because a later leader may replace the rest.
+            // Except at a clean shutdown, record only the acknowledged position as the end of the replica's data. A
+            // later leader may still replace the unacknowledged data.
             let extent = Extent::new(acknowledged, if is_final { end } else { acknowledged });
             if extent == Extent::EMPTY || self.lacking.contains_key(&key) {
                 self.extents.remove(&key);

@@ -28,8 +28,9 @@ const MAX_BYTES: u64 = 16 << 10;
 /// Maximum number of data directories that the label file lists as users of the storage.
 const MAX_DATA_DIRECTORIES: usize = 16;
 
-/// Id that tells one storage from another. When a process first uses an empty storage, the identity of that process
-/// becomes the storage's id. A storage that already had data when its label file was written has no id (`None`).
+/// Unique id of a storage (the directory in which the data plane keeps its data). The id is the identity (`Start`) of
+/// the process that first used the storage while it was empty. It is `None` if the storage already had data when its
+/// owner label was written.
 pub(super) type StoreId = Option<Start>;
 
 /// Owner of a storage.
@@ -116,12 +117,11 @@ impl Store {
     /// storage into an unrelated cluster. On a mismatch, returns an error message with cause and remedy. `positions`
     /// holds the end position of each stored replica.
     ///
-    /// If the storage has a label file, two lists of data directories must have an entry in common. The label file
-    /// lists the directories that have used the storage. The partition map lists all directories that this node has
-    /// had.
+    /// The storage's label file, if there is one, lists the ids of the data directories that have used the storage. At
+    /// least one of them must be a current or former data directory of this node, according to the partition map.
     ///
-    /// The list in the partition map survives replacements, recoveries and restores. The storage therefore still passes
-    /// the check after those events.
+    /// The partition map remembers a node's former data directories across node replacements, recoveries and restores.
+    /// The storage therefore still passes the check after those events.
     pub(super) fn of_other_history(
         &self,
         state: &PartitionState,

@@ -17,8 +17,8 @@ use crate::usage::{
 impl PlaneHost {
     /// Registers the handler that reports the sizes of this node's replicas.
     ///
-    /// Also starts a task that samples the sizes periodically. A report includes the rate at which data is copied to
-    /// this node, and computing that rate takes earlier samples. The task provides them even for the first report.
+    /// Also starts a task that samples the sizes periodically. The handler needs earlier samples to compute the rate at
+    /// which data is copied to this node. Without the task, there would be no such samples at the first request.
     pub fn serve_usage(
         self: &Arc<Self>,
         router: &Router,
@@ -31,8 +31,9 @@ impl PlaneHost {
             published: Arc::clone(published),
         };
         router.serve(AskUsage, &reader, async |reader, question| {
-            // Refresh the sizes only for the first page of a listing. The first page of a full listing has no `after`.
-            // The first page of a single topic has an `after` that names partition `u32::MAX` of the previous topic.
+            // Refresh the sizes only when the first page is requested. `after` is the key after which the page begins.
+            // For the first page of all replicas, `after` is `None`. For the first page of a single topic, `after` is
+            // the highest possible key of the preceding topic, so its partition number is `u32::MAX`.
             let is_first_page = question.after.is_none_or(|(_, number)| number == u32::MAX);
             if is_first_page {
                 reader.refresh().await;

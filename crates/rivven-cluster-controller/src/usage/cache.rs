@@ -30,7 +30,7 @@ pub(crate) struct Room {
 #[derive(Clone, Debug)]
 pub(crate) struct Offer {
     pub(crate) at: Instant,
-    /// Placement generation that the plan is based on.
+    /// Version (generation) of the replica placement from which the plan was computed.
     pub(crate) generation: u64,
     pub(crate) sizes: Option<PlanSizes>,
 }

@@ -13,8 +13,8 @@ const WINDOW: Duration = Duration::from_secs(20);
 /// Minimum time between two samples of the number of bytes copied to this node.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The cached replica sizes stay valid for this time, multiplied by the number of replicas. A node with more replicas
-/// needs longer to read all sizes, so it reads them less often. The reading thus takes only a small share of one
+/// Cache lifetime of the replica sizes, per replica: a node with N replicas reuses the sizes for N times this duration.
+/// Reading all sizes takes longer with more replicas, so scaling the lifetime limits that work to a small share of one
 /// thread.
 const REUSE_PER_REPLICA: Duration = Duration::from_micros(20);
 

@@ -8,8 +8,7 @@ use super::{HealthFinding, survey::Survey};
 
 /// Adjusts the suggested actions of `findings`, so that an operator can safely take them one by one.
 ///
-/// A later step merges each finding that is only a symptom into the finding of its cause. Call this function before
-/// that step.
+/// Call this function before the findings that are only symptoms are merged into the findings of their causes.
 pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     let all = findings.iter().flat_map(|finding| &finding.actions);
     let kept_running = all.filter(|action| action.kind == ActionKind::KeepRunning);
@@ -24,11 +23,11 @@ pub(super) fn complete(survey: &Survey, findings: &mut [HealthFinding]) {
     }
 }
 
-/// Removes the suggested actions that could stop a node in `kept_running`, or cost it its quorum.
+/// Removes the suggested actions that could stop a node in `kept_running`, or make such a node lose its quorum.
 ///
-/// Each of these nodes holds the last copy of some records, and can reach that copy only through files that its process
-/// has open. If the node stops or loses its quorum before the records are copied to another replica, the records are
-/// lost.
+/// Each of these nodes holds the last copy of some records, in files that were deleted or replaced but that its process
+/// still has open. If the node stops or loses its quorum before the records are copied to another replica, the records
+/// are lost.
 fn withhold_stops(finding: &mut HealthFinding, kept_running: &[NodeId]) {
     if finding.kind() == Some(ProblemKind::FilesMissing) && !kept_running.is_empty() {
         return finding

@@ -13,8 +13,8 @@ pub(super) fn is_short(survey: &Survey) -> bool {
         || unwarned(survey).next().is_some()
 }
 
-/// Nodes that are nearly full, but do not warn about it themselves. A node does not warn if its data plane reports no
-/// storage figures in the status.
+/// Nodes whose replica sizes show that they are nearly full, but that cannot raise this warning themselves. A node
+/// cannot raise it if its data plane does not report the storage usage in the node's status.
 fn unwarned(survey: &Survey) -> impl Iterator<Item = &NodeProgress> {
     let has_no_store = |node| {
         survey

@@ -1,5 +1,6 @@
-//! Asks each service on this node for its cluster-wide findings. A service is a protocol that runs on the nodes and
-//! contributes to their status. It is given the reports that the same service has made on all members.
+//! Asks each service on this node for its findings about the whole cluster. A service is a protocol that runs on the
+//! nodes, and adds its own report to each node's status. To derive its findings, a service receives its own reports
+//! from all members.
 
 use rivven_cluster_runtime::{ServiceFinding, ServiceReport, ServiceSurvey};
 

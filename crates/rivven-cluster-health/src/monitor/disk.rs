@@ -26,8 +26,9 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A volume with this much free space never counts as nearly full.
 ///
-/// The value equals the maximum size of the *ballast* file, in which the node reserves disk space. The node releases
-/// that space when the disk is full. With a lower threshold, the released space alone could clear the warning.
+/// The threshold equals the maximum size of the ballast file. That file reserves disk space, and the node releases the
+/// space when the disk is full. If the threshold were lower, releasing the ballast alone could clear the warning
+/// `disk-nearly-full`.
 const AMPLE_BYTES: u64 = 256 << 20;
 
 /// Number of files that the node opens at once to test whether it has free file descriptors. If it runs out of
@@ -84,8 +85,10 @@ impl DiskMonitor {
         problems.note(ProblemKind::OpenFilesExhausted, self.lack_of_descriptors());
     }
 
-    /// Returns a warning if the disk is nearly full. The warning names the threshold instead of the current free space.
-    /// The node logs a warning again whenever its text changes, so the text must stay the same.
+    /// Returns a warning if the disk is nearly full.
+    ///
+    /// The text names the fixed threshold, not the current free space. The node logs a warning again whenever its text
+    /// changes, so a changing figure would repeat the warning in the log.
     fn lack_of_space(&self) -> Option<String> {
         let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
         Some(format!(

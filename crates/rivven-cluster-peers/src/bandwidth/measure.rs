@@ -22,8 +22,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// trip that it remembers.
 const QUEUE: Duration = Duration::from_millis(10);
 
-/// The node remembers the shortest round-trip time that it has seen, and raises that value by this amount at each
-/// observation. Without this drift, the value would stay too low forever after the network route has become longer.
+/// Amount by which the baseline round-trip time may rise at each observation. The baseline is the shortest round trip
+/// that the node has seen. It must be able to rise, because otherwise it would stay too low forever after a change to a
+/// longer network route.
 const DRIFT: Duration = Duration::from_micros(50);
 
 /// A bandwidth measurement sends ever larger bursts of echo calls. `MIN_BURST` is the size of the first burst, and
@@ -66,8 +67,9 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
-        // Count the traffic only during the following pause. This node's bandwidth measurement runs after the pause, so
-        // its echo calls do not count as traffic.
+        // The traffic is the number of bytes that this node sends and receives while it sleeps for `INTERVAL` below.
+        // The node measures its bandwidth only after that sleep, so the echo calls of its own measurement are not
+        // counted.
         let begun = Instant::now();
         let before = context.transport.traffic();
         context.pause(INTERVAL).await;
@@ -139,13 +141,13 @@ async fn compare(transport: &Transport, node: &RaftNode<ClusterState>, own: u64)
     rates.iter().copied().min().filter(|_| rates.len() == needed)
 }
 
-/// Measures the bandwidth of this node's link. Measures the rate to each voter except `skipped`, all at the same time,
-/// and returns the sum. Returns `None` if no rate can be measured. `shortest` is the round-trip time to a quorum when
-/// no packets are queued.
+/// Measures the bandwidth of this node's link, as the sum of the rates to all other voters except `skipped`. These
+/// rates are measured concurrently. Returns `None` if no rate can be measured. `shortest` is the round-trip time to a
+/// quorum when no packets are queued.
 ///
-/// The measurement stops as soon as the sum reaches `sufficient`. Otherwise it would go on until the slowest voter is
-/// done, and its echo calls would fill that voter's link for a long time. If that voter has requested the measurement,
-/// it would also wait longer for the result.
+/// The measurement stops as soon as the sum reaches `sufficient`. Waiting for the slowest voter would fill that voter's
+/// link with echo calls for a long time. It would also delay a measurement that the slow voter requests from this node,
+/// because a node runs only one measurement at a time.
 async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duration) -> Option<u64> {
     let _alone = peers.measuring.lock().await;
     let context = &peers.context;
@@ -188,9 +190,9 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
         let (answered, took) = burst(0, 1).await;
         round_trip = answered.ok().map(|()| took.min(round_trip))?;
     }
-    // Give up if the node is too far away to be measured. The `round_trip` just measured may be long merely because
-    // packets are queueing on a slow link. So give up only if `shortest`, the round-trip time without queueing, is too
-    // long as well.
+    // Choose a round-trip time that is short enough for a bandwidth measurement, or give up because the node is too far
+    // away. Try the `round_trip` just measured first. It may be inflated by packets that queue on a slow link, so fall
+    // back to `shortest`, the round-trip time without queueing.
     let path = [round_trip, shortest]
         .into_iter()
         .find(|time| *time <= enough * 3 / 2)?;

@@ -9,9 +9,9 @@ use rivven_types::NodeId;
 
 use crate::cluster_health::{HealthFinding, survey::Survey};
 
-/// A node counts as just started for this many seconds. During this time, a finding that the start could explain only
-/// advises the operator to wait. Afterwards, the finding shows its normal title and suggested command. `status` needs
-/// no longer than this time to detect a real fault.
+/// A node counts as just started for this many seconds. During this time, a finding that may be a side effect of the
+/// start is reworded to advise waiting. Afterwards, the finding shows its normal title and suggested command. The time
+/// is long enough for `status` to detect a real fault.
 const STARTED_S: u64 = 5;
 
 /// Rewords each finding in `causes` that may only mean that a node has just started. The new text advises the operator
@@ -22,8 +22,9 @@ pub(super) fn advise_waiting(survey: &Survey, causes: &mut [HealthFinding]) {
             .report(**node)
             .is_some_and(|report| report.age_s < STARTED_S)
     };
-    // If all nodes have just started, leave the findings unchanged. No node can then have missed log entries, or
-    // remember failed calls to a peer's previous process.
+    // If all nodes have just started, leave the findings unchanged. A start explains a finding only if other nodes kept
+    // running in the meantime: only then can the started node have missed log entries, and only such nodes remember
+    // failed calls to its previous process.
     if survey.reports().all(|(_, report)| report.age_s < STARTED_S) {
         return;
     }
@@ -44,13 +45,14 @@ pub(super) fn advise_waiting(survey: &Survey, causes: &mut [HealthFinding]) {
     }
 }
 
-/// Returns the nodes that could have caused the finding `cause` merely by having just started.
+/// Returns the nodes whose recent start could explain the finding `cause`. Does not check whether these nodes have in
+/// fact just started.
 fn suspects(cause: &HealthFinding) -> &[NodeId] {
     match (cause.kind(), cause.nodes.as_slice()) {
         (Some(ProblemKind::FollowerStalled | ProblemKind::PeerUnreachable), node @ [_]) => node,
         (Some(ProblemKind::MemberUnreachable), ends_of_link @ [_, _]) => ends_of_link,
-        // This finding is about several broken links that all end at the same node, and it lists that node first. Only
-        // a start of that node could explain all the links.
+        // The finding covers several broken links that have one node in common, and lists that node first. Only that
+        // node's start could explain all of the broken links.
         (Some(ProblemKind::MemberUnreachable), [first, ..]) => std::slice::from_ref(first),
         _ => &[],
     }

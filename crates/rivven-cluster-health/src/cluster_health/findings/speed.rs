@@ -47,9 +47,9 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         is_starved,
         |first| format!("Its timers fire {} ms late.", ms(first.condition.late)),
     );
-    // Report a slow disk if either the node or the controller considers it slow. The two can disagree if the node has
-    // longer timeouts than the controller. The controller's view matters even then, because the controller takes
-    // partitions away from the node.
+    // Report a slow disk if either the node itself or the controller considers the disk slow. A node with longer
+    // timeouts than the controller may see no problem. The operator must still be told, because the controller takes
+    // partitions away from that node.
     let is_disk_slow =
         |node, report: &NodeReport| report.is_disk_slow || slowness(node) == Some(Slowness::Disk);
     add_shared(survey, findings, ProblemKind::DiskSlow, is_disk_slow, |first| {
@@ -57,9 +57,9 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
         let sync = ms(first.condition.sync);
         format!("A sync in {dir} takes {sync} ms.")
     });
-    // A follower with a slow link makes the leader's link look full: writers wait for that follower, and the leader
-    // sends that follower's backlog in bursts. So while any node has a slow link, do not report the leader's link as
-    // full.
+    // While any node has a slow link, do not report the leader's link as full, because the slow node may be the real
+    // cause. A follower with a slow link produces the same symptoms as a full link at the leader: writes are delayed,
+    // and the leader's traffic peaks whenever it sends the follower's backlog.
     let is_one_thin = running(survey).any(|(node, _)| slowness(node) == Some(Slowness::Bandwidth));
     for (node, report) in running(survey) {
         let Some(Bandwidth { own, of_others }) = report.condition.bandwidth else {
@@ -98,11 +98,11 @@ pub(super) fn add_causes(survey: &Survey, group: &Group, findings: &mut Vec<Heal
     }));
 }
 
-/// Returns the part of a slow-link finding that describes the failing calls to and from `node`. Returns an empty string
-/// if no calls fail.
+/// Returns the sentences that a slow-link finding adds about failing calls between `node` and its peers. Returns an
+/// empty string if no calls fail.
 ///
-/// The slow link is the likely cause of the failures. They are mentioned anyway, because the real cause could also be a
-/// network that blocks the traffic.
+/// The slow link is the likely cause of the failures. The finding still mentions them, because the network could also
+/// be blocking the traffic.
 fn failed_calls(survey: &Survey, node: NodeId) -> String {
     let fails = |from: NodeId, to: NodeId| {
         survey
@@ -127,8 +127,8 @@ pub(super) fn slowness(survey: &Survey, group: &Group, node: NodeId) -> Option<S
     survey.report(group.leader?)?.peers.get(&node)?.slowness
 }
 
-/// Returns the nodes that are slower than the others. The cluster cannot count on such a node to stand in for a failed
-/// node, because partition leaders may have stopped waiting for the slow node.
+/// Returns the nodes that are slower than the others. Partition leaders may have stopped waiting for the replicas on a
+/// slow node. The cluster therefore cannot rely on a slow node to take over from a node that fails.
 pub(super) fn impaired(survey: &Survey, group: &Group) -> Vec<NodeId> {
     let is_ranked = |node| slowness(survey, group, node).is_some();
     let is_shared = running(survey).all(|(_, report)| report.is_disk_slow);
@@ -146,7 +146,8 @@ pub(super) fn add_outcomes(survey: &Survey, group: &Group, findings: &mut Vec<He
     let Some(leader) = group.leader.filter(|_| !has(&OUTAGES)) else {
         return;
     };
-    // Ignore slow nodes, except for the leader. A slow node reports that it is not ready, so callers use other nodes.
+    // Ignore the requests that go through slow followers. A slow node reports that it is not ready, so callers use
+    // other nodes. The Raft leader is always included, even if it is slow.
     let serving = || running(survey).filter(|(node, _)| *node == leader || !group.impaired.contains(node));
     let failing: Vec<_> = serving()
         .filter_map(|(node, report)| Some((node, fails(report)?)))
@@ -253,9 +254,9 @@ fn fails(report: &NodeReport) -> Option<(&'static str, RequestOutcomes)> {
 /// Adds a finding of `kind` that lists the nodes for which `have` returns `true`. `facts` builds the finding's message
 /// from the report of the first listed node.
 ///
-/// If an existing finding already explains the fault on some of these nodes, two findings are added: one for the
-/// explained nodes, and one for the rest. An explained finding is displayed only as an effect of its cause, so a single
-/// combined finding would hide the unexplained faults.
+/// The nodes are split between two findings if `findings` already contains the cause of the fault for only some of
+/// them. One finding lists the nodes with a known cause, and the other lists the rest. The split is needed because a
+/// finding with a known cause is displayed only as an effect of that cause, which would hide the remaining nodes.
 fn add_shared(
     survey: &Survey,
     findings: &mut Vec<HealthFinding>,
