@@ -41,8 +41,8 @@ pub enum Health {
     /// The member works normally.
     #[default]
     Good,
-    /// The member reports that it is overloaded or badly connected, or several members have suspected it repeatedly
-    /// within a minute. Prefer other members for new work.
+    /// The member reports that it is overloaded or badly connected, or it keeps having to refute reports of its death
+    /// or suspicions by several members. Prefer other members for new work.
     Degraded,
 }
 

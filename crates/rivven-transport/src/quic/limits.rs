@@ -38,8 +38,7 @@ pub(super) const COPY_BELOW: usize = 4 << 10;
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for a peer's answer to this node's hello, after the handshake. Longer than [`HELLO_TIMEOUT`], so
-/// the peer gives up first: it may send calls from its answer on, whose outcome would be unknown if this node
-/// had given up before.
+/// that the peer gives up first, and this node does not abandon a connection that the peer may still accept.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for one connection attempt, name resolution included. Short, because each attempt starts with fast
