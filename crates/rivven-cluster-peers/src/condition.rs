@@ -23,18 +23,19 @@ pub(crate) const STARVED: Duration = Duration::from_millis(40);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Condition {
-    /// Duration of a disk write. The value is the 25th percentile of the samples of the last 3 s.
+    /// Duration of a write to the node's disk: the 25th percentile over the last 3 s.
     pub sync: Duration,
     /// Mean delay with which the timers of the process have fired. A long delay means that the process gets too little
     /// CPU time.
     ///
-    /// Exception: if stalls of the process have slowed down the measurement in `bandwidth`, this field holds the
-    /// longest stall or the mean delay, whichever is longer.
+    /// The process may also have stalled while it measured `bandwidth`. If such stalls slowed down the measurement,
+    /// this field is at least as long as the longest stall.
     pub late: Duration,
     /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
     /// voters.
     pub bandwidth: Option<Bandwidth>,
-    /// Whether writes through the node wait for a second or more, or are held back because links or disks are busy.
+    /// Whether the Raft writes made through this node are slow. They are slow if they wait for a second or more, or if
+    /// they are throttled because links or disks are busy.
     pub are_writes_slow: bool,
     /// Whether this node has recently found, as the controller, that its own link is flapping. The next controller has
     /// not seen those outages, and learns of them from this flag.
@@ -45,10 +46,10 @@ pub struct Condition {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Bandwidth {
-    /// Sum of the rates that the node has measured from itself to the other voters.
+    /// Bandwidth of the node's own link. The node measures its rate to the other voters, and adds up these rates.
     pub own: u64,
-    /// Link rate that a majority of the voters reaches. Set only if this rate is much higher than `own`, so that the
-    /// node's own link counts as slow.
+    /// Bandwidth that a majority of the voters reaches, for comparison with `own`. It is `None` unless the node's own
+    /// link counts as slow, which means that `own` is far below this bandwidth.
     pub of_others: Option<u64>,
 }
 
@@ -63,8 +64,8 @@ impl Condition {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasuredLink {
     pub(crate) bandwidth: Bandwidth,
-    /// Longest stall of the process during the measurement. Zero if the process was stalled for less than half of the
-    /// measurement.
+    /// Longest time for which the process was stalled while it measured the link. Zero if all stalls together took less
+    /// than half of the measurement, because they then do not explain a low rate.
     pub(crate) stall: Duration,
 }
 
@@ -132,7 +133,7 @@ impl Samples {
             late: late / u32::try_from(SAMPLES - PAUSES).unwrap_or(1),
             bandwidth,
             has_flapped: false,
-            // Writes count as slow if they were slow in most samples of the last second.
+            // Writes count as slow if they were slow in at least 3 of the last 5 samples, which span about a second.
             are_writes_slow: latest.filter(|sample| sample.are_writes_slow).count() > SAMPLES / 6,
         }
     }

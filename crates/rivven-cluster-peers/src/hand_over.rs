@@ -136,8 +136,8 @@ impl HandOver<'_> {
         let reason = self.reason;
         let mut result = HandedOver::default();
         let node_id = self.peers.context.local.node;
-        // `LinksCut` and all more urgent reasons mean that clients are waiting. In an urgent transfer, a successor that
-        // disconnects is given up at once, and the next successor is tried.
+        // A transfer is urgent if clients are waiting for it, which is the case for `LinksCut` and all higher reasons.
+        // If the chosen successor disconnects during an urgent transfer, try the next successor at once.
         let is_urgent = reason >= Reason::LinksCut;
         for to in self.successors {
             if is_urgent {

@@ -100,8 +100,8 @@ async fn ranked(
     let own = async { links_of(peers, leader?).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
-    // Sort a voter that does not answer last. It comes even after the voters that run a release too old to count
-    // connections.
+    // Put the best connected voters first, then the voters whose release is too old to count connections, and last the
+    // voters that do not answer.
     others.sort_unstable_by_key(|&(voter, links)| (links == Some(0), Reverse(links), voter));
     others.into_iter().map(|(voter, _)| voter).collect()
 }
@@ -130,7 +130,7 @@ async fn count_links(peers: &Peers) -> u64 {
 }
 
 /// Timeout for testing whether a connection works in both directions. In the test, this node calls a peer, and the peer
-/// calls back. A peer that needs longer would hardly be able to renew its lease.
+/// calls back. A slower connection counts as broken, because a node could hardly renew its lease over it.
 fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
 }

@@ -115,8 +115,8 @@ impl Peers {
         avoided.map(|(node, _)| *node).collect()
     }
 
-    /// Extracts one value per member, by calling `field` with this node's report on that member. Covers only the
-    /// members that this node checks regularly. Leaves out a member for which `field` returns `None`.
+    /// Calls `field` with this node's report on each member, and collects the results that are not `None`. Covers only
+    /// the members that this node checks regularly.
     pub fn collect<T>(&self, field: impl Fn(PeerReport) -> Option<T>) -> BTreeMap<NodeId, T> {
         let called = self.contacts.called().into_iter();
         called

@@ -114,8 +114,9 @@ impl PeerReport {
     /// Liveness of a node as the controller sees it. The controller counts a node as alive only if the node can also
     /// serve.
     ///
-    /// `start` identifies the node's registered process. `leads` says whether the node leads partitions. If
-    /// `grace_over` is set, a process that gossip has never seen counts as dead.
+    /// `start` identifies the process that is registered for the node. `leads` says whether the node leads partitions.
+    /// `grace_over` says whether gossip has had enough time to discover that process. After that time, gossip's verdict
+    /// on an undiscovered process is "dead".
     pub fn service(&self, start: Start, status: NodeStatus, leads: bool, grace_over: bool) -> Liveness {
         // Ignore observations that were made before the node restarted.
         let view = self.gossip.as_ref();
@@ -134,15 +135,15 @@ impl PeerReport {
 enum Evidence {
     /// The member is alive, or its state is not certain.
     Here(Liveness),
-    /// Gossip believes that the member is dead or has left. This counts only if the member does not answer the
-    /// controller either.
+    /// Gossip believes that the member is dead or has left. The controller accepts this verdict only if its own calls
+    /// to the member fail too.
     Gone(Liveness),
 }
 
 /// Returns the reachability to assume for a node that the controller has not checked.
 ///
-/// A joining node is assumed to answer, because gossip may not know the node yet. Any other node is assumed to be
-/// `Unreachable`, which means that gossip alone decides whether the node is dead.
+/// The default is `Unreachable`. That value alone does not make a node dead; it leaves the decision to gossip. A
+/// joining node gets `Answers` instead, so that it does not count as dead before gossip has discovered it.
 const fn unchecked(status: NodeStatus) -> Reach {
     match status {
         NodeStatus::Joining => Reach::Answers,
@@ -167,18 +168,21 @@ const fn liveness(gossip: Evidence, reach: Reach) -> Liveness {
 
 /// Downgrades the liveness `seen` if the node may be unable to serve, because of its disk or its lease.
 ///
-/// A node that is marked as down counts as alive again only once its fitness is `Fit`. A new controller does not know
-/// the fitness yet, so a change of controller does not bring such a node back.
+/// A node that is marked as down must prove to be `Fit` before it counts as alive again. An unknown fitness is not
+/// enough. Otherwise each election would revive the node, because a new controller does not know any node's fitness
+/// yet.
 const fn serving(seen: Liveness, fitness: Fitness, status: NodeStatus, leads: bool) -> Liveness {
     match (seen, fitness, status) {
         (Liveness::Dead | Liveness::Left, ..) | (_, Fitness::Fit, _) => seen,
-        // A drained node does not renew its lease while it restarts, so do not count it as dead.
+        // This node is drained, leads no partitions, and may be restarting. Its lease is expected to lapse during a
+        // restart, so count the node only as suspect, not as dead.
         (_, Fitness::LeaseLapsed, NodeStatus::Draining) if !leads => Liveness::Suspect,
         (_, Fitness::LeaseLapsed | Fitness::DiskHung, _) | (_, Fitness::Suspect, NodeStatus::Down) => {
             Liveness::Dead
         }
-        // A node that has just recovered counts as suspect, not as dead. A suspect node is not made a leader. But
-        // unlike a dead node, it is not removed from the in-sync replicas after a partition leader has added it.
+        // Count a node that has just recovered as suspect, not as dead. That keeps the node from becoming a leader, but
+        // lets it stay in the in-sync replicas once a partition leader has added it. A dead node would be removed from
+        // them again.
         (_, Fitness::Suspect, _) | (_, Fitness::Unknown, NodeStatus::Down) => Liveness::Suspect,
         (_, Fitness::Unknown, _) => seen,
     }

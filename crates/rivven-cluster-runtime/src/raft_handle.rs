@@ -23,7 +23,7 @@ use tokio::sync::SetOnce;
 use self::writes::RunningWrites;
 use crate::{context::Context, status::Stage};
 
-/// Longest wait of this node for a change that it has made itself.
+/// Maximum time for which this node waits to apply a committed change that it has proposed itself.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// Handle for proposals and reads through the Raft node of this process. The Raft node starts only after this node has
@@ -51,8 +51,8 @@ impl RaftHandle {
 
     /// Stores the started Raft node. From now on, this handle passes requests to `node`.
     pub(crate) fn set(&self, node: RaftNode<ClusterState>) {
-        // Raft is started only once, so this cannot fail. If the node has already accepted a founding, Raft starts
-        // during the node's startup. Otherwise the bootstrap task starts Raft later.
+        // Setting the value cannot fail, because Raft is started only once. A node that already belongs to a cluster
+        // starts Raft during its own startup. On any other node, the bootstrap task starts Raft later.
         let _ = self.node.set(node);
     }
 
@@ -104,13 +104,14 @@ impl RaftHandle {
         status.is_none_or(|status| status.voters.contains(&node) || status.learners.contains(&node))
     }
 
-    /// Whether `node` was removed from the cluster, or its data directory `instance` was fenced.
+    /// Whether the cluster refuses `node`. It does if the node was removed, or if the node's data directory `instance`
+    /// was fenced (barred from the cluster) when another directory replaced it.
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.get().is_some_and(|raft| raft.is_shut_out(node, instance))
     }
 
-    /// Whether a [`ReplicaCommand`] may be proposed. It may once this node knows that the cluster has finalised the
-    /// feature level that introduced those commands.
+    /// Whether this node may propose a [`ReplicaCommand`]. Such commands need a minimum feature level, so the result is
+    /// `true` once this node knows that the cluster has finalised that level.
     pub async fn records_replicas(&self) -> bool {
         self.has_level(ReplicaCommand::LEVEL).await
     }

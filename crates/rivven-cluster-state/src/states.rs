@@ -55,7 +55,7 @@ pub struct StateRecord {
 pub enum StateChange {
     /// Starts a new Raft group for the state. Refused if a majority has already joined the state's current group.
     Claim {
-        /// Generation of the group that the new group replaces; 0 for a new state.
+        /// Generation number of the state's current Raft group, which the new group replaces. 0 if the state is new.
         after: u64,
         /// Node that creates the new group.
         founder: (NodeId, InstanceId),
@@ -163,8 +163,8 @@ impl StateList {
         true
     }
 
-    /// Called after a recovery of the cluster. Raises each state's `first_index`, so that no command index from before
-    /// the recovery is used again.
+    /// Called after the cluster was recovered from the disk of one node. Makes the command indexes of each replicated
+    /// state jump ahead, by raising `first_index`. No index from before the recovery is then used again.
     pub(crate) fn refounded(&mut self, continue_at: impl Fn(u64) -> u64) {
         for record in self.records.values_mut() {
             (record.first_index, record.reached) = (continue_at(record.first_index.max(record.reached)), 0);

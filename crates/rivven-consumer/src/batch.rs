@@ -315,7 +315,8 @@ impl BatchConsumer {
         (!batch.is_empty()).then_some(Event::Records(batch))
     }
 
-    /// Moves fetched records into `batch`. If the batch is not full afterwards, no fetched records remain.
+    /// Moves fetched records into `batch`, until it holds `max_records` records. Records stay in `fetched` only if the
+    /// batch has become full.
     fn deliver(&mut self, batch: &mut Vec<Delivery>, max_records: usize) {
         let key = self.fetched_from;
         let owned = self.owned.get(&key).filter(|owned| !owned.claim.is_revoked());
@@ -331,9 +332,11 @@ impl BatchConsumer {
                 batch.push(Delivery::new(partition, &mut progress.window, record));
             }
         }
-        // Delivery has stopped, for example at the limit of unacknowledged records. Stop reading and discard the
-        // remaining fetched records, but only if the batch still has room. After a full batch, keep them: the program
-        // may acknowledge enough records before its next call, so that delivery can continue.
+        // The partition cannot deliver more records now, for example because too many are unacknowledged. If the batch
+        // still has room, stop reading the partition, and discard its fetched records.
+        //
+        // If the batch is full, keep those records. By its next call, the program may have acknowledged enough records
+        // for delivery to continue.
         if batch.len() < max_records {
             self.stop_reading(key);
             self.review(key);
@@ -540,9 +543,9 @@ impl BatchConsumer {
             .map_or(Ok(()), Err);
         };
         let mut progress = handle.progress();
-        // If the program has dropped a record without acknowledging it, the read position was rewound to deliver that
-        // record again. The out-of-range error then refers to the position before the rewind. Do not skip ahead in that
-        // case, because the records that await redelivery would be lost.
+        // The read has failed because its offset is out of range, so skip to `position`. Do not skip if the partition
+        // has been rewound meanwhile, to deliver a dropped record again. The error is then about an obsolete offset,
+        // and skipping would lose the records that await redelivery.
         if !progress.is_rewound {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");

@@ -31,11 +31,13 @@ pub(crate) struct DiskWatch {
     probed: Mutex<Option<Probed>>,
     /// Error with which the disk has refused the last test write, if any.
     refusal: Mutex<Option<String>>,
-    /// Recent latency samples. Each sample is the time for which the unfinished disk operation had been running.
+    /// Recent latency samples. A sample says how long the oldest unfinished disk operation had been running when the
+    /// sample was taken. It is zero if no operation was running.
     samples: Mutex<[Duration; SAMPLES]>,
 }
 
-/// End time and duration of the last test write that the disk did not refuse.
+/// Last test write that ended without a disk error: when it ended, and how long it took. A full disk does not count as
+/// a disk error.
 #[derive(Clone, Copy, Debug)]
 struct Probed {
     ended: Instant,
@@ -47,7 +49,7 @@ struct Probed {
 pub(crate) struct Latency {
     /// Time for which the oldest unfinished disk operation has been running.
     pub(crate) writing: Duration,
-    /// Highest value of `writing` in the recent past.
+    /// Highest disk latency in the recent samples, including the current value of `writing`.
     pub(crate) slowest: Duration,
 }
 

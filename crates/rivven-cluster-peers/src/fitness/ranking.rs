@@ -16,7 +16,8 @@ use self::history::{DECAY, Gap, History, MIN_CALM, Presence, Returned, SLOW};
 use super::limits::{FASTER, Limits};
 use crate::condition::{Condition, STARVED};
 
-/// Time for which a peak of the voters' median delay is remembered. Each node's delay is compared with this baseline.
+/// Time for which the baseline delay stays at its last peak. The baseline is the median delay of the voters, and a node
+/// counts as slow if its own delay is far above the baseline.
 ///
 /// When a fault that affects all nodes ends, one node is the last to report its recovery. If the baseline dropped at
 /// once, that node would look slower than the others.
@@ -198,9 +199,9 @@ impl Ranking {
             // then say nothing about the other nodes, so do not count outages against those nodes.
             let is_excused = match own_link {
                 OwnLink::Free => false,
-                // A full link at the controller excuses all outages, with one exception: a follower that is already
-                // known to flap, while the other followers answer in time. Their answers show that the full link is not
-                // the cause.
+                // The controller's link is saturated, so blame no node for its outages. The exception is a follower
+                // that is already known to flap while all other followers answer in time. The answers of the others
+                // show that the saturated link is not the cause.
                 OwnLink::Full => !(at_most_one_follower_has_gap && !is_controller && history.flaps(now)),
                 OwnLink::Slow => true,
             };
@@ -208,9 +209,9 @@ impl Ranking {
                 history.forget_outages(now);
             }
 
-            // The previous controller may have handed over leadership because its own link was flapping. A new
-            // controller starts with an empty ranking, and has not seen those outages. So take the flapping from that
-            // node's own report.
+            // A former controller reports `has_flapped` if it has found its own link flapping. Penalise that node based
+            // on its report. This controller has not seen those outages itself, because its ranking started empty in
+            // this term.
             let reports_flapping = seen.condition.is_some_and(|condition| condition.has_flapped);
             if !is_controller && !history.is_high && reports_flapping {
                 history.score = SLOW;
@@ -285,8 +286,8 @@ fn keep_a_majority(ranks: &mut BTreeMap<NodeId, Rank>, voters: &BTreeSet<NodeId>
             rank.is_avoided &= rank.slowness.is_some();
         }
     }
-    // If most voters are still avoided, being faulty is the norm, and moving leaders would not help. So do not avoid
-    // any node.
+    // If most voters are still avoided as leaders, most voters have a fault right now. Moving leaders would then not
+    // help, so do not avoid any node.
     if avoids_most_voters(ranks) {
         for rank in ranks.values_mut() {
             rank.is_avoided = false;
@@ -346,7 +347,8 @@ impl RecentWorst {
         }
     }
 
-    /// Records the current `delay`, and returns the highest recent delay.
+    /// Records the current `delay`, and returns the peak delay. A peak is kept for [`USUAL_MEMORY`], unless a higher
+    /// delay replaces it.
     fn observe(&mut self, now: Instant, delay: Duration) -> Duration {
         if delay >= self.delay || now > self.at + USUAL_MEMORY {
             *self = Self { delay, at: now };

@@ -30,7 +30,7 @@ pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
                 let asked = Instant::now();
                 let within = Limits::current(published).renewal;
                 next = context.transport.ticks().after(within / REHEARSALS);
-                // Skip this trial renewal if a recent one has succeeded.
+                // Skip this trial of a lease renewal if a recent trial has succeeded.
                 if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
                     continue;
                 }

@@ -39,8 +39,8 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::fitness::survey";
 
-/// The controller assesses the nodes this many times per polling interval, but asks for their reports only once. A
-/// report that arrives in the middle of the interval therefore takes effect sooner.
+/// Number of times that the controller assesses the nodes during one polling interval. It polls the nodes only once per
+/// interval. Assessing more often lets a report take effect soon after it arrives.
 const CONCLUSIONS: u32 = 2;
 
 /// Minimum time between two assessments of the nodes. It equals the interval of this node's other periodic checks.
@@ -158,9 +158,11 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
-        // A slow leader normally waits for the backoff before it hands over leadership, because the load of leading
-        // might make the next leader slow too. Skip the backoff if this node is slow right at the start of its term.
-        // The node was then slow as a follower too, so leading is not the cause.
+        // A slow leader normally hands over leadership only after a backoff, because the load of leading may be what
+        // makes it slow. The next leader would then become slow too.
+        //
+        // Skip the backoff if this node is already slow when its term begins. The node must have been slow as a
+        // follower, so the load of leading is not the cause.
         if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();

@@ -74,8 +74,8 @@ impl Peers {
         self.renewals.age() > Some(Limits::current(&self.published).recent())
     }
 
-    /// Records that this node has obtained a lease. Until now, the node has only tested whether it could renew a lease.
-    /// From now on, only real [renewals](Self::renewed) are recorded.
+    /// Records that this node has obtained a lease. This ends the trial renewals, by which a node without a lease shows
+    /// that it could renew one. From now on, only real [renewals](Self::renewed) are recorded.
     pub fn begin_lease(&self) {
         self.renewals.begin_lease();
     }

@@ -15,7 +15,8 @@ use rivven_types::NodeId;
 use crate::{Service, context::Context, raft_handle::RaftHandle};
 
 methods! {
-    /// Returns the id of a node that runs replicated states. If the receiver runs them, it returns its own id.
+    /// Asks which node runs replicated states. A receiver that runs them answers with its own id. Any other receiver
+    /// answers with the id of a member that runs them.
     pub Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };

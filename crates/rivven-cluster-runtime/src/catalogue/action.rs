@@ -54,8 +54,9 @@ pub enum ActionKind {
     KeepRunning,
     /// Stop the second process that uses the id of the node.
     StopDuplicate,
-    /// Two clusters are running: stop all nodes of the unwanted cluster. Then start these nodes with their earlier data
-    /// directories, or with empty data directories and `raft.found: never`.
+    /// Two clusters are running, so stop all nodes of the unwanted cluster. Then start each of these nodes in one of
+    /// two ways: with its earlier data directory from the cluster that you keep, or with an empty data directory and
+    /// `raft.found: never`.
     StopOtherCluster,
     /// Restart the node with the newest copy of its own data directory.
     UseOwnDataDir,

@@ -37,7 +37,8 @@ const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
 
-/// Service name that a backup lists as missing if the backup was taken without the required services.
+/// A partial backup omits the required services, whose data the Raft log refers to. Such a backup lists this service
+/// name as missing.
 const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
@@ -78,8 +79,8 @@ pub struct Services {
     /// Codes of the findings that are already logged.
     logged: Mutex<BTreeSet<&'static str>>,
     whole: Assembler,
-    /// Assembles the backups that leave out the required services. `whole` assembles the complete backups, one at a
-    /// time. A separate assembler is needed because a hanging required service may keep `whole` busy.
+    /// Assembles partial backups, which omit the required services such as `rivven-state`. These backups do not share
+    /// the assembler `whole`, because a required service that hangs can block that assembler.
     reduced: Assembler,
 }
 
@@ -147,8 +148,8 @@ impl Services {
                     omitted_rows: limited.omitted_rows,
                 });
             }
-            // Do not log the findings of a required service. Such a service logs its own failures, and reports findings
-            // even during a normal startup.
+            // Log only the findings of optional services. A required service, such as `rivven-state`, logs its failures
+            // itself. It also reports findings during a normal startup, and those are not errors.
             if !guarded.is_required {
                 to_log.extend(report.findings.iter().cloned());
             }
@@ -254,8 +255,10 @@ impl Services {
                 .err()
         });
         let failures = join_all(Vec::from_iter(closed)).await;
-        // Drop the optional services, because they may hold a handle to the node. A service must not be dropped while
-        // `registered` is locked, so `_closed` keeps all services alive until the lock is released.
+        // Drop the optional services, because they may hold a handle to the node.
+        //
+        // A service's destructor must not run while `registered` is locked. `_closed` therefore holds a second
+        // reference to each service until this function returns.
         let _closed = self.list();
         lock(&self.registered)
             .services

@@ -30,7 +30,8 @@ pub(crate) struct Summary {
     pub(crate) keys: u64,
 }
 
-/// Identity and size of a cluster. Nodes of earlier releases do not report the size, so `summary` may be `None`.
+/// Identity and size of a cluster. `summary` holds the size. It may be `None`, because nodes of earlier releases do not
+/// report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct History {
     pub(crate) id: FoundingId,
@@ -41,16 +42,16 @@ impl History {
     /// Whether the cluster `other` takes precedence, so that this cluster must refuse requests from applications. Of
     /// two clusters, at most one takes precedence.
     fn gives_way_to(&self, other: &Self) -> bool {
-        // A founding id includes the time at which the cluster was created. Ids from earlier releases lack that time,
-        // so such a cluster counts as the older cluster.
+        // A cluster's id includes the time at which the cluster was created. If an earlier release created the cluster,
+        // the id lacks that time, and the cluster counts as older than any cluster whose id has a time.
         let age = |history: &Self| Reverse((history.id.unix_ms(), history.id.0));
         match (self.summary, other.summary) {
             (Some(mine), Some(theirs)) => {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
-            // The other cluster has not reported its size. It could be a single leftover node, and such a node must not
-            // stop a larger cluster. So this cluster stops serving only if it has a single member itself, and is newer
-            // than the other cluster.
+            // The other cluster has not reported its size, so it may be just one leftover node. Such a node must not
+            // stop a larger cluster. This cluster therefore stops serving only if it is a single node too, and is the
+            // newer of the two clusters.
             (Some(mine), None) => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
             (None, _) => false,
         }
@@ -87,11 +88,11 @@ fn age(seconds: u64) -> String {
 struct Rival {
     id: FoundingId,
     heard: Instant,
-    /// Last time at which a comparison found that the rival's cluster takes precedence, so that this cluster must stop
-    /// serving.
+    /// Last time at which this node found that the other cluster takes precedence. While this field is set, this node's
+    /// cluster must not serve.
     ///
-    /// If the rival's cluster loses its leader, this field stays set for a while. Otherwise each election in the
-    /// rival's cluster would make this cluster serve again.
+    /// A cluster takes precedence only while it has a leader. The field nevertheless stays set for a while after the
+    /// other cluster has lost its leader. Otherwise this cluster would serve during each election in the other cluster.
     outranked: Option<Instant>,
     /// Message that compares the two clusters, once they have been compared.
     comparison: Option<String>,
@@ -109,8 +110,9 @@ pub(super) struct Rivals {
 }
 
 impl Rivals {
-    /// Records that `peer` has answered. Pass `founding` only if `peer` belongs to another cluster; it identifies that
-    /// cluster. Returns `true` if `peer` is newly found to belong to that other cluster.
+    /// Records that `peer` has answered. `founding` identifies the peer's cluster, and must be `None` unless that is a
+    /// different cluster from this node's. Returns `true` if this node did not know yet that `peer` belongs to that
+    /// cluster.
     pub(super) fn note(&mut self, peer: NodeId, founding: Option<&Founding>, now: Instant) -> bool {
         let known = self.running.remove(&peer);
         let Some(&Founding { id, .. }) = founding else {
@@ -188,8 +190,8 @@ impl Rivals {
         self.running.keys().copied().collect()
     }
 
-    /// Whether a node of another cluster counted as running at `time` or later. Such a node counts as running until
-    /// `STOPPED_AFTER` has passed since its last answer.
+    /// Whether a node of another cluster may have been running at `time` or later. Such a node is assumed to keep
+    /// running for `STOPPED_AFTER` after its last answer.
     pub(super) fn ran_since(&self, time: Instant) -> bool {
         self.last_met.is_some_and(|met| met + STOPPED_AFTER >= time)
     }

@@ -34,19 +34,20 @@ const FILE_BYTES: u64 = 3 * 8 + 32;
 struct Record {
     /// Boot epoch of the process that wrote the file.
     written_by: u64,
-    /// Highest boot epoch that the node may have registered with the cluster, as far as this data directory knows.
+    /// Highest boot epoch that the node may have registered while it ran on this data directory. If the cluster knows a
+    /// higher epoch, the directory is an outdated copy.
     registered: u64,
-    /// 0 unless the data directory is known to be an outdated copy. Otherwise the boot epoch that revealed this: an
-    /// epoch that the cluster has registered for this node, and that is higher than `registered`.
+    /// Boot epoch that has proved this data directory to be an outdated copy, or 0 if there is no such proof. The
+    /// cluster has registered this epoch for the node, but this directory knows only the lower epoch in `registered`.
     superseded_by: u64,
 }
 
 impl Record {
     /// Creates the record for a process that starts with the boot epoch `epoch`.
     ///
-    /// `found` is the record that was read from the file. It is ignored unless the directly preceding process wrote it.
-    /// The reason is that a process of an earlier release may have run in between, and such a process registers its
-    /// boot epoch without updating the file.
+    /// `found` is the record that was read from the file. It is used only if it was written in epoch `epoch - 1`. An
+    /// older record may be out of date: the node may have run an earlier release since then, and earlier releases do
+    /// not update the file.
     fn of_start(epoch: u64, found: Option<Self>) -> Self {
         let previous = epoch.saturating_sub(1);
         let found = found.filter(|found| found.written_by == previous);
@@ -96,8 +97,8 @@ impl Starts {
     pub fn open(dir: &Path, local: LocalIdentity, tasks: TaskGroup) -> Arc<Self> {
         let bytes = rivven_disk::read(&dir.join(FILE), FILE_BYTES).unwrap_or_default();
         let record = Record::of_start(local.boot_epoch.0, Record::decode(&bytes, local.instance));
-        // A write error can be ignored. The next process then finds no record from its direct predecessor, and in that
-        // case assumes that the data directory is not an outdated copy.
+        // Ignore a write error, because it cannot cause a false alarm. At the next start, the node sees that the file
+        // was not updated, disregards the file, and assumes that the data directory is up to date.
         drop(rivven_disk::replace(
             &dir.join(FILE),
             &record.encode(local.instance),
@@ -114,8 +115,8 @@ impl Starts {
 
     /// Returns `true` if the data directory is an outdated copy.
     ///
-    /// `stored` is this node's registration in the partition map of some member. The directory is outdated if the boot
-    /// epoch in `stored` is higher than any epoch that was registered from this directory.
+    /// `stored` holds the boot epoch that the cluster has registered for this node, according to some member. If this
+    /// directory has recorded only lower epochs, the node must have run again since the directory was copied.
     pub(crate) fn compare(self: &Arc<Self>, stored: Option<(InstanceId, BootEpoch)>) -> bool {
         let mut record = lock(&self.record);
         if let Some((instance, BootEpoch(epoch))) = stored
@@ -186,8 +187,10 @@ impl Starts {
         Some(Problem::new(ProblemKind::Superseded, message))
     }
 
-    /// Writes the record to its file. If the write fails, removes the file instead, unless the data directory is known
-    /// to be an outdated copy. Returns whether the file was written or removed.
+    /// Writes the record to its file. Returns `true` if the file was written or removed.
+    ///
+    /// If the write fails, the stale file is removed. The exception is a data directory that is known to be an outdated
+    /// copy: without the file, the directory would count as up to date at the next start.
     async fn store(self: &Arc<Self>) -> bool {
         let this = Arc::clone(self);
         let write = move || {
@@ -195,8 +198,9 @@ impl Starts {
             let record = *lock(&this.record);
             let written =
                 rivven_disk::replace(&this.dir.join(FILE), &record.encode(this.local.instance), 0o600);
-            // If the write fails, for example on a full disk, remove the file. Otherwise the next process would read a
-            // boot epoch that is too low, and mistake the whole directory for an outdated copy.
+            // If the write fails, for example on a full disk, remove the file, because it still holds the previous boot
+            // epoch. After a restart, the node would find a higher epoch registered in the cluster than in the file. It
+            // would wrongly conclude that its data directory is an outdated copy.
             let is_done = written.is_ok() || (record.superseded_by == 0 && reset(&this.dir).is_ok());
             if is_done {
                 *stored = record;

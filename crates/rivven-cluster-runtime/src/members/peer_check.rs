@@ -55,7 +55,7 @@ const UNCHECKED: [&str; 11] = [
 /// If this node has met a node of a separately founded cluster, it compares the two clusters at this interval.
 const RIVAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout of the calls that compare this cluster with a separately founded cluster. It also applies to the
+/// Timeout of two kinds of requests: the calls by which this node compares its cluster with another cluster, and the
 /// linearizable read that this node makes before it registers in the partition map.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -140,8 +140,7 @@ impl PeerCheck {
         });
     }
 
-    /// Gives this `PeerCheck` access to the state of the node. The greetings that are sent to peers are built from that
-    /// state.
+    /// Gives this `PeerCheck` access to the node's state, which it needs in order to describe this node to its peers.
     pub fn describe(&self, raft: &Arc<RaftHandle>, context: &Arc<Context>, published: &Arc<Published>) {
         let _ = self.context.set(Arc::downgrade(context));
         let _ = self.published.set(Arc::downgrade(published));
@@ -187,8 +186,8 @@ impl PeerCheck {
         Some(Summary {
             members: (status.voters.len() + status.learners.len()) as u64,
             // After a restart, Raft reports the leader from its stored vote, even if that leader is gone. So believe
-            // that another node leads only once `is_recorded` is true. `is_recorded` becomes true only after a
-            // linearizable read has succeeded, and such a read needs a live leader.
+            // that another node leads only after this process has completed a linearizable read, which needs a live
+            // leader. `is_recorded` implies that such a read has succeeded.
             has_leader: status
                 .leader
                 .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
@@ -208,8 +207,8 @@ impl PeerCheck {
         })
     }
 
-    /// Returns the founding id that identifies the cluster of this node. A call of `method` is allowed only if `peer`
-    /// has the same id. Returns `None` if the call needs no check.
+    /// Returns the id of this node's cluster, if a call of `method` to or from `peer` is allowed only within that
+    /// cluster. Returns `None` if the call needs no such check.
     fn founding_for(&self, peer: NodeId, method: &str) -> Option<FoundingId> {
         if peer == self.founders.local.node || UNCHECKED.contains(&method) {
             return None;
@@ -384,8 +383,8 @@ async fn introduce(
 ) -> Result<Greeting, CallError> {
     let before = transport.peer(node);
     let view = match transport.call::<Introduce>(node, mine, ctx).await {
-        // The peer knows neither `Greet` nor `Introduce`. It is a program that has the certificate of a node but no
-        // data directory, so treat it as not belonging to a cluster yet.
+        // Every real node knows `Greet` or `Introduce`, and this peer knows neither. So the peer is a program that
+        // merely uses a node's certificate, and has no data directory. Treat it as not belonging to a cluster yet.
         Err(error) if error.code() == "unknown-method" => View::Looking,
         answer => answer?,
     };
@@ -410,10 +409,10 @@ fn registered(published: &Published, node: NodeId) -> Option<(InstanceId, BootEp
     })
 }
 
-/// Whether this process may register in the partition map.
+/// Whether this process may register in the partition map. It may not if its data directory is an outdated copy.
 ///
-/// The node first makes a linearizable read, to learn the latest boot epoch that is registered for it. If that epoch
-/// shows that the data directory is an outdated copy, the node must not register.
+/// To find out, the node looks up its last registration with a linearizable read. The directory is outdated if that
+/// registration has a higher boot epoch (start counter) than the directory has recorded.
 pub async fn may_register(raft: &RaftHandle, context: &Context, published: &Published) -> bool {
     let starts = &context.starts;
     if starts.is_recorded() {

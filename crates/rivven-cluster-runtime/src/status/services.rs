@@ -94,10 +94,13 @@ pub struct ServiceFinding {
     /// Short title of the problem. If `code` is that of a `ProblemKind`, the default is the title of that kind.
     /// Otherwise the default is the part of `message` before the first `; `.
     pub title: Option<String>,
-    /// Command that resolves the problem. Default: the command in the catalogue, or a command that shows the status.
+    /// Shell command that resolves the problem. If `code` is that of a `ProblemKind`, the default is the command of
+    /// that kind. Otherwise the default is a command that shows the status.
     pub command: Option<String>,
-    /// Up to 8 steps of the remedy, in machine-readable form. If the finding is part of a node's report, the steps
-    /// apply to that node. Default: the actions in the catalogue of problems.
+    /// Up to 8 steps of the remedy, in machine-readable form. If `code` is that of a `ProblemKind`, the default is the
+    /// steps of that kind.
+    ///
+    /// If a node reports the finding, the steps apply to that node, except for steps that concern the whole cluster.
     pub actions: Vec<Action>,
     /// Nodes that the problem concerns. Used only by [`Service::judge`](crate::Service::judge); a finding in a report
     /// always concerns the reporting node.

@@ -53,8 +53,10 @@ pub struct GroupStatus {
     /// Number of records after the group's committed offsets. In the status of a single node, this covers only the
     /// partitions that the node leads.
     pub lag: u64,
-    /// Set only in the summary row, where it is the number of groups that the row combines. The summary row combines
-    /// the groups that have no members and are not listed individually.
+    /// `None` in the row of a single group.
+    ///
+    /// If many groups have no members, only some of them get their own row. The rest share one summary row. In that
+    /// row, this field is the number of groups that the row stands for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summed_groups: Option<u64>,
 }

@@ -1,5 +1,5 @@
-//! Methods for services that store records: they tell how much disk space to leave free and how far a replica's data
-//! reaches, and they enforce the clients' append quota.
+//! Methods for services that store records. A service can ask how much disk space it must leave free, ask up to which
+//! position a replica holds data, and check an append against the client's quota.
 
 use rivven_partition::TopicId;
 
@@ -12,7 +12,8 @@ impl Cluster {
         self.0.context.disk_reserve()
     }
 
-    /// [`DataPlane::extent`](crate::DataPlane::extent) of a replica on this node.
+    /// Returns the positions up to which this node's replica of a partition holds data. `replica` is the topic and the
+    /// partition number. See [`DataPlane::extent`](crate::DataPlane::extent).
     #[must_use]
     pub fn extent(&self, replica: (TopicId, u32)) -> Option<Extent> {
         self.0.plane()?.extent(replica)

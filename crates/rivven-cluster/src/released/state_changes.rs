@@ -1,5 +1,6 @@
-//! Methods of [`Cluster`] with which an operator changes a state of `rivven-state`. Each method first checks in the
-//! status of the replicas that the change is justified.
+//! Methods of [`Cluster`] with which an operator changes a replicated state (`rivven-state`), for example to skip a
+//! command that cannot be applied. Each method first reads the status of the replicas, and refuses a change that this
+//! status does not justify.
 
 use rivven_cluster_state::states::StateChange;
 
@@ -61,11 +62,11 @@ impl Cluster {
         self.change_state(name, StateChange::Delete).await
     }
 
-    /// Refuses to remove a member that runs a replicated state, if some other member does not run that state. A forced
+    /// Refuses the removal of a member if a replicated state runs on that member, but not on all members. A forced
     /// removal is not checked.
     ///
-    /// A removal must wait until the state's own Raft group has removed the member too. A member that does not run the
-    /// state would not wait for that, so the state could lose its quorum or its only copy.
+    /// The node that carries out a removal must wait until the state's own Raft group has removed the member too. A
+    /// node that does not run the state would skip this wait. The state could then lose its quorum or its only copy.
     pub(crate) async fn check_states(
         &self,
         change: Option<MemberChange>,
@@ -122,11 +123,12 @@ fn check_failed(health: &ClusterHealth, name: &str, index: u64) -> Result<(), Wr
     Err(refused("command-not-failed", message))
 }
 
-/// Checks that no node can have acknowledged the command `index`, not even before a crash.
+/// Returns an error if some node may have applied the command `index` earlier, and reported success to the caller. That
+/// includes a node that has crashed since.
 fn check_unacknowledged(replicas: &Replicas<'_>, name: &str, index: u64) -> Result<(), WriteError> {
     for (node, replica) in replicas {
-        // Even if the node's current program lacks the state, the node must have run the state earlier if it is a voter
-        // of the state's Raft group.
+        // Check every node that has run this replicated state. That includes a voter of the state's Raft group whose
+        // current program lacks the state: it must have run the state with an earlier program.
         let has_run = !is_missing(replica) || replicas.values().any(|other| other.voters.contains(node));
         if has_run
             && replica

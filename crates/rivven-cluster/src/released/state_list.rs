@@ -14,8 +14,10 @@ use crate::{
 /// Replicas of one state, by node.
 pub(super) type Replicas<'a> = BTreeMap<NodeId, &'a StateStatus>;
 
-/// Service that reports the replicated states that this node's program does not run. For the cluster's health report,
-/// it also finds the states that are unavailable or have an upgrade pending.
+/// Service that reports on the cluster's replicated states.
+///
+/// In this node's status, it lists the states that this node's program does not run. In the cluster's health report, it
+/// flags the states that are unavailable or have an upgrade pending.
 pub(super) struct StateList {
     pub(super) node: Arc<HostParts>,
     /// Names of the states that the program runs.
@@ -103,7 +105,8 @@ impl Service for StateList {
 
 /// Returns the reason why a replicated state cannot accept commands, or `None` if it can.
 ///
-/// A voter that has sent no report still counts towards the state's quorum if it answers other nodes.
+/// A voter that has sent no report may merely be cut off from this node. If that voter answers other nodes, it still
+/// counts towards the state's quorum.
 fn outage(replicas: &Replicas<'_>, survey: &ServiceSurvey) -> Option<String> {
     use StateCondition::{Behind, Founding, Serving};
     if replicas.values().any(|replica| replica.condition == Founding) {

@@ -25,11 +25,13 @@ pub(super) fn serve(node: &Arc<HostParts>) {
 
 /// Returns the lowest id among the members that run replicated states.
 ///
-/// The answer must not depend on which member replies first. A waiting client repeats this call, and abandons its
-/// pending request if it gets a different answer.
+/// Choosing the lowest id, rather than the first member to reply, keeps the answer stable. That matters because a
+/// client repeats this call while it waits for the result of a request. If the answer changes, the client abandons the
+/// request.
 async fn locate(node: Weak<HostParts>, caller: Caller) -> Result<NodeId, Rejection> {
     let none = || Rejection::new("unknown-method", "the program of this node runs no states");
-    // Do not forward the call of a member, because a member asks only whether this node itself runs states.
+    // This node runs no states, so it asks the other members on behalf of a client. If the caller is a member, refuse
+    // instead: a member only wants to know whether this node itself runs states.
     let node = node.upgrade().filter(|_| caller.role != Some(Role::Node));
     let node = node.filter(|node| !node.published.states().records.is_empty());
     let node = node.ok_or_else(none)?;

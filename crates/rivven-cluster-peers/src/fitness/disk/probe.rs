@@ -20,7 +20,8 @@ const PROBE: [u8; 4 << 10] = [0xa5; 4 << 10];
 /// Unix error number for an input/output error.
 const EIO: i32 = 5;
 
-/// An idle disk gets this many test writes within the time after which an unfinished write counts as hung.
+/// Number of test writes that an idle disk gets per disk timeout. The disk timeout is the time after which an
+/// unfinished write counts as hung.
 const PROBES: u32 = 3;
 
 impl DiskWatch {
@@ -67,9 +68,9 @@ impl DiskWatch {
 
     /// Records the result of a test write.
     ///
-    /// An error counts against the disk only if the next write of the Raft log would fail in the same way. A full disk,
-    /// a lack of file descriptors and an inaccessible directory do not count. They do not affect the Raft log, whose
-    /// files are already open and have space reserved.
+    /// An error counts as a disk failure only if it would hit the next write of the Raft log too. A full disk, a lack
+    /// of file descriptors and an inaccessible directory would not hit that write, because the log's files are already
+    /// open and have space reserved.
     fn end_probe(&self, failed: Option<Failed>) {
         let refusal = match failed {
             Some(Failed::Open(error) | Failed::Write(error))

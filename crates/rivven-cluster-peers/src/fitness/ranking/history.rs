@@ -9,8 +9,8 @@ use tokio::time::Instant;
 /// Time constant of the exponential decay of a node's penalty score. In this time, the score falls to 37 %.
 pub(super) const DECAY: Duration = Duration::from_secs(20);
 
-/// A node is avoided as a leader once its penalty score reaches this value. Each short outage adds 1 to the score. The
-/// score also decays, so it takes four such outages within 12 s to reach this value.
+/// A node is avoided as a leader once its penalty score reaches this value. Each short outage adds 1 to the score.
+/// Three short outages are not enough, because the score decays between them; it takes four within 12 s.
 pub(super) const HIGH: f64 = 3.0;
 
 /// A node that is avoided as a leader may lead again once its penalty score falls below this value.
@@ -62,8 +62,8 @@ pub enum Slowness {
 pub(super) enum Presence {
     Present,
     Away {
-        /// Whether the missing answers are blamed on the observed node. They are if the other end of the link is known
-        /// to work.
+        /// Whether the silent node is blamed for the missing answers. It is blamed unless the fault may lie at the
+        /// other end of its link.
         is_own_fault: bool,
     },
 }
@@ -81,11 +81,11 @@ impl Presence {
         }
     }
 
-    /// Decides whether a node other than the controller is reachable, and whether a missing answer is that node's
-    /// fault.
+    /// Classifies a node other than the controller as present or away. For a node that is away, also decides whether
+    /// the node is to blame.
     ///
-    /// It is the node's fault if some follower still answers the controller. If the controller is the only voter, there
-    /// is no follower to compare with, and it is always the node's fault.
+    /// The node is to blame if some follower still answers, because that shows that the controller's own link works. If
+    /// the controller is the only voter, it has no follower to compare with, and always blames the node.
     pub(super) const fn of_other(answers: bool, answering_followers: usize, voters: usize) -> Self {
         if answers {
             return Self::Present;
@@ -111,8 +111,10 @@ pub(super) struct Gap {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returned {
     pub(super) at: Instant,
-    /// Time after `at` for which the link still counts as flapping. This is twice the time for which the link worked
-    /// between the last two outages, but at least [`MIN_CALM`] and at most [`DECAY`].
+    /// Time for which the link must work after `at` before it stops counting as flapping.
+    ///
+    /// The value is twice the time between the last two outages, but at least [`MIN_CALM`] and at most [`DECAY`]. For
+    /// example, if the link worked for 4 s between those outages, it must now work for 8 s.
     pub(super) calm: Duration,
 }
 
@@ -157,7 +159,8 @@ impl History {
                 None
             }
             Presence::Present => {
-                // Ignore a gap shorter than two round trips, because the distance to the node explains it.
+                // Ignore a period of silence that is shorter than two round trips, because network latency alone can
+                // cause it.
                 let counted_lengths = round_trip * 2..=MAX_OUTAGE;
                 let gap = self
                     .away
@@ -184,8 +187,8 @@ impl History {
         };
     }
 
-    /// Stops blaming this node for its current silence and its recent outages, because the controller's link may have
-    /// caused them.
+    /// Stops blaming this node for its current silence and its recent outages. Called when the controller's own link is
+    /// congested, and may therefore have caused those outages.
     pub(super) fn forget_outages(&mut self, now: Instant) {
         if let Some(gap) = &mut self.away {
             gap.is_own_fault = false;
@@ -194,15 +197,15 @@ impl History {
             .returned
             .take()
             .is_some_and(|returned| now < returned.at + DECAY);
-        // Reset the penalty score only if the node is not slow. A slow node's score comes from its own reports, so a
-        // fault of the controller's link cannot have caused that score.
+        // Clear the penalty score that the outages have caused. Keep the score of a slow node, though: that penalty is
+        // based on the node's own measurements, which do not depend on the controller's link.
         if had_recent_outage && !self.was_slow {
             self.score = 0.0;
         }
     }
 
-    /// Updates the penalty score with the kind of slowness that the node shows now, given as `present`. Returns
-    /// `present` once the slowness has lasted long enough to count, and `None` before that.
+    /// Updates the penalty score with the node's current speed. `present` says in which way the node is slow now, or is
+    /// `None` if the node is not slow. Returns that kind of slowness once it has lasted long enough to count.
     pub(super) fn observe_speed(&mut self, now: Instant, present: Option<Slowness>) -> Option<Slowness> {
         self.stands_out_since = present.map(|_| self.stands_out_since.unwrap_or(now));
         // A slow link counts at once, because the node has already measured the link twice before reporting it.
@@ -229,8 +232,8 @@ impl History {
     pub(super) fn flaps(&self, now: Instant) -> bool {
         let calm_until = match self.away {
             None => now,
-            // The node is silent right now, which may be the start of another outage. So count the link as working only
-            // up to the start of this silence.
+            // The node has just become silent, which may be the start of another outage. So the link has worked only
+            // until the silence began, not until now.
             Some(gap) if gap.length <= MIN_CALM => gap.since,
             // The node has been silent for so long that it is down rather than flapping.
             Some(_) => return false,

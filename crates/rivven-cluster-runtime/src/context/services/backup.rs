@@ -69,8 +69,8 @@ impl Assembler {
         }
     }
 
-    /// Adds the data of `services` to `backup`. If `left_out` names a service, the backup records that the data of that
-    /// service is missing.
+    /// Adds the data of `services` to `backup`. `left_out` names a service whose data the caller omits on purpose. The
+    /// backup then records that this service's data is missing.
     pub(super) async fn add_parts(
         &self,
         backup: Backup,
