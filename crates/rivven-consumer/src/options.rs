@@ -88,7 +88,8 @@ impl StartAt {
 pub enum OutOfRange {
     /// Returns the error, and reads no further in that partition until its offset is reset.
     Fail,
-    /// Logs a warning, and continues with the oldest remaining record that the consumer may have missed.
+    /// Logs a warning and continues. If unread records were deleted, the consumer continues with the oldest remaining
+    /// record. If the log was truncated, the consumer continues with the first record that a later leader has written.
     Earliest,
     /// Logs a warning and continues. If unread records were deleted, the consumer skips to the end of the log. If the
     /// log was truncated, the consumer continues with the first record that a later leader has written.

@@ -27,7 +27,8 @@ pub(crate) struct Starts {
 }
 
 impl Starts {
-    /// Looks up the current partitions of `topics`, on the assumption that the group has not read these topics before.
+    /// Looks up which partitions `topics` have now. The result is correct for a group that is new to these topics. If
+    /// the group has read a topic before, `agree_with` replaces the result with the value that the group has stored.
     pub(crate) async fn now(
         logs: &LogClient,
         topics: &[String],

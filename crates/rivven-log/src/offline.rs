@@ -31,8 +31,10 @@ pub struct ReplicaCheck {
     /// Reason why the replica cannot be opened. A running node copies such a replica from the partition's leader, if
     /// there is a leader.
     pub error: Option<String>,
-    /// Whether the replica's last records may be missing, for example after damage to the journal. This is never
-    /// reported for a replica that `salvage` has rebuilt, although such a replica may lack its last records too.
+    /// Whether the replica's last records may be missing, for example after damage to the journal.
+    ///
+    /// Always `false` for a replica that `salvage` has rebuilt. For such a replica, `false` does not prove that it is
+    /// complete.
     pub may_lack_end: bool,
 }
 

@@ -12,8 +12,8 @@ pub(super) struct Usage(BTreeMap<String, u64>);
 /// Bytes of quota that are available for the group members of one client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// Bytes available to this client's group members: the client's quota, minus the bytes that the client uses in the
-    /// key-value store.
+    /// Part of this client's quota that its group members may use, in bytes. Members and keys share one quota, so this
+    /// is the quota minus the bytes that the client uses in the key-value store.
     pub(crate) client: u64,
     /// Bytes available to the group members of all clients together: the overall quota for clients, minus the bytes
     /// that all clients use in the key-value store.

@@ -29,8 +29,9 @@ impl Group {
     pub async fn evict(&self, name: &str) -> Result<bool, GroupError> {
         let deadline = Instant::now() + WAIT;
         let evicted = self.member(name).await?.ok_or(GroupError::UnknownMember)?.id;
-        // The request needs the id of the member's process. A named member has no such id while its partitions are
-        // reserved for a restart. The coordinator then ignores the id in the request, so the name serves as a dummy id.
+        // The request needs the id of the member's process. That id is missing if the process has stopped and the
+        // member's partitions are reserved for its restart. The coordinator then ignores the id, so pass the member's
+        // name as a placeholder.
         let member = MemberId::named(name, evicted.as_deref().unwrap_or(name));
         while Instant::now() < deadline {
             Box::pin(self.step(&member, Step::Evict)).await?;

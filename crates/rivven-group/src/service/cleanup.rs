@@ -77,8 +77,9 @@ async fn clean_all(
         let expiry = match (retention_ms(&map), &time_ms) {
             (None, _) => group.idle.map(|_| Expiry::Unmark),
             (Some(retention_ms), Some(time_ms)) => {
-                // A group's recorded idle period must not start before its last member has left. That member may have
-                // left after `time_ms` was read, so add the time that this scan has taken so far.
+                // If the group has no members, it may be marked as idle since `latest_ms`. That time must not be
+                // earlier than the moment when the last member left. The member may have left during this scan, so add
+                // the scan's duration to `time_ms`, which was read before the scan.
                 let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let latest_ms = time_ms.end().saturating_add(elapsed_ms);
                 Expiry::of(&group, time_ms.start().saturating_sub(retention_ms), latest_ms)
@@ -164,12 +165,13 @@ enum Expiry {
 }
 
 impl Expiry {
-    /// Limit on how far in the future the recorded start of a group's idle period may lie. A time beyond this limit
-    /// must come from wrong clocks, and would keep the group from expiring. It is replaced with the current time.
+    /// A group without members stores the time at which it became idle. If that time is more than this far in the
+    /// future, it came from a wrong clock, and would keep the group from expiring. It is then replaced with the current
+    /// time.
     const MAX_AHEAD_MS: u64 = 60_000;
 
-    /// Decides the next step for `group` at the time `now_ms`. A group that has been idle since before `limit_ms` is
-    /// deleted.
+    /// Decides whether to mark `group` as idle, remove that mark, or delete the group. The group is deleted if it
+    /// became idle before the cutoff time `limit_ms`. `now_ms` is the current time, which a new mark records.
     fn of(group: &GroupInfo, limit_ms: u64, now_ms: u64) -> Option<Self> {
         let has_members = group.members > 0 || group.active_revision > 0;
         let has_only_mark = group.last_revision == 0;

@@ -132,8 +132,10 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
     }
 }
 
-/// Sets the lag metric of each group in `rows`. `before` names the groups whose metric was set last time; those that
-/// are no longer reported are reset to 0. Returns the groups whose metric was set this time.
+/// Sets the lag metric of each group in `rows`, and returns the names of those groups.
+///
+/// `before` is the result of the previous call. If a group in `before` has no lag to report now, its metric is set to
+/// 0.
 fn set_series(rows: &[Row], mut before: BTreeSet<String>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {

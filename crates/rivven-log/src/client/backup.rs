@@ -7,7 +7,8 @@ use crate::{
     wire::{MAX_READ_BYTES, Read, ReadRequest, Restore},
 };
 
-/// Choice of the leader epochs that restored batches get. Use the same choice for all batches of a partition.
+/// Selects whether restored batches keep their leader epochs from the backup, or get the current leader's epoch. Use
+/// the same choice for all batches of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoredEpochs {

@@ -212,8 +212,10 @@ impl Gather {
         }
     }
 
-    /// Removes from the queue of `leader` the batches for the next call. Returns `None` if the queue is empty. The
-    /// sending task must then end, because this function has released its slot (one of `MAX_CALLS` per leader).
+    /// Takes the batches for the next call from the queue of `leader`.
+    ///
+    /// If the queue is empty, returns `None` and stops counting the calling task towards `MAX_CALLS`, the limit on
+    /// concurrent calls to `leader`. The task must then end.
     fn take(&self, leader: NodeId) -> Option<Vec<Waiting>> {
         let mut lanes = self.lanes();
         let lane = lanes.get_mut(&leader)?;

@@ -228,9 +228,9 @@ impl PartitionLog {
             .await
             .map_err(|failed| failed.error)
         {
-            // `NotStored` normally means that the leader stores no records. But an earlier release that lacks
-            // `DeleteBefore` causes the same error. If `offsets` works, the leader does store records, so report the
-            // missing feature level instead.
+            // `NotStored` has two possible causes: the leader stores no records at all, or it runs an earlier release
+            // without the method `DeleteBefore`. A call of `offsets` tells them apart. If that call succeeds, the cause
+            // is the earlier release, which is reported as `LevelNotFinalized`.
             Err(LogError::NotStored) => self.offsets().await.and(Err(LogError::LevelNotFinalized)),
             result => result,
         }

@@ -76,8 +76,8 @@ struct Entry {
 struct Shared {
     leader: NodeId,
     parts: Vec<Ticket>,
-    /// Pending response to the call. If the call fails, each partition is read in a separate call instead. The `Err`
-    /// value says how long those separate calls wait for new records.
+    /// Pending response to the call. If the call fails, the reader falls back to one call per partition. `Err` holds
+    /// the long-poll wait to use for those calls.
     answer: BoxFuture<'static, Result<ReadManyResponse, Duration>>,
 }
 
@@ -189,7 +189,8 @@ impl Reader {
             let answer = link
                 .call_once::<ReadMany>(&request, CallCtx::timeout(MAX_WAIT + ANSWER_TIME))
                 .await;
-            // An early empty answer means that too many reads are waiting at this leader, so back off.
+            // If too many reads are waiting at the leader, it cuts the long poll short and sends an empty answer. Back
+            // off in that case.
             if answer.as_ref().is_ok_and(Vec::is_empty) && sent.elapsed() < MAX_WAIT / 2 {
                 sleep(POLL_INTERVAL).await;
             }

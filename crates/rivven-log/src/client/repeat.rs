@@ -17,9 +17,9 @@ use crate::wire::{Append, AppendRequest, SingleAppend};
 
 /// Timeout of one retry of a producer's first batch.
 ///
-/// The retry tells the leader how long ago the batch was first sent, so that the leader can tell whether it may have
-/// stored the batch and then forgotten the producer. This age must not be too low when the retry arrives, so the client
-/// adds the timeout to it.
+/// The retry carries the batch's age: the time since the batch was first sent. From the age, the leader decides whether
+/// it may have stored the batch and since forgotten the producer. Too low an age could cause a duplicate, so the client
+/// adds the call's timeout to the age, to cover the time in transit.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Point in time by both the monotonic clock and the wall clock. Neither is enough alone: the monotonic clock stops

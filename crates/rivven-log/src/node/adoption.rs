@@ -48,10 +48,11 @@ pub(super) fn serve(router: &Router, node: &Arc<Node>) {
 }
 
 impl Node {
-    /// If this replica has records beyond the end of the leader's log, offers those records to the leader.
+    /// If this replica has records beyond the end of the leader's log, offers those records to the leader. Returns
+    /// `None` if the offer must be retried.
     ///
-    /// `piece` is a replication message from the leader. An offer is made only if `piece` is a probe (a message without
-    /// batches) for a position before the end of this replica. Returns `None` if the offer must be retried.
+    /// `piece` is a replication message from the leader. Only a probe (a message without batches) triggers an offer. A
+    /// probe names a position in the leader's log, and this replica offers its records after that position.
     pub(super) async fn offer_surplus(self: &Arc<Self>, replica: &Arc<Replica>, piece: &Piece) -> Option<()> {
         let key = replica.key;
         let (topic, partition) = key;

@@ -9,8 +9,12 @@ use rivven_cluster::disk::Space;
 
 use crate::{Batch, segments::reserved};
 
-/// Cap on two safety margins: the bytes by which a follower may exceed the store's size limit, and the disk space that
-/// is kept free in addition to the Raft log's reserve. A node has at most this many bytes of appends in flight.
+/// Upper limit of two safety margins:
+///
+/// - the bytes by which a follower may exceed the store's size limit;
+/// - the disk space that is kept free in addition to the space reserved for the Raft log.
+///
+/// The value equals the limit on a node's uncommitted appends, `MAX_UNCOMMITTED_BYTES`.
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 
 /// A disk counts as low on space if its free space is below both this value and a tenth of the disk's size.
@@ -34,8 +38,8 @@ impl Capacity {
     /// same volume, or 0 if there is no such log.
     pub(super) fn new(used: u64, max_bytes: Option<u64>, space: Option<Space>, raft_bytes: u64) -> Self {
         let share = space.map(default_limit);
-        // Leave some free space in addition to the space reserved for the Raft log. Checkpoints need the additional
-        // space, and so does the copying when a segment is split.
+        // Appends must leave free at least the Raft log's space plus a margin. The margin is for writing checkpoints,
+        // and for copying records when a segment is split.
         let reserve = |space: Space| reserved(space.size).max(raft_bytes + margin(space.size));
         Self {
             used,
@@ -72,8 +76,8 @@ impl Capacity {
         self.lacks(Batch::MAX_BYTES as u64)
     }
 
-    /// Whether the store counts as full. While it is full, the node does not repair a replica that it has marked as
-    /// failed for lack of space.
+    /// Whether the store has reached its size limit, or the disk's free space is below `reserve` plus a margin. While
+    /// this is so, the node postpones the repair of replicas that it has marked as failed for lack of space.
     pub(super) fn is_full(&self) -> bool {
         self.lacks(self.space.map_or(0, |space| reserved(space.size) / 4))
     }
@@ -124,10 +128,10 @@ impl Usage {
         capacity
     }
 
-    /// Adds `bytes` to the store's size, for a write that may not be synced yet.
+    /// Counts a write of `bytes` towards the store's size. The write need not be synced yet.
     ///
-    /// The callback `grow_replica` must add the same amount to the size of the written replica. Otherwise the next
-    /// [`Self::recount`], which sums the replicas' sizes, would miss the write.
+    /// The caller must count the write towards the replica's size too, in the callback `grow_replica`. Otherwise the
+    /// next [`Self::recount`] would miss the write, because it computes the store's size from the replicas' sizes.
     pub(super) fn add(&self, bytes: u64, grow_replica: impl FnOnce()) {
         let _counting = self.counting.lock().unwrap_or_else(PoisonError::into_inner);
         grow_replica();

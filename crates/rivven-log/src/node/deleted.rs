@@ -19,8 +19,10 @@ const PREFIX: &str = crate::wire::DELETED_RECORDS;
 /// Timeout of a read of the deletion keys. The read is local to this node.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When an operator deletes records, a key stores the position below which they are deleted. Such keys outlive their
-/// topic. Each run of the periodic maintenance removes at most this many keys of deleted topics.
+/// Maximum number of obsolete keys that one run of the periodic maintenance removes.
+///
+/// When an operator deletes records, a key stores the position below which they are deleted. That key becomes obsolete
+/// when its topic is deleted, but is not removed together with the topic.
 const MAX_REMOVED: usize = 128;
 
 fn key_of(topic: &str, (id, partition): Key) -> String {

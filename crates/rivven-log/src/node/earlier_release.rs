@@ -13,11 +13,11 @@ use crate::wire::Replicate;
 impl Node {
     /// Calls the method `M` on `peer`. Returns `None` if the peer runs an earlier release that lacks the method.
     ///
-    /// The error "unknown method" does not prove an earlier release, because a peer that is still starting returns it
-    /// too. The difference matters, because callers skip some checks for earlier releases.
+    /// Callers skip some checks after `None`, so that result must be certain. But the error "unknown method" can also
+    /// come from a peer that is still starting and has not registered `M` yet.
     ///
-    /// So after that error, this function calls [`Replicate`], the method that every release registers last during its
-    /// start. If `Replicate` succeeds, the peer has finished starting, and a second call of `M` decides the result.
+    /// After that error, this function therefore calls [`Replicate`], which every release registers last. If that call
+    /// succeeds, the peer has registered all its methods. The function then calls `M` again, and trusts the answer.
     pub(super) async fn call_unless_earlier<M: Method>(
         &self,
         peer: NodeId,

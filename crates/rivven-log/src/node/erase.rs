@@ -47,8 +47,8 @@ fn is_due(node: &Node, replica: &Replica) -> bool {
 
 /// Erases the deleted records of one replica. Blocks.
 fn erase(node: &Arc<Node>, replica: &Arc<Replica>, mut slot: Slot) -> Option<()> {
-    // Skip a replica whose files were deleted from the directory. The handles that are still open may hold the last
-    // copy of its records.
+    // Do not erase anything in a replica whose files have disappeared from the directory. Its open file handles may
+    // hold the last copy of its records.
     let is_usable = replica.is_intact() && !node.replicas.has_lost_files(replica);
     let storage = slot.as_mut().filter(|_| is_usable)?;
     let map = node.partitions.assignments();

@@ -48,14 +48,13 @@ impl Node {
 
     /// Renews or clears the status warnings about writes that were refused because the store was full.
     ///
-    /// The warning about a refused append is renewed while two conditions hold: the next append would be refused too,
-    /// and this node has the last copy of a partition.
+    /// - If a full store has room again, clears all these warnings. A stale warning could lead an operator to delete
+    ///   more records than necessary.
+    /// - If appends would still be refused, and this node has the last copy of a partition, renews the warning about a
+    ///   refused append.
     ///
-    /// Once a full store has room again, all these warnings are cleared. A stale warning could lead an operator to
-    /// delete more records than necessary.
-    ///
-    /// A write can also be refused for a reason that `capacity` does not show, such as a file system quota. The warning
-    /// then expires after some time.
+    /// A warning that is neither cleared nor renewed expires after some time. That happens if `capacity` does not show
+    /// why the write was refused, for example with a file system quota.
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {
@@ -91,8 +90,11 @@ impl Node {
         }
     }
 
-    /// Whether a failed replica may be repaired now. Normally it may. But if the replica was marked as failed for lack
-    /// of space, the repair waits until the store has room again, or until no other node can take the replica.
+    /// Whether a failed replica may be repaired now. Returns `false` only if all of these conditions hold:
+    ///
+    /// - The replica was marked as failed for lack of space.
+    /// - The store is still full.
+    /// - The cluster can rebuild the replica on another node instead.
     pub(super) async fn may_take_back(&self, replica: &Replica) -> bool {
         let is_given_up = lock(&replica.state).is_given_up;
         let is_full = |capacity: Capacity| capacity.is_full();

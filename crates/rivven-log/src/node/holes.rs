@@ -40,8 +40,8 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of reads that the leader makes to answer one call of [`Verify`].
 const VERIFY_READS: usize = 8;
 
-/// A repair collects up to about this many bytes of batches from another replica, and stores them in a single write.
-/// The limit is high so that the write can cover a bad disk sector entirely.
+/// Approximate size limit of one repair write, which replaces damaged batches with copies from another replica. The
+/// limit is high so that one write covers a bad disk block entirely. A write to only a part of the block would fail.
 const PATCH_BYTES: usize = 16 << 20;
 
 /// Maximum number of holes (runs of damaged batches) that a node tracks. Further holes are not recorded, but later
@@ -152,8 +152,9 @@ impl Node {
             .await?
         {
             Ok(_) => Some(()),
-            // The batch cannot be repaired. If an operator has accepted its loss, allow the truncation anyway. The
-            // replica is then marked as failed, and is copied again in full.
+            // The batch that would become the last one is damaged, and cannot be repaired. If an operator has accepted
+            // the loss of its records, let the leader's message through anyway. The replica is then marked as failed,
+            // and is copied again in full.
             Err(hole) => self.is_accepted(replica.key, &hole).then_some(()),
         }
     }

@@ -1,8 +1,8 @@
 //! Handles replicas whose files are deleted or replaced while the node runs. Writes to the open file handles still
-//! succeed, but the data would be lost at the next restart.
+//! succeed, but the data would be lost at the next restart, so such a replica must be rebuilt.
 //!
-//! The open handles may hold the partition's last copy. The replicas are therefore rebuilt in order: first the affected
-//! followers copy the records from the leader. Only then is an affected leader rebuilt.
+//! If all replicas of a partition have lost their files, the open handles hold the only copies of the records. So the
+//! followers are rebuilt first, by copying from the leader's open files. The leader is rebuilt last.
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
@@ -34,8 +34,9 @@ impl Node {
             let is_lost = self.inspect(&replica, move |_| replicas.has_lost_files(&locked));
             let is_lost = match is_lost.await {
                 Some(is_lost) => is_lost,
-                // `inspect` has not run the check, because the replica has failed or is closed. A failed replica stays
-                // open if it is the partition's last copy. In that case, trust the first check.
+                // The replica has failed or is closed, so the check under the lock could not run. If the replica is the
+                // partition's last copy and is still open, rely on the earlier check without the lock, which found that
+                // files were lost.
                 None => self.is_last_copy(key) && self.is_open(&replica).await,
             };
             if !is_lost {
@@ -65,9 +66,9 @@ impl Node {
         if !(self.replicas.has_lost_files(replica) && storage.forget_failed_write()) {
             return None;
         }
-        // The caller considers this replica the last copy. The partition map may not show that yet, because the cluster
-        // has not recorded the failure. Until the map agrees, keep the replica open but do not serve from it. The next
-        // repair attempt checks again.
+        // Until the cluster has recorded a replica's failure, the replica is presumed to be the partition's last copy,
+        // so this function is called for it too. Serve from the replica only if the partition map confirms that no
+        // other replica is in sync. Otherwise just keep it open: the next repair attempt checks the map again.
         let is_last_copy = self.is_last_copy(replica.key);
         if is_last_copy {
             self.change_faults(|faults| _ = faults.lost_files.insert(replica.key, 0));

@@ -30,9 +30,10 @@ use crate::{
 /// epoch of a partition has risen by at least this much.
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
-/// Before a replica is truncated or deleted, the node may save its records to a file. To show which cluster the records
-/// came from, the file lists the original instance ids of up to this many nodes. It lists several nodes, because a
-/// cluster that is restored from a backup may lack some of them.
+/// Before the node truncates or deletes a replica, it may save the replica's records to a file. That file lists the ids
+/// of up to this many nodes' data directories, to show which cluster the records came from.
+///
+/// One id would not be enough, because a cluster that is restored from a backup may lack some of its former nodes.
 const HISTORY_NODES: usize = 8;
 
 /// Timeout of a call of [`Locate`].
@@ -132,17 +133,19 @@ impl Node {
         !is_open || self.may_close(replica).await
     }
 
-    /// Whether the storage of a replica is open. An open replica can be compared with its leader, even if it has failed
-    /// since it was opened.
+    /// Whether the storage of a replica is open, so that its records can be compared with the leader's log. The storage
+    /// can still be open after the replica was marked as failed.
     pub(super) async fn is_open(self: &Arc<Self>, replica: &Arc<Replica>) -> bool {
         self.exclusively_untimed(replica, |_, _, slot| slot.is_some())
             .await
             == Some(true)
     }
 
-    /// Decides whether to keep a damaged replica that cannot be compared with its leader. Such a replica is kept if an
-    /// unclean election or a recovery may have happened since its last write, because it may then be the best copy. A
-    /// kept replica is reported in the status, for an operator to inspect.
+    /// Decides whether to keep a damaged replica that is not open, and so cannot be compared with the leader's log.
+    ///
+    /// Keeps the replica if an unclean election or a recovery may have happened since the replica's last write. The
+    /// replica may then hold acknowledged records that the leader lacks. A kept replica is reported in the status, for
+    /// an operator to inspect.
     fn keeps_damaged(&self, key: Key) -> bool {
         let (topic, partition) = key;
         let map = self.partitions.assignments();
@@ -371,9 +374,11 @@ impl Node {
 
 /// Whether the records at `offsets`, which the leader of `epoch` lacks, may have been acknowledged to a producer.
 ///
-/// A leader from an ordinary election has all acknowledged records, so the answer is normally `false`. It is `true` if
-/// the replica knows that some of the records were committed, or if an unclean election, a recovery or a restore may
-/// have happened since the replica's last write.
+/// Normally they were not, because a leader from an ordinary election has all acknowledged records. Returns `true` in
+/// two cases:
+///
+/// - This replica knows that some of the records were committed.
+/// - An unclean election, a recovery or a restore may have happened since this replica's last write.
 fn may_be_acknowledged(
     map: &PartitionMap,
     key: Key,
@@ -391,9 +396,9 @@ pub(super) fn is_unclean_between(
     written: LeaderEpoch,
     now: LeaderEpoch,
 ) -> bool {
-    // An unclean election is recorded with its partition epoch, whereas `written` is a leader epoch. Comparing the two
-    // is safe, because a partition epoch is never below the leader epoch. The comparison may count an election from
-    // before `written`, but never misses a later one.
+    // Look for an unclean election at or after the leader epoch `written`. The map stores only the partition epoch of
+    // each election, not its leader epoch. A partition epoch is never below the leader epoch, so this comparison misses
+    // no such election. At worst, it also counts an earlier election.
     let mut elections = map.unclean_elections().iter();
     now.0.saturating_sub(written.0) >= REFOUNDING_LEAP
         || elections.any(|of| (of.topic, of.partition) == key && of.partition_epoch.0 >= written.0)

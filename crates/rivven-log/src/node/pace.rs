@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 pub(super) use self::copies::CopyThrottle;
 
-/// Flow control aims to keep the queueing delay of appends below the followers' lag limit divided by this number.
+/// Sets the target of flow control: appends should spend less than `lag_limit / QUEUE_SHARE` in queues.
 const QUEUE_SHARE: u32 = 8;
 
-/// While the network is saturated, followers may lag this many times longer than usual. Connections do not share a link
-/// equally, so even a healthy follower may then be slow to receive one large record.
+/// Factor by which the followers' lag limit is raised while the network is saturated. Connections get unequal shares of
+/// a saturated link, so even a healthy follower may be slow to receive a large record.
 const FULL_LINK_LIMITS: u32 = 3;
 
 /// Flow control for the large appends that are in flight.
@@ -36,8 +36,7 @@ pub(super) struct Pace {
 struct Seen {
     /// Latency of an append that does not wait in any queue.
     unqueued: Duration,
-    /// Time at which the last slow append ended. An append is slow if it takes longer than the lag limit divided by
-    /// `QUEUE_SHARE`.
+    /// Time at which the last slow append ended. An append is slow if it takes longer than `lag_limit / QUEUE_SHARE`.
     slow_at: Option<Instant>,
 }
 
@@ -71,13 +70,14 @@ impl Pace {
         }
     }
 
-    /// Records that an append was committed, and updates the estimate of an append's latency without queueing.
+    /// Records that an append was committed. Also updates `unqueued`, the estimated latency of an append that waits in
+    /// no queue.
     ///
-    /// Any append can lower the estimate. An append can raise the estimate only if no other append was in flight when
-    /// it was admitted, because it may otherwise have queued behind the others.
+    /// If no other append was in flight when this append was admitted, its latency becomes the new estimate. Otherwise
+    /// this append may have queued behind the others, so its latency can only lower the estimate.
     ///
-    /// The estimate still follows a network that becomes slower: flow control then admits fewer and fewer appends,
-    /// until an append runs alone.
+    /// If the network becomes slower, flow control admits fewer and fewer appends until one runs alone. That append
+    /// then raises the estimate.
     pub(super) fn complete(&self, permit: AppendPermit) {
         let took = permit.began.elapsed();
         let now = Instant::now();

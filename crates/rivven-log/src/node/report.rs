@@ -62,8 +62,9 @@ impl Report {
         self.discount_copies(node, &synced);
         let warning = self.forecast.warn(Instant::now(), capacity, sizes);
         node.change_faults(|faults| {
-            // When the "nearly full" warning ends, also clear the warning about refused writes. Waiting for a full
-            // store to have room again is not enough: a store can refuse a write without ever being measured as full.
+            // When the "nearly full" warning ends, also clear the warnings about refused writes. `review_refusals`
+            // clears them only if it has seen the store full. But a store can refuse a write without ever being
+            // measured as full.
             if faults.warning.is_some() && warning.is_none() {
                 faults.end_refusals();
             }
@@ -82,9 +83,10 @@ impl Report {
         service.set_rows(store, topics.into_values().collect());
     }
 
-    /// Keeps catch-up traffic (old records copied from other nodes) out of the forecast of when the store will be full.
-    /// If a replica was missing or out of sync at the last report, all its growth since then counts as catch-up
-    /// traffic.
+    /// Excludes catch-up traffic (old records copied from other nodes) from the forecast of when the store will be
+    /// full.
+    ///
+    /// Catch-up traffic is estimated as the growth of the replicas that were missing or out of sync at the last report.
     fn discount_copies(&mut self, node: &Node, synced: &[Stored]) {
         let replicas = node.replicas.assigned();
         let bytes_outside = |keys: &BTreeSet<Key>| -> u64 {
@@ -108,7 +110,8 @@ impl Node {
     }
 }
 
-/// In-sync replicas of this node. These replicas grow only by appends, never by copying old records from another node.
+/// Lists this node's in-sync replicas. Their growth measures the append traffic, because an in-sync replica does not
+/// copy old records from another node.
 fn in_sync(node: &Node) -> Vec<Stored> {
     let map = node.partitions.assignments();
     let me = node.cluster.me().node;

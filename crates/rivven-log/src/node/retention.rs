@@ -14,7 +14,7 @@ const SIZE: SettingNames = SettingNames {
 /// The two names of a retention setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SettingNames {
-    /// Name whose value is validated.
+    /// Current name of the setting, such as `retention-size`. A value that is set under this name is validated.
     pub(super) current: &'static str,
     /// Name from release 0.1.2. Its value is not validated, and should be a whole number of milliseconds or bytes.
     pub(super) old: &'static str,

@@ -44,8 +44,8 @@ const LARGE_BYTES: usize = 256 << 10;
 /// Maximum number of replicas in one shared write round.
 const MAX_REPLICAS: usize = 1_024;
 
-/// Shared group commits normally run one after the other. If one takes longer than the followers' lag limit divided by
-/// this number, the next one starts without waiting for it.
+/// Shared group commits normally run one after the other. If one takes longer than `lag_limit / OVERLAP_AFTER_SHARE`,
+/// the next one starts without waiting for it.
 const OVERLAP_AFTER_SHARE: u32 = 4;
 
 /// A flush of the store is triggered when shared write rounds have written this many bytes since the last flush.
@@ -342,7 +342,7 @@ struct Stored {
     led_to: Option<LedTo>,
 }
 
-/// End of the log after the leader of `epoch` has added batches.
+/// End offset of the log after this node has appended batches as the leader, and the leader epoch in which it did so.
 #[derive(Clone, Copy)]
 struct LedTo {
     epoch: LeaderEpoch,

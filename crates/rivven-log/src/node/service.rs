@@ -1,9 +1,10 @@
 //! [`Records`]: presents this node's record store to the cluster as a service.
 //!
-//! The service only supplies table rows and problem reports for the cluster's status. The data plane, not this service,
-//! hands over leaderships and closes files.
+//! The service only supplies table rows and problem reports for the cluster's status. It needs no shutdown hook,
+//! because the store's `DataPlane` implementation hands over leaderships and closes files.
 //!
-//! Records are too large to be part of the cluster's backup, so `rivven-backup` saves them separately.
+//! It needs no backup hook either. Records are too large for the cluster's backup, so `rivven-backup` saves them
+//! separately.
 
 pub(super) mod traffic;
 

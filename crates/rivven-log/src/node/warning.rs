@@ -103,14 +103,11 @@ impl Forecast {
     }
 }
 
-/// Computes the `retention-size` to advise for the largest topic, so that the store shrinks to two thirds of its
-/// capacity.
+/// Computes the `retention-size` to advise for the largest topic. The advised value shrinks the store to two thirds of
+/// its capacity. That leaves enough room even if each replica exceeds its `retention-size` by a quarter, as it may.
 ///
-/// Two thirds leave a margin, because each replica may exceed its `retention-size` by a quarter. Even then the store is
-/// not nearly full.
-///
-/// If the other topics alone take more than two thirds, returns a limit that halves the largest topic. Returns `None`
-/// if other files on the volume leave the store no capacity.
+/// If the other topics alone take more than two thirds of the capacity, the advised value halves the largest topic
+/// instead. Returns `None` if the store has no capacity, because other files fill the volume.
 fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
     let target = capacity.comfortable_bytes() / 3 * 2;
     let others = capacity.used.saturating_sub(largest.bytes);

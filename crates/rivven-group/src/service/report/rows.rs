@@ -1,11 +1,11 @@
 //! [`Rows`]: chooses the groups that get their own status row and metric series. Does no I/O.
 //!
-//! Every group with members gets a row. A group without members is either a finished job or a crashed service, and only
-//! a crashed service needs an alert. A crashed service has usually committed recently, or often. So the groups with the
-//! most recent writes or the most commits get rows too. The remaining groups share one summed row.
+//! Every group with members gets a row. Among the groups without members, only those with the most recent writes or the
+//! most commits get a row. These groups are the most likely to belong to a crashed service, which needs an alert,
+//! rather than to a finished job. The remaining groups share one summed row.
 //!
-//! Each node reports only a part of a group's lag. All nodes rank the groups by the same criteria, so they choose the
-//! same groups, and the parts add up to the whole lag.
+//! Each node reports the lag only in the partitions that it leads. All nodes choose the same groups, because they rank
+//! them by the same criteria. The nodes' figures for a group therefore add up to its whole lag.
 
 use std::cmp::Reverse;
 
@@ -16,8 +16,8 @@ use crate::groups::scan::GroupInfo;
 /// Number of groups without members that get their own status row because they were written to most recently.
 const MOST_RECENT: usize = 100;
 
-/// Number of groups without members that get their own status row because they have the most commits. These rows are in
-/// addition to the `MOST_RECENT` rows for the most recently written groups.
+/// Among the groups without members, those with the most commits get their own status row. This is the number of such
+/// rows. They come in addition to the `MOST_RECENT` rows for the most recently written groups.
 const MOST_COMMITS: usize = 50;
 
 /// Name of the row that sums up all groups without a row of their own. No group can have this name.

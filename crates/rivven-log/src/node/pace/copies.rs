@@ -15,8 +15,8 @@ const RATE_INTERVAL: Duration = Duration::from_millis(250);
 /// the next transfer is shortened by that delay.
 const SLACK: Duration = Duration::from_millis(5);
 
-/// A call to a lagging follower carries the rate limit (in bytes per second) divided by this number. The calls are kept
-/// small so that new appends do not wait long behind them.
+/// Number of calls into which one second of rate-limited traffic to a lagging follower is split. This keeps each call
+/// small, so that new appends do not wait long behind it.
 const PIECES_PER_SECOND: u64 = 32;
 
 /// However low the rate limit is, one call to a lagging follower may carry this many bytes. Each call costs a round

@@ -45,8 +45,8 @@ pub(super) const LARGE_APPEND_BYTES: usize = 4 << 10;
 /// A batch that arrives out of order waits at most this long for the earlier batches of its producer.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A call with many appends does not wait indefinitely for its slowest append. After the first append has finished, the
-/// call waits at least this long for the others, and then reports any unfinished append as unknown.
+/// Minimum time that a call with many appends waits for the remaining appends, once the first append has finished. If
+/// an append is still running when the wait ends, the call reports its outcome as unknown.
 const MIN_GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs many appends concurrently. If one partition is much slower than the others, its result is reported as unknown,
@@ -92,14 +92,14 @@ enum Call {
     Single {
         repeat_age_ms: Option<u64>,
     },
-    /// Call that carries many appends.
+    /// Call that carries the batches of many appends.
     ///
-    /// If the leader does not know a batch's producer, it does not wait for that producer's earlier batches, as it
-    /// would in a single-append call. It returns the batch at once, and the client retries the batch in a call of its
-    /// own.
+    /// If a batch is not its producer's first, and the leader does not know the producer, the leader rejects the batch
+    /// at once. The client then retries the batch in a single-append call, in which the leader waits for the producer's
+    /// earlier batches.
     ///
-    /// The reason is that a shared call is answered before such a wait would end. The batch would then get an unknown
-    /// outcome, even if the leader had merely forgotten an idle producer.
+    /// A shared call cannot wait for those batches, because it is answered before the wait would end. The batch's
+    /// outcome would then be reported as unknown, even if the leader had merely forgotten an idle producer.
     Shared,
 }
 
@@ -126,8 +126,8 @@ async fn paced_append(node: &Arc<Node>, request: AppendRequest, call: Call) -> R
     let count = count_records(&body)
         .filter(|_| is_valid)
         .ok_or(Refusal::InvalidAppend)?;
-    // Records with attributes are refused until the feature level is finalised. Release 0.1.2 refuses them with
-    // `InvalidAppend`, so use that error here too. The client translates it to `LevelNotFinalized`.
+    // Record attributes, such as a key or headers, need the feature level `LEVEL`. Until that level is finalised,
+    // refuse them with `InvalidAppend`, as release 0.1.2 does. The client translates this error to `LevelNotFinalized`.
     if !node.has_level() && has_attributes(&body) && !Box::pin(node.confirm_level()).await? {
         return Err(Refusal::InvalidAppend.into());
     }
@@ -183,9 +183,10 @@ pub(super) async fn paced<T>(
     let is_recent = |at: &Option<Instant>| at.is_some_and(|at| at.elapsed() < node.options.lag_limit);
     let permit = tokio::select! {
         biased;
-        // Bypass the throttle if an append has recently waited for the whole lag limit, which suggests a stuck
-        // follower. Each partition notices a stuck follower only when one of its own appends waits for that follower.
-        // The bypass lets all partitions wait at the same time, instead of one after the other.
+        // If an append has recently waited for the whole lag limit, a follower is probably stuck. Bypass the throttle
+        // then. A partition detects the stuck follower only after one of its own appends has waited that long. With the
+        // throttle, the partitions would go through this wait one after the other. Without it, they all wait at the
+        // same time.
         _ = stuck.wait_for(is_recent) => None,
         permit = node.pace.admit(bytes) => Some(permit),
     };

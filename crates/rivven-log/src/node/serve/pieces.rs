@@ -42,9 +42,8 @@ pub(super) async fn replicate(node: &Arc<Node>, pieces: Vec<Addressed>) -> Vec<A
 
 pub(super) async fn catch_up(node: &Arc<Node>, piece: Addressed) -> Answer {
     let copy = copy(node, &node.partitions.assignments(), piece);
-    // This message may be waiting for an earlier message that never arrives, so the wait needs a timeout. Twice
-    // `stall_limit` is enough even for a slow disk, because a replica is marked as failed if a write takes longer than
-    // `stall_limit`.
+    // Limit the wait, because this replication message may be waiting for an earlier one that never arrives. The limit
+    // is long enough even for a slow disk: a write that exceeds `stall_limit` marks the replica as failed anyway.
     let deadline = Instant::now() + 2 * node.options.stall_limit;
     timeout_at(deadline, copy)
         .await

@@ -18,8 +18,8 @@ use crate::{
 /// Stores the saved batches, and waits until the whole log is committed. Returns the end offset of the log.
 pub(super) async fn restore(node: &Arc<Node>, target: &Target, saved: SavedBatches) -> Result<u64, Stop> {
     let mut led = Led::find_restoring(node, target)?;
-    // Require the feature level for restores, which rules out nodes of earlier releases. As a leader, such a node would
-    // let clients use a partly restored topic.
+    // Restore only once `RESTORE_LEVEL` is finalised, which guarantees that all nodes know about restores. If a node of
+    // an earlier release became the leader, it would let clients use the partly restored topic.
     if !node
         .cluster
         .upgrade()

@@ -37,8 +37,8 @@ pub(crate) enum Restored {
 }
 
 impl Storage {
-    /// Appends the saved batches that the log does not have yet, and syncs them. Acts as the leader of the current
-    /// epoch.
+    /// Appends the batches from a backup that the log does not have yet, and syncs them. Call this on the partition's
+    /// leader.
     pub(crate) fn restore(&mut self, saved: &SavedBatches) -> io::Result<Restored> {
         if self.last().offset < saved.start {
             if self.index.epochs.start() < self.last().offset {

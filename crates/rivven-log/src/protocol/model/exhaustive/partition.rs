@@ -67,9 +67,10 @@ pub(super) enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// A replication message is delayed, so later messages may overtake it. The model treats a delay as a fault in
-    /// order to limit the number of delays. With unlimited reordering, a follower's log might never match its leader's
-    /// log.
+    /// A replication message is delayed, so later messages may overtake it.
+    ///
+    /// A search injects only a limited number of faults, so modelling a delay as a fault limits the reordering. With
+    /// unlimited reordering, a follower's log might never match its leader's log.
     LatePiece,
     /// The leader stops waiting for the answer to a replication message. The message may still arrive later.
     Timeout,
