@@ -33,9 +33,8 @@ const MAX_LINE_BYTES: u64 = 1_024;
 /// File with records that an unclean election has displaced. The records may have been acknowledged, but other records
 /// now take their offsets.
 ///
-/// A follower moves such records to a file in the directory `set-aside/` of its store. It does so before it overwrites
-/// the records with its leader's log. It also does so before it closes its replica. The node reports the problem
-/// `data-set-aside` until the file is removed.
+/// A follower saves such records to a file in the directory `set-aside/` of its store, before it overwrites them with
+/// its leader's log or deletes its replica. The node reports the problem `data-set-aside` until the file is removed.
 #[derive(Clone, Debug)]
 pub struct SetAside {
     path: PathBuf,
@@ -53,11 +52,11 @@ pub(crate) struct Origin {
     pub(crate) offsets: Range<u64>,
     /// Leader epoch of the last record.
     pub(crate) epoch: LeaderEpoch,
-    /// Fingerprint of the cluster from which the records came. It lists, for some of the cluster's nodes, the id of the
-    /// first data directory that the node ever had.
+    /// Ids that identify the cluster from which the records came. For some of that cluster's nodes, the list has the id
+    /// of the node's first data directory.
     ///
-    /// A replay uses these ids to recognise the cluster. No other cluster knows any of them, and a cluster that is
-    /// restored from a backup keeps them.
+    /// A replay checks that the target cluster knows at least one of these ids. An unrelated cluster knows none of
+    /// them. A cluster that was restored from a backup of the original cluster still knows them.
     pub(crate) history: Vec<InstanceId>,
 }
 

@@ -23,7 +23,7 @@ const HEADER: usize = 4;
 /// Number of small size classes. They cover blocks of up to 16 KiB.
 const SMALL: usize = 1_024;
 
-/// The large size classes are `PAGE` bytes apart, and there are `LARGE` of them. They cover blocks of up to 256 KiB.
+/// Step between two large size classes, in bytes. There are `LARGE` such classes, which cover blocks of up to 256 KiB.
 /// Larger blocks are not cached.
 const PAGE: usize = 4_096;
 const LARGE: usize = 64;

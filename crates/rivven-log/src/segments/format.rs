@@ -33,8 +33,9 @@ impl Format {
     pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
         let path = root.path().join("format");
         let version = match disk::read(&path, 64) {
-            // Without a readable file, it is safe to assume version 1, because the state file of each replica carries
-            // its own version number.
+            // The `format` file is missing or unreadable, so write a new one with version 1. This is safe even if the
+            // guess is wrong: the state file of each replica has its own version number, which is checked when the
+            // replica is opened.
             Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
                 write(&path, 1)?
             }

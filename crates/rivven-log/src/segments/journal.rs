@@ -56,7 +56,8 @@ pub(super) struct Journal {
     writer: Mutex<Writer>,
     tails: Mutex<Tails>,
     open: Mutex<BTreeMap<Key, Weak<Files>>>,
-    /// Whether the disk has room for a second copy of all unflushed batches, in addition to its reserved space.
+    /// Whether the disk has enough free space to flush all batches from the journal to their segments, without using
+    /// the reserved space. While this is `false`, the journal accepts no appends.
     has_room: AtomicBool,
     /// Memory limit for unflushed batches. At the limit, appends bypass the journal and go straight to their segments.
     pub(super) max_bytes: AtomicUsize,
@@ -263,8 +264,8 @@ impl Journal {
         let batches = tails.batches(key);
         let file = tails.file;
         drop(tails);
-        // The batches must begin where the segments end. If they do not, an earlier flush has failed and left the log
-        // unusable.
+        // A flush can only append batches that begin exactly where the segments end. If the batches begin elsewhere, an
+        // earlier flush has failed partway, and the replica must be opened again.
         if let Some(end) = end_after(log.offsets().end, &batches).filter(|_| !batches.is_empty()) {
             log.add(&batches, true)?;
             log.sync()?;
@@ -290,8 +291,9 @@ impl Journal {
         let Some(end) = removed.last().map(Batch::end) else {
             return Ok(());
         };
-        // If the disk is nearly full, delete the ballast file, which only reserves disk space. The batches that remain
-        // need that space: they must be flushed to the segments before a journal file can be removed.
+        // If the disk is nearly full, free some space by deleting the ballast file, which exists only to reserve space.
+        // No journal file can be removed until the batches that it still holds are flushed to the segments, and that
+        // flush needs free space.
         self.root.release_ballast();
         if log.skip_to(end)? {
             lock(&self.tails).remove_below(key, end, 0);
@@ -370,9 +372,11 @@ impl Journal {
         let free = self.root.space().map_or(u64::MAX, |space| space.free);
         let mut tails = lock(&self.tails);
         let stuck = tails.needing(file);
-        // Give up if the disk has no room to copy the batches to the newest journal file. A commit that fails for lack
-        // of space must be retried before any later commit, so it would block the journal. Even deleting a replica
-        // would then be impossible, because a deletion must commit a reset entry.
+        // The unflushed batches must be copied to the newest journal file. If the disk has no room for that copy, keep
+        // the old file for now.
+        //
+        // Trying anyway could block the journal, because a failed commit must succeed before any later commit can. The
+        // node could then not even free space by deleting a replica, because a deletion also needs a commit.
         if !stuck.is_empty() && free < tails.bytes_of(&stuck) + Batch::MAX_BYTES as u64 {
             return Ok(false);
         }

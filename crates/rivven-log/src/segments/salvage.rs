@@ -17,8 +17,8 @@ use super::{
 use crate::{Batch, LogStore as _};
 
 impl SegmentStore {
-    /// Rebuilds `replica` in this store from the replica's intact batches in the source store `of`. Returns the
-    /// replica's checkpoint in the source store, or no bytes if that checkpoint is damaged.
+    /// Rebuilds `replica` in this store by copying its intact batches from another store, `of`. Returns the content of
+    /// the replica's checkpoint file in `of`. The result is empty if that file is missing or damaged.
     pub(crate) fn salvage(&self, replica: (TopicId, u32), of: &Self) -> io::Result<Vec<u8>> {
         let from = &of.root.path_of(replica);
         self.delete(replica)?;
@@ -56,8 +56,9 @@ impl SegmentStore {
                 (state.active, state.end, state.newest_ms) = (start, segment.end, segment.newest_ms);
             }
         }
-        // Leave the flag `unfinished`, which marks an interrupted change, set in the state file. When the new replica
-        // is first opened, the flag makes recovery remove any segment files that come after the last batch.
+        // `commit` sets the flag `unfinished` in the state file, which normally marks an interrupted change. Leave the
+        // flag set on purpose. When the new replica is first opened, recovery then removes any segment files that come
+        // after the last batch.
         state.commit(&dir)?;
         let checkpoint = disk::read(
             &from.join(Name::Checkpoint.to_string()),
@@ -68,14 +69,13 @@ impl SegmentStore {
     }
 }
 
-/// Takes the batches for one new segment out of `batches`. Returns the start of that segment and its frames.
+/// Takes the next run of batches with consecutive offsets out of `batches`, to form one new segment. Returns the start
+/// of that segment and its frames. `end` is the end of the data salvaged so far; batches that begin before it are
+/// discarded.
 ///
-/// Discards the batches before `end`, which is the end of the data salvaged so far. Then takes batches for as long as
-/// their offsets are consecutive.
-///
-/// If records are missing between `end` and the first batch taken, the segment begins after a hole. The size of the
-/// missing records is unknown, so the size of the hole is a guess. If those records are later fetched from another
-/// replica, they will not fill the hole exactly.
+/// If records are missing between `end` and the run, leaves a hole for them before the segment. Their size is unknown,
+/// so the size of the hole is a guess. If those records are later fetched from another replica, they will not fill the
+/// hole exactly.
 fn next_run(
     batches: &mut Vec<Batch>,
     end: Point,
@@ -138,8 +138,8 @@ impl Salvaged {
     }
 }
 
-/// Whether a frame that begins at `next` can come after a frame that ends at `end`. A gap between the two frames is
-/// allowed if it covers both offsets and bytes.
+/// Whether a frame that begins at `next` can come after a frame that ends at `end`. Either the two points are equal, or
+/// `next` has both a higher offset and a higher byte position, because frames are missing in between.
 fn may_follow(end: Point, next: Point) -> bool {
     end == next || is_before(end, next)
 }

@@ -19,8 +19,8 @@ pub(crate) fn scan(dir: &Path) -> io::Result<impl Iterator<Item = io::Result<Vec
     Ok(starts(dir)?.into_iter().map(batches))
 }
 
-/// Start offset and end offset that the replica in `dir` should have. The end is `None` if the state file is
-/// unreadable.
+/// Returns the start offset and the end offset of the replica in `dir`, as its state file records them. If that file is
+/// unreadable, returns the start offset of the first segment, and `None` as the end.
 pub(crate) fn extent(dir: &Path) -> io::Result<(u64, Option<u64>)> {
     Ok(match State::peek(dir) {
         Some(state) => (state.start.offset, Some(state.end.offset)),

@@ -71,14 +71,15 @@ impl<'a> Replay<'a> {
 
 impl Run {
     fn new(origin: u64, first: &Batch) -> Self {
-        // Records from two different clusters may have the same topic id and offsets, and so the same `origin`. To give
-        // them different producer ids, also hash the first batch's offset, timestamp and original producer.
+        // `origin` alone is not enough to derive the producer id: records from two different clusters may have the same
+        // topic id and offsets, and so the same `origin`. To tell them apart, also hash the first batch's offset,
+        // timestamp and original producer.
         let writer = first.header().sequence.map_or(0, |of| of.producer);
         let traits = [first.offset(), first.time_ms(), writer];
         let mut producer = traits.into_iter().fold(origin, mix) | 1;
-        // Ordinary clients take their producer ids from a fixed range, and a partition forgets the ids in that range
-        // after a timeout. Keep this id outside the range: the partition must remember it for as long as the partition
-        // has the replayed records.
+        // A partition must remember this producer id for as long as it has the replayed records, so that it can detect
+        // a repeated replay. Ordinary clients take their ids from a fixed range, and ids in that range expire after a
+        // timeout. So move this id out of that range.
         if is_handle_id(producer) {
             producer >>= 1;
         }

@@ -30,8 +30,8 @@ pub(crate) const LAST_RESORT_PERCENT: u64 = 95;
 pub struct ReplicaLoad {
     /// Size of the replica in the node's storage, in bytes.
     pub bytes: u64,
-    /// Traffic of the replica, averaged over some minutes; 0 if unknown. Every replica of the partition has this
-    /// traffic.
+    /// Rate at which data is appended to the replica, averaged over some minutes; 0 if unknown. Appends reach every
+    /// replica, so all replicas of the partition have this same rate.
     pub bytes_per_second: u64,
 }
 

@@ -6,12 +6,13 @@
 //!
 //! Two kinds of trades are tried first, because they cause the least unnecessary copying:
 //!
-//! - A *direct* trade copies only to a node that was far below its target before the plan. Such a node has to receive
-//!   data anyway.
-//! - A *thrifty* trade copies hardly more than the amount by which it reduces the gaps.
+//! - A *direct* trade copies data only to a node that was far below its target before the plan. Such a node has to
+//!   receive data anyway.
+//! - A *thrifty* trade wastes almost no copying: nearly every byte that it copies brings both nodes closer to their
+//!   targets.
 //!
-//! Each trade lowers the sum of `gap² / target` over all nodes. Undoing a trade would raise that sum, so no later plan
-//! undoes it.
+//! Replicas do not move back and forth between plans. A trade is made only if it lowers the sum of `gap² / target` over
+//! all nodes, and the reverse trade would raise that sum.
 
 mod pair;
 mod skim;

@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// Threshold for a *light* topic, which is balanced only by its number of replicas. A topic is light if its average
-/// partition has at most this fraction of the size and traffic of the cluster's average replica. Such topics are so
-/// small that even all of them together hardly affect the balance of bytes and traffic.
+/// partition has at most this fraction of the size of the cluster's average replica, and at most this fraction of its
+/// traffic. Even all light topics together hardly affect the balance of bytes and traffic.
 const LIGHT_FRACTION: f64 = 1.0 / 32.0;
 
 /// A topic always counts as *light* if its average partition exceeds neither this size nor the traffic
@@ -41,8 +41,9 @@ pub(super) struct Place {
 pub(super) struct Topic<'a> {
     pub(super) span: &'a Span,
     loads: &'a [ReplicaLoad],
-    /// Mean size of the topic's partitions. `traffic` is their mean traffic.
+    /// Mean size of the topic's partitions, in bytes.
     pub(super) bytes: f64,
+    /// Mean traffic of the topic's partitions, in bytes per second.
     traffic: f64,
 }
 
@@ -99,7 +100,8 @@ impl<'a> Topic<'a> {
     }
 }
 
-/// Bytes or traffic of each node: before the plan, as planned, and as a target.
+/// Load of each node before the plan, its load after the plan, and its target load. One `Amounts` holds sizes in bytes,
+/// and another holds traffic.
 pub(super) struct Amounts {
     pub(super) before: PerNode,
     pub(super) planned: PerNode,
@@ -217,11 +219,12 @@ impl Draft {
         }
     }
 
-    /// Computes the bytes and the traffic that each node should have. If a node's share of the bytes would exceed its
-    /// limit in `most_bytes`, lowers the weight of that node.
+    /// Computes each node's targets: the bytes and the traffic that it should have. The targets follow the nodes'
+    /// weights. If a node's byte target would exceed its limit in `most_bytes`, this computation uses a lower weight
+    /// for that node.
     ///
-    /// The targets depend on sizes and capacities, but not on where the replicas are. If a plan moves replicas off a
-    /// full node, the node's target therefore stays the same. A later plan has no reason to move the replicas back.
+    /// The targets depend on sizes and capacities, but not on where the replicas are. So a full node keeps its low
+    /// target after a plan has moved replicas off it, and a later plan does not move them back.
     fn set_targets(&mut self, topics: &[Topic<'_>], most_bytes: &PerNode) {
         let layout = &self.layout;
         let bytes = topics
@@ -305,10 +308,11 @@ impl Draft {
         !self.layout.before(place.at).contains(&slot)
     }
 
-    /// Prefetches the sizes and replicas of small `topics` into the CPU cache.
+    /// Loads the partition sizes and replica lists of small `topics` into the CPU cache, before the planner needs them.
     ///
-    /// `topics` are sorted by size, so their data lies scattered in memory. The processor can overlap the resulting
-    /// cache misses, but only in a very short loop. That is why the prefetching has loops of its own.
+    /// `topics` are sorted by size and not by address, so reading their data causes many cache misses. The processor
+    /// can wait for several misses at once, but only if the loop body is very short. So the loads run in short loops
+    /// here, apart from the real work.
     pub(super) fn prefetch(&self, topics: &[&Topic<'_>]) {
         for topic in topics {
             for number in [0, topic.loads.len() / 2, topic.loads.len().saturating_sub(1)] {

@@ -3,8 +3,8 @@
 //! This stage is needed because one large partition can fill a node, even if the node has only its fair share of each
 //! topic.
 //!
-//! A later plan cannot make the node nearly full again. Plans fill a node only up to `FILL_PERCENT` of its capacity,
-//! and a node counts as nearly full only above the higher `NEARLY_FULL_PERCENT`.
+//! A later plan may move replicas back to such a node, but cannot make it nearly full again. Plans fill a node only up
+//! to `FILL_PERCENT` of its capacity, which is below the threshold `NEARLY_FULL_PERCENT`.
 
 use std::collections::BTreeMap;
 
@@ -79,8 +79,9 @@ pub(super) fn run<'a>(
 impl Giver<'_> {
     /// Moves replicas away until the node has shrunk to its target size.
     ///
-    /// Each step picks the smallest replica that is at least as large as the excess. If no replica is that large, the
-    /// step picks the largest replica. The replica goes to the node that is furthest below its share of the bytes.
+    /// Each step picks the smallest replica whose removal brings the node down to that size. If no replica is that
+    /// large, the step picks the largest replica. Among the nodes that can take the replica, it goes to the one that is
+    /// furthest below its fair share of the bytes.
     fn give(mut self, draft: &mut Draft, slot: Slot, takers: &[Slot], effort: &mut Effort) {
         self.replicas.sort_by_key(|replica| replica.bytes);
         while let Some(largest) = self.replicas.len().checked_sub(1) {

@@ -42,8 +42,10 @@ impl PerNode {
 pub(super) enum Urgency {
     /// The node must give or take a replica, because its replica count differs from its fair share by at least 1.
     Must,
-    /// The node may give or take a replica, because its replica count differs from its fair share, if only by a
-    /// fraction. Such a move leaves the node less than one replica away from its share, or at least closer than before.
+    /// The node may give a replica if it holds even a fraction more than its fair share. It may take a replica if it
+    /// holds even a fraction less. For example, a node with 3 replicas and a share of 2.4 may give one.
+    ///
+    /// After such a move, the node is less than one replica away from its share, or at least closer than before.
     May,
 }
 
@@ -66,8 +68,8 @@ struct Class {
     partitions: f64,
     /// Number of replicas to distribute over the nodes that accept replicas.
     replicas: f64,
-    /// For each zone, the maximum number of replicas that the plan may distribute over its nodes. This is the zone's
-    /// limit, minus the replicas that stay on nodes of the zone which accept no new replicas.
+    /// For each zone, the maximum number of replicas that the plan may distribute over the zone's nodes. Replicas that
+    /// stay on nodes which accept no new replicas also count towards the zone's limit, so they are already subtracted.
     zone_caps: Vec<f64>,
     fractions: PerNode,
     largest_fraction: f64,
@@ -151,10 +153,11 @@ impl Shares {
         class.is_some_and(|class| Urgency::Must.gives(class.largest_fraction * span.replicas))
     }
 
-    /// Splits each of the `amounts` among the nodes in proportion to their shares, and returns the total for each node.
+    /// Splits amounts of bytes or traffic among the nodes in proportion to their shares. Returns the total for each
+    /// node.
     ///
-    /// Each item of `amounts` is a pair of the index of a `Shape` and an amount. A `Shape` is a topic's replication
-    /// factor and its limit of replicas per zone, and determines which shares apply.
+    /// A node's share of a topic depends on the topic's `Shape`: its replication factor and its limit of replicas per
+    /// zone. So each item of `amounts` is a pair of the index of a `Shape` and an amount to split.
     pub(super) fn distribute(&self, layout: &Layout, amounts: impl Iterator<Item = (usize, f64)>) -> PerNode {
         let mut shares = PerNode::zeros(layout);
         for (class, sum) in self.0.iter().zip(self.sum_by_shape(amounts)) {
@@ -181,8 +184,8 @@ struct Vessel {
     cap: f64,
 }
 
-/// Distributes `total` over `vessels` in proportion to their weights. No vessel gets more than its cap. The results are
-/// not rounded.
+/// Distributes `total` in proportion to the weights of `vessels`, each of which stands for a zone or a node. No vessel
+/// gets more than its cap; the surplus goes to the other vessels. Returns the unrounded amount for each vessel.
 fn pour(vessels: Vec<Vessel>, total: f64) -> Vec<f64> {
     let mut level = 0.0;
     // Water-filling algorithm: raise `level`, the amount per unit of weight, until `total` is used up. Every round

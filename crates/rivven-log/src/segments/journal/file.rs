@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) key: Key,
-    /// `None` in a *reset*, which invalidates all earlier entries of the replica.
+    /// The batch, or `None` if this is a *reset entry*. A reset entry invalidates all earlier entries of the replica.
     pub(super) batch: Option<Batch>,
 }
 
@@ -46,8 +46,10 @@ pub(super) fn dir_in(store: &Path) -> PathBuf {
     store.join("journal")
 }
 
-/// Name of a journal file, which consists of a number and a secret salt. The checksum of each entry includes the salt.
-/// A user therefore cannot craft a record whose bytes pass for an entry.
+/// Name of a journal file, which consists of a number and a salt.
+///
+/// The salt goes into the checksum of each entry in the file. Users do not know the salt, so they cannot craft a record
+/// whose bytes recovery would mistake for a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub(super) number: u64,
@@ -160,7 +162,8 @@ pub(super) struct Content {
     pub(super) parts: Vec<Found>,
     /// Position up to which the file is known to be synced.
     pub(super) synced_end: u64,
-    /// Bytes from `synced_end` to the end of the content: the last commit, if its sync may have failed.
+    /// Bytes of the valid entries after `synced_end`. They belong to the last commit, whose sync may have failed, so
+    /// recovery writes and syncs them again.
     pub(super) unsynced: Vec<u8>,
 }
 
@@ -239,9 +242,11 @@ impl Scan {
             at,
             found: entry.found,
         });
-        // The file was synced up to `entry.commit`, the position at which the entry's commit begins. That position
-        // should never lie after the entry itself. It was read from the disk and could be wrong, so clamp it to `at`
-        // instead of asserting.
+        // A commit begins only after the previous commit was synced. So this entry proves that the file was synced up
+        // to `entry.commit`, the position at which its commit begins.
+        //
+        // That position should never lie after `at`, the entry's own position. But it was read from the disk and could
+        // be wrong, so clamp it instead of asserting.
         self.synced_end = self.synced_end.max(entry.commit.min(at));
         self.end += entry.size;
     }

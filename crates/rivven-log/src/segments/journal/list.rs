@@ -26,17 +26,18 @@ pub(super) struct List {
     last_line: Option<LastLine>,
 }
 
-/// Place of the line about the newest journal file, which each commit overwrites.
+/// Location of the last line of `journal.list`. That line says how far the newest journal file is synced, and is
+/// overwritten after each commit.
 #[derive(Debug)]
 struct LastLine {
-    /// Open handle of `journal.list` from when the list was last rewritten.
+    /// Handle of `journal.list`, opened when the whole list was last written.
     file: File,
     position: u64,
 }
 
 impl List {
-    /// Returns the list of files for the journal in `dir`. The list is stored outside `dir`, so it survives a removal
-    /// of that directory.
+    /// Creates the handle of `journal.list`, which lists the files in the journal directory `dir`. The list is stored
+    /// next to `dir` and not inside it, so it survives if that directory is removed.
     pub(super) fn of(dir: &Path) -> Self {
         Self {
             path: dir.with_extension("list"),
@@ -47,8 +48,8 @@ impl List {
     /// Durably replaces the list of journal files. If the disk is too full to write the new list, deletes the old list
     /// instead.
     ///
-    /// A journal file may be removed only when no list names it. If the old list stayed, no journal file could be
-    /// removed to free space.
+    /// Deleting the list lets the journal free disk space. A journal file must not be removed while the list names it,
+    /// so an outdated list would keep every file on the disk.
     pub(super) fn write<'a>(&mut self, ends: impl Iterator<Item = (&'a Name, &'a u64)>) -> io::Result<()> {
         let text = String::from_iter(ends.map(|(name, end)| line(*name, *end)));
         self.last_line = None;

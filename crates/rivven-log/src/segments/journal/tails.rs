@@ -25,13 +25,14 @@ pub(super) struct Tails {
     pub(super) file: u64,
     /// Memory that all unflushed batches take, in bytes.
     pub(super) bytes: usize,
-    /// Journal files with a number below this should be removed soon. The newest of them still contains batches that a
-    /// replica has deleted. The older ones are included because journal files can only be removed oldest first.
+    /// Journal files with a number below this should be removed soon, so that deleted batches do not stay on the disk.
+    /// The limit lies just above the newest file that contains deleted batches. All older files must go too, because
+    /// journal files can only be removed oldest first.
     pub(super) obsolete_below: u64,
 }
 
-/// Newest batches of a replica, which are not flushed yet. A `Tail` is kept, even if empty, as long as any journal file
-/// may have an entry of the replica.
+/// Journal state of one replica: its batches that are not flushed to its segments yet, and the journal files that hold
+/// its entries. A `Tail` without batches is still kept while any journal file may have an entry of the replica.
 #[derive(Debug, Default)]
 struct Tail {
     /// Sorted by offset. The batches are consecutive unless the journal is damaged.
@@ -45,8 +46,9 @@ struct Tail {
     /// For each journal file, by number: the offset of the replica's first batch in that file. Includes flushed
     /// batches.
     first_offsets: BTreeMap<u64, u64>,
-    /// Serial number of the replica's most recently queued entry: the value of [`Tails::count`] right after that entry
-    /// was queued. All entries of the replica are durable once `Tails::durable` has reached this number.
+    /// Serial number of the last entry that was queued for this replica. [`Tails::count`] numbers the entries of all
+    /// replicas in the order in which they are queued. Once `Tails::durable` has reached this number, all entries of
+    /// this replica are durable.
     ticket: u64,
 }
 
@@ -62,10 +64,11 @@ fn memory(batch: &Batch) -> usize {
 }
 
 impl Tails {
-    /// Updates the batches in memory with an entry of the current journal file.
+    /// Applies an entry of the current journal file to the unflushed batches in memory. An entry with a batch adds that
+    /// batch. A reset entry, which has no batch, removes all batches of its replica.
     ///
-    /// If the replica already has a batch at the same offset, the entry is a duplicate and is ignored. A different
-    /// batch can take that offset only after a reset entry.
+    /// If the replica already has a batch at the same offset, the new batch is ignored as a duplicate. It cannot be a
+    /// different batch, because an offset is reused only after a reset entry.
     pub(super) fn apply(&mut self, Entry { key, batch }: Entry) {
         let Some(batch) = batch else {
             return self.remove_below(key, u64::MAX, self.file);
@@ -209,7 +212,7 @@ impl Tails {
         Some(Batch::first_within(batches.range(first..), max_bytes))
     }
 
-    /// Replicas whose unflushed batches may depend on a journal file with a number up to `file`.
+    /// Returns the replicas that may still have unflushed batches in journal file number `file`, or in an older file.
     pub(super) fn needing(&self, file: u64) -> Vec<Key> {
         self.select(|tail| tail.first_file <= file)
     }

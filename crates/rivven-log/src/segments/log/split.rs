@@ -33,8 +33,8 @@ use crate::{
 /// When a segment is split, the part that stays is copied in chunks. The normal chunk size is the maximum segment size
 /// divided by this number.
 const PIECES: u64 = 8;
-/// When a segment is split, the part that stays is copied in chunks. On a nearly full disk the chunks get smaller. The
-/// lower limit of the chunk size is the maximum segment size divided by this number.
+/// Sets the smallest chunk size for splitting a segment, which is the maximum segment size divided by this number. A
+/// split copies the remaining frames in chunks, and uses smaller chunks when the disk is nearly full.
 const SMALL_PIECES: u64 = 128;
 
 /// On a nearly full disk, a segment is split only if that frees at least this many bytes: two blocks of the file
@@ -79,12 +79,12 @@ impl Log {
         self.commit(|layout| layout.trim(1))
     }
 
-    /// Minimum number of bytes that must be removable from the front of `segment` to justify a split, which copies the
-    /// rest of the segment.
+    /// Returns how many bytes a split must remove from the front of `segment` to be worthwhile. A split is expensive,
+    /// because it copies the rest of the segment. The minimum depends on why the records are removed:
     ///
     /// | Reason for the removal | Minimum to remove | Why this minimum |
     /// |---|---|---|
-    /// | deleted records must be erased | one byte | deleted records must not stay readable |
+    /// | deleted records must be erased from the disk | one byte | they must not stay readable |
     /// | the disk is nearly full | a sixteenth of the segment | free space matters more than the cost of copying |
     /// | a size limit, or a deletion | a fifth of the replica | the replica stays at most 25 % larger than needed |
     /// | only an age limit | half of the replica | the segment soon expires anyway, unless the limit was lowered |
@@ -102,9 +102,9 @@ impl Log {
     /// Finds where to split `segment`: at the start of the first frame that `retention` keeps. Returns `None` if the
     /// part before that frame is too small to justify a split.
     ///
-    /// Uses a binary search, which stops early once the removable part is known to be too small. The search also works
-    /// for the age limit: each frame stores the highest timestamp of its segment so far, and that value never
-    /// decreases.
+    /// Uses a binary search, which stops early once that part is known to be too small. An age limit needs sorted
+    /// timestamps for this search. So the search uses the running maximum of the segment's timestamps, which each frame
+    /// stores.
     fn first_kept(&mut self, segment: &Segment, retention: Retention) -> io::Result<Option<Point>> {
         let needed = segment.start.position + self.worthwhile_bytes(segment, retention);
         if segment.end.position <= needed || retention.up_to <= segment.start.offset {
@@ -131,8 +131,11 @@ impl Log {
         Ok(Some(open.start).filter(|first| (needed..segment.end.position).contains(&first.position)))
     }
 
-    /// Returns the range of the frame that contains `offset`, and the segment's highest timestamp up to that frame. If
-    /// the frame is damaged, returns the whole damaged range, with `u64::MAX` as the timestamp.
+    /// Looks up the frame that contains `offset`. Returns the frame's start and end, and the highest timestamp in the
+    /// segment up to and including that frame.
+    ///
+    /// If `offset` lies in a damaged part of the segment, returns the start and end of that whole part, and `u64::MAX`
+    /// as the timestamp.
     fn frames_at(&self, offset: u64) -> io::Result<(Range<Point>, u64)> {
         Ok(match self.search(offset)? {
             Found::Frame(frame, _) => {

@@ -16,12 +16,12 @@ pub(crate) fn is_confirmed(word: &str, flag: Option<&str>, question: &str) -> io
     Ok(line.trim_end_matches(['\n', '\r']) == word)
 }
 
-/// Whether a person has typed this command in an interactive shell. A command can then ask people for confirmation,
-/// without requiring a flag from scripts.
+/// Whether a person has typed this command in an interactive shell, as opposed to a script running it. This lets a
+/// command prompt people for confirmation, while scripts run it without a prompt or an extra flag.
 ///
 /// Checking for a terminal is not enough, because a script that was started at a terminal inherits that terminal. So
-/// this function also checks that the process is the leader of its process group. Only an interactive shell gives each
-/// command a process group of its own.
+/// this function also checks that the process is the leader of its process group. An interactive shell starts each
+/// command in a process group of its own, whereas a script does not.
 pub(crate) fn is_typed() -> bool {
     #[cfg(unix)]
     if rustix::process::getpgrp() != rustix::process::getpid() {

@@ -17,12 +17,12 @@ use crate::cli::{
 /// Name prefix of the directory into which a reset moves the node's identity, Raft log and states.
 const FORMER: &str = "former-";
 
-/// Files and directories that a reset moves aside, in this order. They tie a data directory to the history of its
-/// cluster. An entry `NAME` also covers every `NAME.SUFFIX`.
+/// Files and directories that tie a data directory to its cluster. A reset moves them aside in this order. An entry
+/// `NAME` also covers every `NAME.SUFFIX`.
 ///
-/// The order makes an interrupted reset safe. The identity files move first. The Raft log and the `founding.*` files,
-/// which record how the cluster was formed, move last. An interrupted reset thus leaves a directory that has a Raft log
-/// or `founding.*` files, but no identity. A node refuses to start from such a directory.
+/// The order ensures that a node cannot start from a half-reset directory. A node refuses to start if it has no
+/// identity, but still has a Raft log or `founding.*` files (which record how the cluster was formed). So the identity
+/// files move first, and the Raft log and the `founding.*` files move last.
 const HISTORY: [&str; 18] = [
     "identity.json",
     "identity.copy",

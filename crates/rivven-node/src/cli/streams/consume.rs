@@ -221,8 +221,9 @@ async fn sources(client: &Client, args: &ConsumeArgs) -> Result<(Sources, Option
             return Ok(until.offset_in(log).await?.min(log.offsets().await?.end));
         }
         match log.offsets().await {
-            // The leader has too few in-sync replicas to report the end offset. Read the partition anyway, with no end
-            // offset. The command then prints the committed records, and fails when it tries to read past them.
+            // Too few replicas are in sync, so the leader refuses to report the end offset. Read the partition anyway,
+            // with no end offset. The command then still prints all committed records, and fails only when it tries to
+            // read past them.
             Err(error) if error.code() == Lapsed::TooFewInSync.code() && args.group.is_none() => Ok(u64::MAX),
             offsets => offsets.map(|offsets| offsets.end),
         }
@@ -306,9 +307,9 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         .buffered(AT_ONCE)
         .collect()
         .await;
-    // With `--until`, a start offset beyond the end offset just means that there is nothing to print. Without
-    // `--until`, it is the user's mistake. In that case the partition is still read, so that the read reports the
-    // error.
+    // Decide what a start offset beyond the end offset means. With `--until`, the range is simply empty, so skip the
+    // partition. Without `--until`, the user has given a wrong start offset. Read the partition anyway, so that the
+    // read reports this error.
     let has_until = printer.args.until.is_some();
     let is_empty = |start, end| start == end || (start > end && has_until);
     let mut failure = None;

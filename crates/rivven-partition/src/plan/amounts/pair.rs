@@ -19,9 +19,9 @@ const THRIFTY_COST: f64 = 1.1;
 /// `is_thrifty` set use the stricter limit `THRIFTY_COST`.
 const MAX_COST: f64 = 8.0;
 
-/// Minimum benefit of a move or swap, as a fraction of the imbalance between the two nodes. A move or swap that removes
-/// less of the imbalance is skipped. This minimum does not apply to balancing rounds with `is_thrifty` set, which are
-/// limited by `THRIFTY_COST` instead.
+/// A move or swap is skipped unless it removes at least this fraction of the imbalance between the two nodes. Balancing
+/// rounds with `is_thrifty` set do not apply this minimum. They limit the amount of copied data instead
+/// (`THRIFTY_COST`).
 const MIN_GAIN: f64 = 1.0 / 64.0;
 
 /// To find the second replica of a swap, the search tries the replicas that are closest to the ideal size. It tries
@@ -49,9 +49,8 @@ pub(super) struct Tolerance {
     /// Two nodes count as balanced, and exchange no replicas, if their deviations differ by less than this value. A
     /// node's deviation is its planned amount minus its target, as a fraction of the target.
     pub(super) aim: f64,
-    /// A node's deviation is computed as a fraction of its target. If the target is smaller than this value, this value
-    /// is used as the divisor instead. Otherwise a few bytes on an almost empty node would look like a large deviation,
-    /// and would cause moves.
+    /// Lower limit for the divisor when a node's deviation is computed as a fraction of its target. Without this limit,
+    /// a few bytes on a node with a tiny target would look like a large deviation, and would cause moves.
     least_target: f64,
 }
 
@@ -100,9 +99,9 @@ impl Quantity {
     }
 }
 
-/// Entry in a node's list of movable replicas. It packs the replica's topic index and partition index into one number.
-/// The partition index is not the partition number: it is an index into the topic's partitions that the plan may
-/// change.
+/// Compact reference to a replica, as stored in a node's list of movable replicas. It packs two indexes into one
+/// number: the index of the topic, and the index of the partition within that topic. The second index counts only the
+/// partitions that the plan may change, so it can differ from the partition number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Held(u32);
 
@@ -130,9 +129,11 @@ struct Offer<'a> {
     place: Place,
     amount: f64,
     bytes: f64,
-    /// Change in the amount that the plan must copy if this replica moves. The unit is that of the quantity being
-    /// balanced: bytes, or bytes per second for traffic. The value is negative if the replica returns to its original
-    /// node, because that saves a copy.
+    /// Extra copying that the plan needs if this replica moves. The value is negative if the replica returns to the
+    /// node that had it before the plan, because that saves a copy.
+    ///
+    /// When bytes are balanced, a copy costs the replica's size. When traffic is balanced, a copy costs the replica's
+    /// traffic, in bytes per second.
     cost: f64,
 }
 
@@ -173,9 +174,9 @@ impl<'a> Pair<'a> {
         trades.sort_by(|a, b| b.score.total_cmp(&a.score));
         let mut all_given = Vec::new();
         let mut all_returned = Vec::new();
-        // For each topic, allow at most one move or swap in this call that changes how many of the topic's replicas the
-        // two nodes have. A node's count must stay at its fair share, rounded down or up, so there is room for only one
-        // such change.
+        // A node's replica count of a topic must stay at its fair share, rounded down or up, so the count can change by
+        // at most one. This set holds the topics whose counts have already changed in this call. Any further move or
+        // swap that would change their counts is skipped.
         let mut shifted_topics = std::collections::BTreeSet::new();
         for Trade { given, returned, .. } in trades {
             let is_open = |offer: Offer<'_>, from, to| {
@@ -299,9 +300,9 @@ impl<'a> Pair<'a> {
     /// For each replica in `given`, finds the best replica in `returned` to swap it with, and adds that swap to
     /// `trades`.
     fn find_swaps(&self, given: &[Offer<'a>], returned: &mut [Offer<'a>], trades: &mut Vec<Trade<'a>>) {
-        // Search two groups of candidates separately: the replicas that the swap would return to their original node,
-        // and all others. Returning a replica saves a copy, but such replicas are few, so a single search by size could
-        // miss them.
+        // A candidate saves a copy if the swap moves it back to the node that had it before the plan. Such candidates
+        // are rare, and a search by size among all candidates could miss them. So search these candidates and the
+        // remaining ones separately.
         let saves = |offer: &Offer<'_>| offer.cost < 0.0;
         returned.sort_unstable_by(|a, b| saves(a).cmp(&saves(b)).then(a.amount.total_cmp(&b.amount)));
         for returned in returned.chunk_by(|a, b| saves(a) == saves(b)) {
@@ -345,7 +346,7 @@ impl<'a> Pair<'a> {
         let amounts = self.quantity.amounts(self.draft);
         let above = amounts.gap(self.giver);
         let below = -amounts.gap(self.taker);
-        // Mean amount by which the two nodes come closer to their targets.
+        // `closed` is how much closer to its target each node comes, averaged over the two nodes.
         let closed = (above.abs() - (above - moved).abs() + below.abs() - (below - moved).abs()) / 2.0;
         if self.kind.is_thrifty && (closed < 1.0 || cost > THRIFTY_COST * closed) {
             return None;
@@ -366,9 +367,9 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Whether the node at `slot` stays balanced if its size changes by `change` bytes. The node stays balanced if its
-    /// distance from its target size does not grow, or stays within the tolerance. A later plan then has no new reason
-    /// to move replicas of this node.
+    /// Whether the node at `slot` can change its size by `change` bytes without upsetting the balance of bytes. That is
+    /// the case if the node ends up no further from its target size than before, or within the tolerance. A larger
+    /// change could make a later plan move replicas of this node again.
     fn keeps_bytes(&self, slot: Slot, change: f64) -> bool {
         let gap = self.draft.bytes.gap(slot);
         let tolerated = Quantity::Bytes.tolerance().aim * Quantity::Bytes.scale(self.draft, slot);
@@ -376,7 +377,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Takes the replicas of a topic from the front of a list.
+/// Removes the leading entries of `list` that belong to the topic with the index `topic`, and returns them.
 fn take_topic<'a>(list: &mut &'a [Held], topic: usize) -> &'a [Held] {
     let count = list.iter().take_while(|held| held.topic() == topic).count();
     list.split_off(..count).unwrap_or_default()

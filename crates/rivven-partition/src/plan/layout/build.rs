@@ -163,8 +163,9 @@ impl Layout {
         }
     }
 
-    /// Adds a partition to the layout. A replica that can stay on its node is left there. For each replica that the
-    /// partition still needs, adds a vacant position, to which the planner later assigns a node.
+    /// Adds a partition to the layout. Each replica that can stay on its node is left there. If the partition needs
+    /// more replicas than that, each missing replica gets a placeholder (`VACANT`), to which the planner later assigns
+    /// a node.
     fn push(&mut self, key: PartitionKey, cell: &Cell, (factor, room): (usize, usize), level: usize) {
         let replicas = cell.replicas();
         for replica in replicas {
@@ -237,11 +238,12 @@ impl Layout {
         })
     }
 
-    /// If a zone has too many replicas of a partition, chooses which of them leave the zone. The partition's planned
-    /// replicas begin at index `start` of the array `self.is`.
+    /// If a zone has too many replicas of a partition, chooses which of them leave the zone.
     ///
-    /// The replicas leave the nodes that hold the most replicas relative to their weight, because those nodes would
-    /// have to give up a replica later anyway.
+    /// It chooses the replicas on the fullest nodes, measured in replicas per unit of weight. Those nodes would have to
+    /// give up a replica later anyway.
+    ///
+    /// `self.is` holds the planned replicas of all partitions. Those of this partition begin at index `start`.
     fn thin_out_zone(&mut self, start: usize, replicas: &[Replica]) {
         for (at, replica) in replicas.iter().enumerate() {
             let host = self.host(replica.slot);
@@ -280,9 +282,10 @@ impl Layout {
         (held(a) * weight(b)).cmp(&(held(b) * weight(a)))
     }
 
-    /// Removes one entry from the planned replica list of the partition that is being added. Removes a vacant entry
-    /// (one without a node) if there is one, and otherwise the last replica. The list begins at index `start` of the
-    /// array `self.is`.
+    /// Removes one planned replica of the partition that is being added. Prefers a replica that has no node yet
+    /// (`VACANT`), and otherwise removes the last replica.
+    ///
+    /// `self.is` holds the planned replicas of all partitions. Those of this partition begin at index `start`.
     fn drop_one(&mut self, start: usize) {
         let here = self.is.get(start..).unwrap_or_default();
         let vacancy = here.iter().rposition(|slot| *slot == VACANT);

@@ -32,8 +32,8 @@ pub(super) struct Answers {
 impl Answers {
     /// Sends all requests. Fails only if no node answers, or if the caller lacks the permission.
     pub(super) async fn collect(client: &mut AdminClient) -> Result<Self, ClientError> {
-        // The first request selects the node to which all other requests go. A node can answer this request without
-        // reaching its peers.
+        // Send the `status` request first and alone. The node that answers it gets all further requests. A node can
+        // answer `status` even if it cannot reach its peers.
         let status = client.status().await?;
         let parallel = || client.renew(REQUEST_TIMEOUT);
         let (health, doctor, membership, gossip, registrations, features, settings, nodes) = tokio::join!(

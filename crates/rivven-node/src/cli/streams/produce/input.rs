@@ -46,7 +46,8 @@ pub(super) fn read_file(path: &Path) -> io::Result<Bytes> {
 pub(super) struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
     delimiter: Option<Vec<u8>>,
-    /// Whether the input may still turn out to be text whose lines end with CR alone.
+    /// Whether the reader may still switch to CR as the line end. It does so if the input is text that contains CR, but
+    /// no LF. `false` once the first line has been read, and for raw input or a custom delimiter.
     may_use_cr: bool,
 }
 
@@ -115,8 +116,8 @@ fn not_decodable(cause: &str) -> io::Error {
     ))
 }
 
-/// Removes a byte-order mark from `input`. If the mark indicates UTF-16, converts the input to UTF-8. Never waits for
-/// input beyond the first line.
+/// Wraps `input` in a reader that skips a leading byte-order mark. If the mark indicates UTF-16, the reader also
+/// converts the input to UTF-8. Detecting the encoding never blocks on input that comes after the first line.
 fn decoded<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let mut head = Vec::new();
     // Read until a byte-order mark is complete or ruled out, because a pipe may deliver the mark in parts.

@@ -25,9 +25,9 @@ const MODE: u32 = 0o644;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) topic_id: TopicId,
-    /// Number of partitions over which this round's records are distributed. The round covers the input from `start` to
-    /// `end`.
+    /// Number of partitions over which this round's records are distributed.
     pub(super) partitions: u32,
+    /// Position in the input at which the round begins. The round ends at `end`.
     pub(super) start: Point,
     pub(super) end: Point,
     /// Sequence numbers of the batches that are not yet known to be stored, by partition.

@@ -52,8 +52,11 @@ impl Resume {
     }
 
     /// Whether the current input differs from the input of the failed run. `point` is the position reached in the
-    /// current input. The check compares checksums, which is possible only when `point` is at the same record as `gap`.
-    /// At any other position, returns `false`.
+    /// current input.
+    ///
+    /// The resume token has only one checksum of the earlier input, taken at `self.gap`, just before the first record
+    /// that was not stored. So a difference can be detected only at that position. At any other position, returns
+    /// `false`.
     pub(super) fn contradicts(&self, point: Point) -> bool {
         point.records == self.gap.records && point != self.gap
     }

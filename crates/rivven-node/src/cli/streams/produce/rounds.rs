@@ -80,7 +80,8 @@ struct Import<'a> {
     out: &'a mut Output,
     file: ProgressFile,
     texts: Texts,
-    /// Input item that did not fit into the previous round, and begins the next round.
+    /// Input item that was already read, but did not fit into the previous round (a group of records that are sent
+    /// together). It becomes the first item of the next round.
     put_back: Option<Bytes>,
     /// Number of the last line that was read, counting empty lines.
     line: u64,
@@ -222,9 +223,9 @@ impl Import<'_> {
             .first_sent_ms
             .retain(|partition, _| errors.contains_key(partition));
         for (partition, error) in &errors {
-            // The batch was refused, and no earlier attempt can have stored it. So it can be sent under a new producer
-            // id without causing a duplicate. Use a new id, because the partition might forget the old one before the
-            // next attempt.
+            // The partition has refused the batch, and no earlier attempt can have stored it. Give the batch a new
+            // producer id, because the partition might forget the old id before the next attempt. The batch is
+            // certainly not stored, so the new id cannot cause a duplicate.
             if error.outcome() == Outcome::NotDone && !earlier_ms.contains_key(partition) {
                 progress.pending.insert(*partition, new_producer()?);
                 progress.first_sent_ms.remove(partition);
@@ -333,8 +334,8 @@ impl Round {
 
     /// Adds a record to the round, and chooses the record's partition.
     ///
-    /// A run that resumes from the progress file must choose the same partition. The rule for this choice is therefore
-    /// part of the file's format.
+    /// After an interruption, the next run rebuilds the round from the progress file, and must choose the same
+    /// partition for each record. So changing how the partition is chosen requires a new format version of that file.
     fn add(&mut self, line: u64, chosen: Option<u32>, record: NewRecord) {
         let Progress {
             partitions, start, ..
@@ -373,8 +374,8 @@ const fn is_forgotten(error: &LogError) -> bool {
 
 /// Creates a random, non-zero producer id, and returns it with the sequence number 0.
 ///
-/// The id is chosen outside the range that ordinary clients use. By default a partition forgets the ids in that range
-/// after two days, even if it still has their records.
+/// The id lies outside the range that ordinary clients use, so that it does not expire while a partition has its
+/// records. An ordinary client's id expires after two days by default, even if the partition still has its records.
 fn new_producer() -> io::Result<Sequence> {
     let random = u64::from_le_bytes(random_bytes().map_err(io::Error::other)?);
     Ok(Sequence {

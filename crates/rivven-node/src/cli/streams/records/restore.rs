@@ -119,9 +119,10 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// Checks whether an earlier backup has records that the chosen backup lacks. That happens, for example, if the cluster
-/// lost the records before the chosen backup was taken.
+/// lost those records between the two backups.
 ///
-/// Prints a warning for each such topic. Fails instead if the chosen backup has no records of that topic at all.
+/// If the chosen backup has no records at all of an affected topic, this function fails. For any other affected topic,
+/// it only prints a warning.
 fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
     let earlier = archive.earlier_records();
     for topic in archive.topics() {

@@ -24,9 +24,10 @@ use crate::{
 /// Feature level of `rivven` that a restore needs.
 const LEVEL: u32 = 8;
 
-/// Name of the topic setting that lists the records whose loss an operator has accepted. A restore drops this setting,
-/// because it refers to damaged files of the original cluster. The restored topic does not need the setting: the backup
-/// has placeholders for the lost records.
+/// Name of the topic setting that lists damaged records whose loss an operator has accepted.
+///
+/// A restore drops this setting, because the damage was in the files of the original cluster. The backup has
+/// placeholders for the lost records, so the restored topic has no loss to accept.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
 #[derive(Debug, Args)]
@@ -171,9 +172,10 @@ impl<'a> Planner<'a> {
         };
         let mut elections = BTreeMap::new();
         for partition in &partitions {
-            // Check that the partition is empty, and choose a leader if it has none. When an interrupted restore is
-            // continued, do this only with `--fill`, and only for leaderless partitions. The interrupted restore may
-            // have stopped after it closed the topic to clients, but before it had elected all leaders.
+            // A new restore checks that each partition is empty, and chooses a leader if the partition has none.
+            //
+            // A resumed restore skips this step, except for leaderless partitions if `--fill` is given. Such partitions
+            // remain if the earlier run was interrupted before it had elected all leaders.
             if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
                 let node = empty_replica(session, partition).await?;
                 elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
@@ -252,11 +254,10 @@ fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
     Failure::runtime("topic-exists", message)
 }
 
-/// Checks that the unfinished restore of `topic` was started from `backup`, and fails otherwise. `value` is the value
-/// of `RESTORING_SETTING`, which the unfinished restore has left on the topic.
+/// Checks that the unfinished restore of `topic` was started from `backup`, and fails otherwise.
 ///
-/// Returns the partition count stored in `value`: the number of partitions whose restored records keep their leader
-/// epochs from the backup.
+/// The unfinished restore has left `value` in the topic's `RESTORING_SETTING`. That value has the form `BACKUP:COUNT`.
+/// Returns `COUNT`, the number of partitions whose restored records keep their leader epochs from the backup.
 fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32, Failure> {
     let (earlier, count) = value.split_once(':').unwrap_or_default();
     if let (true, Ok(count)) = (earlier == backup, count.parse()) {
@@ -291,9 +292,11 @@ fn continued(path: &Path, topic: &str, value: &str, backup: &str) -> Result<u32,
     Err(Failure::runtime("topic-exists", message))
 }
 
-/// Returns `n` such that the restored records of the first `n` partitions can keep their leader epochs from the backup.
-/// A partition qualifies if the epoch of its current or next leader is higher than the epochs of all its saved records.
-/// Partitions after the first one that does not qualify are not counted.
+/// Counts the partitions whose restored records can keep their leader epochs from the backup. The count begins at
+/// partition 0, and stops at the first partition that does not qualify.
+///
+/// A partition qualifies if its leader epoch is higher than the epochs of all its saved records. For a leaderless
+/// partition, the epoch of the next leader is compared.
 fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     let later = partitions
         .iter()
