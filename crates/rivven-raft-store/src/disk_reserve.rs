@@ -14,11 +14,11 @@ use std::{
 
 use crate::{DiskUsage, node_dir::ballast};
 
-/// Disk space that is reserved for the Raft log and the snapshots together, however small they are at present. On a
-/// volume of less than twice this size, half of the volume is reserved instead.
+/// Minimum disk space that is reserved for the Raft log and the snapshots together. If half of the volume is less than
+/// this value, half of the volume is the minimum instead.
 ///
-/// For comparison, log and snapshots take about 120 MiB if the state is small and often overwritten. If the state is
-/// larger, they take six times its size.
+/// For comparison, the log and the snapshots of a small, often overwritten state take about 120 MiB. Those of a larger
+/// state take six times the size of that state.
 const BASE_BYTES: u64 = 1 << 30;
 
 /// Space that the Raft log of a data directory needs on its volume. The methods that measure the disk are blocking.
@@ -82,8 +82,8 @@ fn is_same_volume(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;
 
     if rivven_disk::is_simulated(one) {
-        // Simulated disks have no device numbers. Compare their space instead, which is the same for all disks on one
-        // volume.
+        // Simulated disks have no device numbers. Compare their total and free space instead: disks on the same volume
+        // report the same figures.
         let space = |path: &Path| rivven_disk::space(path).ok();
         return space(one) == space(other);
     }

@@ -27,21 +27,21 @@ pub trait ClusterHooks {
     /// Returns a `Submitter`, through which client sessions propose their commands. `timeout` applies to each command.
     fn submitter(&self, timeout: Duration) -> Submitter;
 
-    /// With `Some`, makes the node refuse the requests of programs, because the node's log must not be continued. With
-    /// `None`, makes the node serve requests again.
+    /// If `cause` is `Some`, marks this node's log as abandoned: the log must not be continued, so the node refuses the
+    /// requests of applications. If `cause` is `None`, the node serves requests again.
     ///
-    /// The message of `cause` must complete a sentence that begins with "node N".
+    /// The message of `cause` is printed after the words "node N", and must complete that sentence.
     fn set_abandoned(&self, cause: Option<Refusal>);
 
     /// Number of members that count towards the cluster's member limit. The number is updated after each batch of
     /// entries that this node applies.
     fn member_count(&self) -> usize;
 
-    /// Returns a saved copy of the key-value store at `revision`. A paged listing of keys uses the copy to read all its
-    /// pages at the same revision, even if keys change in between.
+    /// Lets a paged listing of keys read all its pages at `revision`, even if keys change between the pages.
     ///
-    /// If the current `store` can still be read at `revision`, returns `None`, and may save a copy of `store` for the
-    /// later pages. Also returns `None` if no copy with this revision was saved.
+    /// - If the live `store` can still be read at `revision`, returns `None`. The call may save a copy of `store` for
+    ///   the later pages.
+    /// - Otherwise returns a copy that an earlier call has saved, or `None` if no saved copy has `revision`.
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore>;
 
     /// Completes when the state has freed a large amount of memory since this method last completed. Only one task may

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::BoxError;
 
-/// Separator between the name of the state and the cause in a message. No name of a state contains it.
+/// Separator in an error message of the form `NAME: CAUSE`, where `NAME` is the name of a state. A name never contains
+/// the separator.
 ///
-/// On the wire, an error has one message and no separate cause. [`StateError::cause`] therefore splits the message that
-/// [`StateError::new`] has built, possibly on a node of an earlier release.
+/// [`StateError::new`] builds the message, and only the whole message is sent over the wire. [`StateError::cause`]
+/// extracts the cause by splitting at the separator, also in messages from nodes of an earlier release.
 const BEFORE_CAUSE: &str = ": ";
 
 /// Failure of a command or a query. [`Self::outcome`] says whether a command may have been applied.
@@ -205,7 +206,8 @@ pub(crate) enum StateErrorKind {
     ServesNoJson,
     /// The program's `query` has failed.
     QueryFailed,
-    /// A timer of the program has failed.
+    /// The state's timer has failed: the next timer could not be determined, or the timer stays due although its
+    /// command was applied repeatedly.
     WorkFailed,
     /// The command was applied, but no replica has given its answer.
     AnswerLost,

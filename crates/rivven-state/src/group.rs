@@ -94,9 +94,8 @@ impl Group {
         let mut has_begun = false;
         let mut claimed = local.claimed.subscribe();
         loop {
-            // If this node has won the right to start the group, it creates an empty log, but only in the first
-            // iteration of this loop. Later iterations reopen that log, because creating it again would discard its
-            // entries.
+            // The node that has won the right to start the group creates an empty log. It must do so only once, because
+            // creating the log again would discard its entries. Later iterations of this loop reopen the log.
             let begins = *claimed.borrow_and_update() == record.generation && !has_begun;
             has_begun |= begins;
             let began = Instant::now();

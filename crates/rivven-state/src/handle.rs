@@ -140,7 +140,8 @@ impl<M: Messages> Replicated<M> {
         key: &str,
         command: M::Command,
     ) -> impl Future<Output = Result<Receipt<M::Answer>, StateError>> + Send + use<M> {
-        // The handle's own retries must end before the state forgets the key.
+        // The state remembers an idempotency key only for `KEY_TIME`. Cap the timeout, so that the handle stops
+        // retrying before then. A later retry could apply the command twice.
         let timeout = self.timeout.min(KEY_TIME / 2);
         self.send(&command, Some(key_of(key.as_bytes())), timeout)
     }

@@ -163,11 +163,10 @@ impl Spreader<'_> {
         }
     }
 
-    /// Returns whether there may still be a node that gives a replica and a node that takes it. `giver` and `taker` are
-    /// the thresholds for how far above and below their shares these two nodes must be.
+    /// Returns whether a replica may still need to move between two nodes. With `giver` set to `Must`, this requires an
+    /// overloaded node in `crowded`. With `taker` set to `Must`, it requires an underloaded node in `self.lacking`.
     ///
-    /// Also prunes the lists of overloaded nodes (`crowded`) and underloaded nodes (`self.lacking`): a node is dropped
-    /// once it is less than one replica away from its share.
+    /// First removes from both lists the nodes that are now less than one replica away from their fair share.
     fn has_work(
         &mut self,
         topic: &Topic<'_>,
@@ -273,8 +272,9 @@ impl Spreader<'_> {
 
     fn put(&mut self, topic: &Topic<'_>, place: Place, to: Slot) {
         let from = self.draft.holder(place);
-        // The ranking already includes every move that a node must make to get within one replica of its share. To
-        // avoid counting such a move twice, update a node's rank only if the move was optional for that node.
+        // `ranking` orders the nodes by their predicted load. The prediction already includes all mandatory moves,
+        // which bring a node within one replica of its fair share. So update a node's load only if this move was
+        // optional for that node. A mandatory move would otherwise be counted twice.
         if !Must.gives(self.gap(topic, from)) {
             self.ranking.add(from, -self.unit.of(topic));
         }

@@ -11,7 +11,8 @@ use crate::cell::Slot;
 pub(super) struct Tally {
     /// Number of replicas on each node, indexed by slot.
     counts: Vec<u32>,
-    /// Nodes that have had a replica since [`Self::count`].
+    /// Nodes that hold a replica of the topic, or have held one since the last call of [`Self::count`]. If some node's
+    /// fair share is at least one replica, the list has all nodes.
     holders: Vec<Slot>,
     pub(super) vacancies: u32,
     /// Positions of the replicas that are or were assigned to each node, indexed by slot. Filled by
@@ -88,10 +89,11 @@ impl Tally {
         from
     }
 
-    /// Nodes whose replica count may differ from their share of the topic by 1 or more.
+    /// Returns the nodes that must be checked for an imbalance, that is, for being at least one replica above or below
+    /// their fair share of the topic.
     ///
-    /// If some node's share is at least one replica, these are all nodes. Otherwise a node without replicas is always
-    /// close enough to its share, so only the nodes that hold replicas of the topic are returned.
+    /// If every node's share is below one replica, an empty node cannot be imbalanced, so only the nodes that hold
+    /// replicas of the topic are returned. Otherwise all nodes are returned.
     pub(super) fn nodes(&self) -> &[Slot] {
         &self.holders
     }

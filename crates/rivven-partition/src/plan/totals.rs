@@ -62,8 +62,8 @@ impl Totals<'_> {
     /// Makes one pass over `topics`, and moves replicas from nodes that hold more than their fair share to nodes that
     /// hold less. Returns the number of moves.
     ///
-    /// A node gives a replica only if its surplus meets the threshold `giver`. A node takes a replica only if its
-    /// deficit meets the threshold `taker`. If `is_free` is set, only moves that need no extra copy of data are made.
+    /// `giver` says how far above its share a source node must be, and `taker` how far below its share a destination
+    /// node must be. If `is_free` is set, makes only moves that need no extra copy of data.
     fn sweep(&mut self, topics: &[Topic<'_>], giver: Urgency, taker: Urgency, is_free: bool) -> usize {
         let recipients = self.draft.layout.recipients.iter().copied();
         let mut givers = recipients
@@ -136,9 +136,9 @@ impl Totals<'_> {
         if is_free && set.iter().eq(draft.layout.before(at)) {
             return None;
         }
-        // The first replica of a partition is its preferred leader. If the search always tried that replica first,
-        // every replica that moves to a new node would be a preferred leader. To avoid this, two of every three
-        // partitions try their first replica last.
+        // The first replica of a partition is its preferred leader. If the search always began with that replica, a new
+        // node would receive only preferred leaders. So the search begins with the first replica in only one of every
+        // three partitions, and tries it last in the others.
         let first = if at.is_multiple_of(3) { 0 } else { set.len().min(1) };
         (first..set.len()).chain(0..first).find_map(|position| {
             let place = Place { at, position };

@@ -23,8 +23,10 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// State from which one client decides whether a stale read goes to a follower or to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    /// Counts the client's writes, and the watch results that the client has received. A counter is used because the
-    /// client does not know the log indexes of these changes.
+    /// Number of changes that the client has made by writing, or has received from a watch.
+    ///
+    /// After such a change, stale reads go to the leader until the leader has answered a read that began after the
+    /// change. The client does not know the log index of a change, so it compares this counter instead.
     changes: u64,
     floor: Option<Floor>,
     /// Start of the current counting interval, the number of reads in that interval, and the number of reads in the
@@ -48,10 +50,10 @@ struct Floor {
 }
 
 impl Spread {
-    /// Counts a stale read, and decides whether a follower may answer it.
+    /// Decides whether a follower may answer a stale read, and counts the read towards the client's read rate.
     ///
-    /// If so, returns the leader and a log index that was learned from that leader. The follower must have applied this
-    /// index before it answers.
+    /// If a follower may answer, returns the id of the leader, and the log index that the follower must have applied
+    /// first. That index comes from earlier answers under this leader.
     pub(super) fn plan(&mut self, now: Instant) -> Option<(NodeId, u64)> {
         let (since, count, before) = match self.reads {
             Some((since, count, before)) if now < since + MAX_LAG => (since, count.saturating_add(1), before),
@@ -71,8 +73,8 @@ impl Spread {
         self.changes += 1;
     }
 
-    /// Notes the start of a read that does not go to the client's follower. Pass the result to `answered` when the
-    /// answer arrives.
+    /// Returns a token that records when a read began. Call this for a read that is not sent to the follower that
+    /// serves the client's stale reads. When the answer arrives, pass the token to `answered`.
     pub(super) const fn begin(&self, at: Instant) -> Began {
         Began {
             changes: self.changes,
@@ -94,8 +96,8 @@ impl Spread {
     /// Records that a follower has answered a read at the log index `index`, so that later reads see at least this
     /// index.
     ///
-    /// Pass as `node` the leader that `plan` returned for this read. The call has no effect if the client has since
-    /// recorded an answer from another leader.
+    /// `node` is not the follower, but the leader that `plan` returned for this read. If another leader has answered
+    /// the client since then, the call has no effect.
     pub(super) fn follower_answered(&mut self, node: NodeId, index: u64) {
         if let Some(floor) = self.floor.as_mut().filter(|floor| floor.node == node) {
             floor.index = floor.index.max(index);

@@ -19,11 +19,9 @@ const PLAUSIBLE_US: Range<u64> = 1_577_836_800_000_000..7_258_118_400_000_000;
 /// Returns the value at which an id counter continues after a restore or recovery. `last` is the value that the counter
 /// had reached, and `at_ms` is the time of the restore or recovery.
 ///
-/// Two clusters that are restored from the same state do not know of each other. Only the clock can ensure that the
-/// later cluster issues higher ids. The counter therefore continues at the current time in microseconds.
-///
-/// A counter issues fewer than a million ids per second, so it never overtakes the clock. All its ids are thus lower
-/// than the first id after any later restore or recovery.
+/// Normally the result is that time in microseconds. The same backup may be restored twice, and the second cluster must
+/// then issue higher ids than the first, without knowing of it. The clock ensures this: a counter issues fewer than a
+/// million ids per second, so the first cluster's ids always stay below the current time in microseconds.
 ///
 /// If the clock is obviously wrong, the counter skips a large range of ids instead. The length of that range depends on
 /// the clock, so two restores of the same state still continue at different values.

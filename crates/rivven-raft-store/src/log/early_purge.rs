@@ -24,10 +24,10 @@ pub(super) struct Purge {
 /// not be copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Purged {
-    /// Purge to apply first.
+    /// Purge that the checkpoint applies to redb before it copies the journal frames.
     pub(super) first: Option<Purge>,
-    /// Index up to which the log in redb is purged after the purge `first` has been applied. The checkpoint does not
-    /// copy entries at or below this index, and ignores purges that end at or below it.
+    /// Highest index that an early purge has removed from redb, including the purge in `first`. The checkpoint skips
+    /// the journal's entries and purges up to this index.
     pub(super) upto: Option<u64>,
 }
 
@@ -38,15 +38,17 @@ pub(super) struct EarlyPurge {
     truncated: u64,
     /// Newest purge in the journal, while it waits for a checkpoint that may apply it to redb early.
     waiting: Option<Waiting>,
-    /// Index up to which checkpoints have purged the log early. `None` until a checkpoint is given a purge.
+    /// Index of the last entry that a checkpoint has purged early, ahead of the journal's order. `None` before the
+    /// first such purge.
     taken: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Waiting {
     purge: Purge,
-    /// Number of journal frames up to and including the last truncation that precedes this purge. The purge must not
-    /// overtake that truncation, so a checkpoint may apply the purge only if redb has that many frames afterwards.
+    /// Position in the journal, counted in frames, of the last truncation before this purge. The purge must not reach
+    /// redb before that truncation. A checkpoint may therefore apply the purge only if it copies the journal at least
+    /// up to this position.
     needs: u64,
 }
 
@@ -63,8 +65,8 @@ impl EarlyPurge {
         }
     }
 
-    /// Decides which purge the next checkpoint applies early. `frames` is the total number of journal frames that redb
-    /// will have after that checkpoint.
+    /// Decides which purge the next checkpoint applies early, that is, ahead of its place in the journal. `frames` is
+    /// the total number of journal frames that will have been copied to redb when that checkpoint ends.
     pub(super) fn checkpoint(&mut self, frames: u64) -> Purged {
         let waiting = self.waiting.take_if(|waiting| waiting.needs <= frames);
         let first = waiting.map(|waiting| waiting.purge);

@@ -10,17 +10,17 @@ use rivven_disk::Ballast;
 
 use crate::log::max_journal_bytes;
 
-/// Minimum and maximum size of the ballast file, which sets disk space aside for the node.
+/// Minimum and maximum size of the ballast file, which sets disk space aside for the node. On a small volume the file
+/// can be below the minimum, because it never takes more than an eighth of the volume.
 ///
-/// Both sizes hold at least four times the size of the Raft log's journal. A running node keeps twice the journal's
-/// size for a restart, and can release the rest.
-///
-/// The ballast never takes more than an eighth of the volume. On a small volume, it can therefore be below the minimum.
+/// The limits are chosen so that the file is at least four times as large as the Raft log's journal. When the disk is
+/// full, a running node shrinks the file to twice the journal's size, and keeps that remainder for a restart.
 const MIN_BYTES: u64 = 32 << 20;
 const MAX_BYTES: u64 = 256 << 20;
 
-/// A starting node keeps a part of the ballast file for a later restart only if that part has at least this size. With
-/// less space, a restarting node could not write its files anyway.
+/// Smallest remainder of the ballast file (reserved disk space) that is worth keeping. A node that starts on a full
+/// disk releases most of the file, and keeps the remainder for its next restart. A remainder below this size would not
+/// suffice for a restart, so the node then releases the whole file.
 const MIN_KEPT_BYTES: u64 = 128 << 10;
 
 pub(crate) fn hold(dir: &Path) -> io::Result<()> {

@@ -7,8 +7,8 @@
 /// Remedy in the error of a backup whose directory does not exist.
 pub const MISSING_DIRECTORY_REMEDY: &str = "create the directory, or mount its disk";
 
-/// Whether `message`, the error of a backup, has [`MISSING_DIRECTORY_REMEDY`]. The first words of the remedy suffice,
-/// because a large report has shortened messages.
+/// Whether `message`, the error of a backup, contains [`MISSING_DIRECTORY_REMEDY`]. Matches only the first words of the
+/// remedy, because messages are truncated in a large report.
 #[must_use]
 pub fn says_directory_missing(message: &str) -> bool {
     message.contains("create the directory")

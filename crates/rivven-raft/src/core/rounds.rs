@@ -28,10 +28,10 @@ use crate::{runtime::scope::NodeScope, types::TypeConfig};
 /// several batches are therefore in flight at once.
 const MAX_HOLD: Duration = Duration::from_millis(5);
 
-/// Number of unanswered calls of `Rounds::write` at which the Raft core counts as busy. New proposals are held back for
-/// the next batch only while the core is busy.
+/// The Raft core counts as busy while at least this many calls of `Rounds::write` wait for their result. While the core
+/// is busy, new proposals are held back and batched.
 ///
-/// The threshold is 2 so that two concurrent callers never delay each other: each sees at most one unanswered call.
+/// The threshold is 2 because, with a threshold of 1, even two concurrent callers would delay each other.
 const BUSY: usize = 2;
 
 /// Limit of the messages in the queue, and also of the messages in one batch.

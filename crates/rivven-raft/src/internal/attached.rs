@@ -26,10 +26,10 @@ use crate::{
     types::{Member, TypeConfig, codec::LogCodec, vote},
 };
 
-/// Offsets of the RPC method ids of an attached Raft group, which shares a transport with the main group.
+/// An attached Raft group shares a transport with the main group, so it needs its own range of RPC method ids. The
+/// group in slot `n` gets its ids by adding `FIRST_OFFSET + n * SLOT_IDS` to the main group's ids.
 ///
-/// The group in slot `n` adds `FIRST_OFFSET + n * SLOT_IDS` to each of Raft's method ids. Raft's own method ids must
-/// stay below `0x0180`.
+/// The main group's Raft method ids must stay below `0x0180`.
 const FIRST_OFFSET: u16 = 0x0f00;
 const SLOT_IDS: u16 = 0x80;
 

@@ -50,11 +50,11 @@ pub struct RequestOutcomes {
     pub refused: u64,
     /// Mean latency of the answered requests, in microseconds.
     pub mean_us: u64,
-    /// Age of the oldest request that is still waiting, in milliseconds. The age is rounded down by up to 250 ms.
+    /// Age of the oldest request that is still waiting for the current leader, in milliseconds. The age is rounded down
+    /// by up to 250 ms.
     ///
-    /// Normally only requests to the current leader count. The exception is a new leader that has answered nothing yet,
-    /// although a request has waited for it for a second. The age then counts from the start of the oldest request that
-    /// an earlier leader left waiting.
+    /// A stall can outlast a change of leader. If the new leader has answered nothing yet and a request has waited for
+    /// it for a second, the age also includes the requests that earlier leaders left waiting.
     pub waiting_ms: u64,
     /// Duration of the slowest request that has ended, in milliseconds. Unanswered requests are included.
     pub longest_ms: u64,
@@ -76,9 +76,10 @@ struct Slots {
     term: u64,
     /// Number of waiting requests for each time slot. A request is counted under the time slot in which it began.
     waiting: BTreeMap<u32, u64>,
-    /// Time slot in which the oldest request began that was left waiting from an earlier Raft term. It lets
-    /// `waiting_ms` span a change of leader. Reset to `None` once a request of the current term is answered, or none is
-    /// waiting.
+    /// Start, as a time slot, of the oldest request that was still waiting when the Raft term changed. With this value,
+    /// `waiting_ms` can report a stall that began under an earlier leader.
+    ///
+    /// Reset to `None` when a request of the current term is answered, or when no request is waiting any more.
     inherited: Option<u32>,
     /// Statistics of the finished requests, keyed by the time slot in which they finished.
     ended: BTreeMap<u32, Ended>,

@@ -81,8 +81,9 @@ impl Observer {
     fn answered(&self, proposals: &[WireProposal], responses: &[ProposeResponse]) {
         for (proposal, response) in proposals.iter().zip(responses) {
             match response {
-                // Nothing to report here. `Refused` was already reported when the proposal was refused. After the other
-                // three responses, the caller sends the proposal again.
+                // The observer is not told about these four responses. It has already been told about a `Refused`
+                // proposal, at the time of the refusal. The other three responses are not final, because the caller
+                // retries the proposal.
                 ProposeResponse::Refused(_)
                 | ProposeResponse::NotLeader { .. }
                 | ProposeResponse::Overloaded
@@ -122,7 +123,8 @@ impl Observer {
                     Ok(SystemCommand::Finalize { feature, level, .. }) => {
                         return self.0.observe(ObservedCommand::Finalize(&feature, level), result);
                     }
-                    // The other commands are never accepted from clients and operators.
+                    // The observer sees only the commands of clients and operators, and they cannot submit any other
+                    // system command.
                     Ok(_) | Err(_) => return,
                 };
                 self.0.observe(command, result);

@@ -101,7 +101,7 @@ impl Machine {
 
     fn make_unreadable(&self, path: &Path, offset: u64) -> io::Result<()> {
         let this = self.system();
-        // Try each simulated disk in turn, because a disk fails for a path that is not its own.
+        // Only the simulated disk that holds `path` accepts the call, so try each disk in turn.
         (self.log().make_unreadable(path, offset))
             .or_else(|_| this.files.make_unreadable(path, offset))
             .or_else(|_| this.program_disk.files().make_unreadable(path, offset))

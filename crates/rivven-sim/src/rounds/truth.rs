@@ -85,10 +85,10 @@ impl Rounds {
     }
 }
 
-/// Selects the health verdicts that can be compared with the writes. Pairs each verdict with the worst service that a
-/// write got during the preceding [`NAMING_TIME`].
+/// Selects the health verdicts that were given while the write latency was steady. Steady means that, during the
+/// [`NAMING_TIME`] before the verdict, writes were late either in every second or in none.
 ///
-/// A verdict is selected only if the writes were late in every second of that period, or in none.
+/// Returns each such verdict with the worst latency rating of that period.
 fn steady(samples: &[Sample]) -> impl Iterator<Item = (&ClusterHealth, Service)> {
     let windows = samples.windows(usize::try_from(NAMING_TIME.as_secs()).unwrap_or(0) + 1);
     windows.filter_map(|window| {

@@ -5,7 +5,8 @@ use std::{slice, time::Duration};
 use super::subject::{Replica, Samples, Subject, View};
 use crate::machine::{Answer, ByteSum, Failure};
 
-/// Pause after the first run, so that a clock with a resolution of seconds has moved on.
+/// Pause between the first run of the sample commands and the later runs. It exceeds one second, so that a state that
+/// reads the system clock gives different results even if it uses only whole seconds.
 const CLOCK_STEP: Duration = Duration::from_millis(1_010);
 
 const HASH_ORDER: &str = "the answer has the order of a `HashMap` or `HashSet`; sort it, or use a `BTreeMap`";
@@ -147,8 +148,9 @@ fn check_one_batch(subject: &Subject, expected: &View) -> Result<(), String> {
     })
 }
 
-/// Checks that no timer would fire forever. After each sample command, fires the next timer on a copy of the replica,
-/// and fails if that changes neither the data nor the timer.
+/// Checks that no timer would fire forever. After each sample command, fires the state's next timer on a copy of the
+/// replica. The check fails if the data and the next timer are unchanged afterwards, because the same timer would then
+/// fire again.
 fn check_timers(subject: &Subject) -> Result<(), String> {
     let first_stuck = || {
         let mut replica = Replica::new(subject)?;

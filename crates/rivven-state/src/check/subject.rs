@@ -29,7 +29,8 @@ pub(super) struct Samples {
     pub(super) queries: Vec<Result<Vec<u8>, BoxError>>,
 }
 
-/// State under test. Its types, sample commands and sample queries are known to survive encoding and decoding.
+/// State under test, with its sample commands and queries. `Subject::new` has verified that the state's types and all
+/// samples can be encoded and decoded.
 pub(super) struct Subject {
     pub(super) opener: Box<dyn Opener>,
     pub(super) program: Program,
@@ -84,7 +85,7 @@ fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
 
 /// Hashes of a replica's data, query replies and next timer. The check compares replicas by these hashes.
 pub(super) struct View {
-    /// Hash of the bytes by which replicas compare their data.
+    /// Hash of the replica's data. Replicas with equal data have equal hashes.
     pub(super) data: u64,
     /// Checksum of the reply to each sample query.
     pub(super) replies: Vec<ByteSum>,

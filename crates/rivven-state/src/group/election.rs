@@ -28,8 +28,8 @@
 //! # When a node stands for election
 //!
 //! A voter stands for election if its check has failed, its [`ElectionTimer`] is due, and it wins a pre-vote
-//! ([`Candidate`]). The other voters grant the real vote even while the lease of their leader lasts. The pre-vote is
-//! therefore the only thing that keeps an isolated node from deposing a working leader.
+//! ([`Candidate`]). In the election itself, voters grant their vote even if they have recently heard from a leader.
+//! Only the pre-vote therefore keeps an isolated node from deposing a working leader.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -50,8 +50,8 @@ use crate::{
     wire::{LogEnd, LogState},
 };
 
-/// Backoff between leader checks. It applies while the group has no leader, and until this node has confirmed that the
-/// group's log has lost no commands.
+/// Backoff between leader checks. It applies in two cases: the group has no leader, or this node has not yet confirmed
+/// that the group's log contains all known commands.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Upper bound for the growth of [`ElectionTimer::candidate_timeout`].
@@ -113,11 +113,11 @@ pub(super) async fn run(group: &Group, raft: &RaftNode<Sequencer>) {
     }
 }
 
-/// Tells the other replicas that the group's log has lost commands, if they cannot detect the loss themselves.
+/// If this replica has found that the group's log has lost commands, makes the loss visible to the other replicas.
 ///
-/// A replica detects a loss when the log ends before the index that the cluster's metadata records for the group. If
-/// this replica has detected a loss and has applied a higher index than the recorded one, it writes its index to the
-/// metadata. The other replicas then detect the loss as well, and stop.
+/// The cluster's metadata records an index that the group has reached, and every replica stops if the log ends before
+/// that index. This replica may have applied a higher index than the recorded one, and so be the only replica that sees
+/// the loss. In that case, this function writes the higher index to the metadata.
 async fn report_loss(group: &Group) {
     let local = &group.local;
     // Read both fields under one borrow, so that the loss and the generation belong to the same group.
@@ -209,9 +209,9 @@ fn publish(group: &Group, leader: Option<NodeId>, extent: Option<LogExtent>) {
             Some(extent) => {
                 view.lost = None;
                 let start_index = *view.start_index.get_or_insert(extent.end);
-                // Record an upper bound for the commands that this node acknowledged before its last restart. The log
-                // contains every acknowledged command, and it ended at `start_index` after the restart, so that index
-                // is such a bound.
+                // After a restart, this node may not know which commands it acknowledged before. All of them are in the
+                // log, and the log ended at `start_index` after the restart. So record `start_index` as an upper bound
+                // for their indexes.
                 local.acknowledged.limit_earlier(view.generation, start_index);
             }
             None => {}
@@ -228,9 +228,9 @@ fn known_index(group: &Group) -> Option<u64> {
         .record()
         .filter(|_| group.local.node.context.has_caught_up())?;
     let own = group.local.progress.borrow();
-    // Ignore the replica's own index until the replica has applied a command that was written after the cluster's last
-    // recovery. A recovery may continue from a damaged log, so the replica's data may legitimately be ahead of the log.
-    // Without this rule, that difference would be reported as a loss of commands.
+    // If this replica has applied more commands than the log contains, the log has normally lost commands. That is not
+    // so after a disaster recovery, which may deliberately continue from a damaged log. So use the replica's index only
+    // once the replica has applied a command that was written after the last recovery.
     let data_is_evidence = own.generation == record.generation && own.index >= record.first_index;
     Some(record.reached.max(if data_is_evidence { own.index } else { 0 }))
 }
@@ -318,8 +318,8 @@ async fn wins_pre_vote(group: &Group, raft: &RaftNode<Sequencer>) -> bool {
         },
     };
     let others = voters.into_iter().filter(|voter| *voter != me);
-    // The request also makes each voter check whether its leader is alive. A voter that has not noticed the leader's
-    // death yet refuses this pre-vote, but may grant the next one.
+    // A voter refuses the pre-vote as long as it believes that the leader is alive. The request therefore also makes
+    // the voter check the leader. If the leader is dead, the voter can then grant the next pre-vote.
     let ask = |voter| local.ask(voter, LeaderCheck::Request);
     let mut asked = FuturesUnordered::from_iter(others.map(ask));
     let mut reports = Reports::new();

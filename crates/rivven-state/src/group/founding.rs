@@ -54,7 +54,8 @@ async fn claim_when_needed(local: &Local) {
             .await;
         let began = Instant::now();
         // This node claims the right to start a group only after a delay, which counts from `waiting_since`. The delay
-        // starts over if a new group appears, if this node is not eligible, or if the current claimant runs its group.
+        // restarts whenever there is a new claim, this node is not eligible to claim, or the node that made the last
+        // claim is seen running its group.
         let mut watched_generation = 0;
         let mut waiting_since = Instant::now();
         loop {
@@ -82,13 +83,14 @@ async fn claim_when_needed(local: &Local) {
     }
 }
 
-/// Deletes the file from which this state was restored after a restore from backup.
+/// Deletes the file in which a restore from backup has left this state's data.
 ///
-/// Keeps the file until the state's new Raft group accepts commands. From then on, a majority of the voters has the
-/// data, and the file is no longer needed.
+/// First waits until the state's new Raft group accepts commands. By then a majority of the voters has the data, so the
+/// file is no longer needed.
 async fn remove_restored(local: &Local) {
-    // Wait until this node has caught up with the cluster, and trust `is_founded` only then. Before that, the node may
-    // still see the metadata from the backup, where the flag refers to the old group instead of the new one.
+    // `is_founded` says that the state's group accepts commands. Trust the flag only after this node has caught up with
+    // the cluster. Until then, the node may still see the metadata from the backup, in which the flag describes the
+    // group from before the restore.
     while !local.node.context.has_caught_up() || !local.record().is_some_and(|record| record.is_founded) {
         local.node.context.pause(LATE_INTERVAL).await;
     }
@@ -119,10 +121,11 @@ pub(crate) async fn obstacle(local: &Local) -> Option<String> {
     ))
 }
 
-/// Time that this node waits before it claims the right to start the state's Raft group.
+/// Time that this node waits before it claims the right to start the state's Raft group. The time is the sum of two
+/// parts:
 ///
-/// If some node has already claimed that right, the wait includes `SILENCE`, so that this claimant has time to start
-/// its group. Every voter except the cluster's leader also waits `HEAD_START`.
+/// - `SILENCE`, if there is an earlier claim, so that the earlier claimant has time to start its group
+/// - `HEAD_START`, unless this node is the cluster's leader, so that the leader claims first
 fn takeover_delay(local: &Local, record: &StateRecord) -> Duration {
     match (record.founder, local.controller() == Some(local.me())) {
         (None, true) => Duration::ZERO,
@@ -155,8 +158,9 @@ async fn founder_runs(local: &Local, record: &StateRecord) -> bool {
     let Some((_, report)) = local.ask(founder, LeaderCheck::Skip).await else {
         return false;
     };
-    // If this node has claimed the group itself and its program has failed to create the state, count the group as
-    // running although it has no data. Claiming a new group would not help, because this node would fail again.
+    // The node that has claimed the group counts as running it only if that node has the state's data. There is one
+    // exception: this node made the claim, and its program has failed to create the state. Claiming again would fail
+    // in the same way, so this node treats its group as running.
     let has_data = report.index.is_some() || (report.is_stopped && founder == local.me());
     report.generation == record.generation
         && report.log == LogState::Running

@@ -67,8 +67,8 @@ impl fmt::Display for Step {
 ///
 /// # Reason
 ///
-/// The log is compacted, so a quorum of logs is not enough to rebuild the state. No step may therefore cost the group its
-/// quorum or its last replica with data.
+/// Old log entries are purged, so the state cannot be rebuilt from the logs alone. Every step must therefore leave the
+/// group with both a quorum and at least one replica that has the data.
 pub(crate) struct Plan {
     pub(crate) me: NodeId,
     /// Whether this node is being drained or is shutting down.
@@ -143,8 +143,8 @@ impl Plan {
     }
 
     fn shrink(&self, wanted: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> Option<Step> {
-        // Decide whether the group can do without a voter that no longer votes in the cluster. If the cluster has
-        // replaced that voter, the voter keeps its vote in this group until its replacement has the data.
+        // A node that has lost its vote in the cluster should lose its vote in this group too. But if the cluster has
+        // replaced that node, wait until the replacement has the data. `has_spare` is true if there is no need to wait.
         let has_spare = voters.len() > wanted.len() || !self.awaits_voter(wanted, voters);
         let leaves = |node: &&NodeId| self.is_gone(**node) || (has_spare && !wanted.contains(node));
         for &node in voters.iter().filter(leaves) {

@@ -31,8 +31,8 @@ pub(crate) struct View {
     pub(crate) leader: Option<NodeId>,
     /// Time since which this group has had no leader although the cluster has one.
     pub(crate) unled_since: Option<Instant>,
-    /// Index that the replica must apply to count as caught up. It is the index at which the log ended when this node
-    /// first confirmed the group's leader after the Raft node had started.
+    /// The replica counts as caught up once it has applied this index. The index is the end of the group's log, as
+    /// found by the first successful leader check after the Raft node started.
     pub(crate) start_index: Option<u64>,
     /// Set while the group's log ends before an index that the group is known to have reached. Such a loss of commands
     /// means that the members run on outdated copies of their logs.
@@ -154,8 +154,9 @@ impl Group {
         let raft = self
             .raft()
             .filter(|_| self.view.borrow().generation == generation)?;
-        // Refuse until a leader check has confirmed that the group has lost no commands, which sets `start_index`.
-        // Joining discards the node's log, and that log might be the last one that has the lost commands.
+        // Admit no node until a leader check has confirmed that the group's log has lost no commands. (That check sets
+        // `start_index`.) A joining node discards its old log. If commands were lost, that old log might hold their
+        // only copy.
         self.view.borrow().start_index?;
         self.request.set();
         // The lock ensures that no membership change is in flight. The barrier proves that the members read below are

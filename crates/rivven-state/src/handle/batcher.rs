@@ -30,8 +30,7 @@ use crate::{
     },
 };
 
-/// `MAX_WAITING_BYTES` limits the memory of the commands that wait in one handle. `OVERHEAD` is the number of bytes
-/// that each command counts in addition to its content.
+/// Memory limit for the commands that wait in one handle. Each command counts as its own size plus `OVERHEAD` bytes.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 const OVERHEAD: usize = 256;
 
@@ -45,7 +44,7 @@ fn applied(Answered { index, answer }: Answered) -> Applied {
     answer.map(|answer| Receipt { index, answer })
 }
 
-/// Command as its caller has given it.
+/// Encoded command that a caller has passed to the handle, with its idempotency key if it has one.
 pub(super) struct Proposal {
     pub(super) command: EncodedCommand,
     pub(super) key: Option<Key>,
@@ -132,7 +131,7 @@ pub(super) struct Batcher {
 /// Drop guard of the task that sends batches. If that task is aborted, the guard fails the waiting commands, and lets
 /// the next command start a new task.
 struct Sending {
-    /// `None` once the task has ended normally.
+    /// Batcher to clean up if the task is aborted. Set to `None` when the task ends normally.
     batcher: Option<Arc<Batcher>>,
 }
 
@@ -298,8 +297,9 @@ impl Batcher {
         let mut indexes = Vec::from_iter(open.iter().map(|(_, result)| result.index));
         indexes.sort_unstable();
         indexes.dedup();
-        // The indexes may have gaps: if a command with an idempotency key was applied before, it keeps its old index.
-        // Fetch each range of consecutive indexes separately.
+        // A request fetches one range of consecutive indexes, but the indexes of a batch may have gaps. A gap arises
+        // when a command repeats an idempotency key, and so gets the index of its first attempt. Send one request for
+        // each range.
         for run in indexes.chunk_by(|one, next| one + 1 == *next) {
             let first = run.first().copied().unwrap_or_default();
             let request = self.route.request(first..first + run.len().min(MAX_BATCH) as u64);

@@ -16,8 +16,10 @@ use crate::{
     },
 };
 
-/// Parameters of a search for a chain of replica moves. `giver` and `taker` say how far from its share the first and
-/// the last node must be. If `is_free` is set, the additional moves of the chain must need no extra copy of data.
+/// Parameters of a search for a chain of replica moves.
+///
+/// `giver` says how far above its fair share the first node of the chain must be. `taker` says how far below its share
+/// the last node must be. If `is_free` is set, every move after the first must need no extra copy of data.
 #[derive(Clone, Copy)]
 pub(super) struct Search {
     pub(super) giver: Urgency,

@@ -57,8 +57,9 @@ impl<'a> Forecast<'a> {
             if given + taken > 0.0 {
                 uneven.push(topic);
             }
-            // Subtract `spares`, the replicas that the plan has dropped because their partition or zone had too many.
-            // Their nodes still have the data, so moving a replica back to such a node needs no copy.
+            // `spares` counts the replicas that the plan has dropped because their partition or zone had too many. The
+            // node of a dropped replica still has the data, and can take a replica of that partition without a copy.
+            // Each spare may thus save one copy, so subtract them.
             copies += vacancies.max(given.max(taken) - topic.span.spares);
             all_given += given - topic.span.spares;
             all_taken += taken - topic.span.spares;
@@ -78,8 +79,8 @@ impl<'a> Forecast<'a> {
 #[derive(Default)]
 struct Obligations {
     vacancies: f64,
-    /// Number of replicas that need a new node. This is the sum of the replicas that have no node yet, and of the
-    /// replicas that nodes must give away because they hold more than their share of the topic.
+    /// Number of replicas that need a new node: the replicas that have no node yet, plus the surplus replicas on nodes
+    /// that hold more than their share of the topic.
     given: f64,
     taken: f64,
 }
@@ -97,8 +98,8 @@ impl Counter {
 
     /// Counts the replicas that must move for `topic` to be spread evenly.
     ///
-    /// Also adds the topic's load to each node's entry in `gaps`. That load is the number of replicas that the node
-    /// will hold after the moves, multiplied by `amount`, the load of one replica.
+    /// Also adds to each node's entry in `gaps` the load that this topic will put on the node after those moves. Each
+    /// replica counts as a load of `amount`.
     fn count(&mut self, draft: &Draft, topic: &Topic<'_>, amount: f64, gaps: &mut PerNode) -> Obligations {
         let span = topic.span;
         let layout = &draft.layout;
@@ -129,9 +130,9 @@ impl Counter {
         if draft.shares.is_wide(span) {
             (0..).take(layout.hosts.len()).for_each(settle);
         } else {
-            // This visits a node once for each replica that it holds, but only the first visit has an effect. That
-            // visit resets the node's count to 0. Later visits see a count of 0, which needs no move because every
-            // node's share of this topic is below one replica.
+            // Every node's share of this topic is below one replica, so only nodes that hold replicas can need a move.
+            // `holders` yields a node once for each of its replicas. The repeats are harmless: the first call of
+            // `settle` resets the node's count to 0, and with that count later calls change nothing.
             layout.holders(span).for_each(settle);
         }
         found

@@ -58,9 +58,9 @@ impl Routes {
                 continue;
             };
             let is_silent = member.is_silent(now, silence_timeout);
-            // If a member has named the leader, call that leader without waiting for the dial backoff, unless the
-            // leader is known to have failed. The client has already waited for the backoff before it dialled the
-            // member.
+            // A member has reported `leader` as the leader. If the client has already waited out the dial backoff once
+            // in this search, it contacts `leader` without a second wait. This shortcut does not apply if `leader` is
+            // known to have failed.
             if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }

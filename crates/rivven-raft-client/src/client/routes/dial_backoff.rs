@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 /// Maximum number of times that the backoff between dial attempts doubles.
 ///
-/// The backoff is the upper bound of a random pause. It starts at the time that the last leader would need to answer
-/// all its clients if they called at once.
+/// Before each attempt, the client pauses for a random time between zero and the backoff. The initial backoff is the
+/// time that the previous leader would need to answer one request from each of its clients.
 const MAX_DOUBLINGS: u32 = 3;
 
 /// Longest pause between two dial attempts.
@@ -41,8 +41,8 @@ pub(super) enum Dial {
 }
 
 impl Dial {
-    /// Returns whether the client may dial a member, and uses up the permission if it was for a single dial:
-    /// `OneMember` becomes `Nothing`.
+    /// Returns whether the client may dial a member now. `OneMember` permits a single dial, so this call changes it to
+    /// `Nothing`.
     pub(super) fn take_member(&mut self) -> bool {
         let may = matches!(self, Self::OneMember | Self::All);
         if *self == Self::OneMember {
@@ -66,10 +66,11 @@ impl DialBackoff {
         }
     }
 
-    /// Returns which connections the client may open now. If a dial attempt is due, this call uses it up and schedules
-    /// the next one.
+    /// Returns which connections the client may open now. If a dial attempt is due, permits that one attempt and
+    /// schedules the next.
     ///
-    /// `queue` is the time that the last leader may need to answer if all its clients call at once.
+    /// `queue` sets the initial backoff. It is the time that the previous leader may need to answer if all its clients
+    /// call at once.
     pub(super) fn take(&mut self, queue: Duration, now: Instant) -> Dial {
         if queue.is_zero() {
             return Dial::All;

@@ -16,9 +16,11 @@ pub(crate) struct OwnMember {
 }
 
 impl Routes {
-    /// Returns the member that this client has picked at random to answer its stale reads.
+    /// Returns the follower that answers this client's stale reads. The client picks one member of the cluster at
+    /// random for this purpose.
     ///
-    /// Returns `None` if the pick has fallen on `leader`, or if the client currently has no direct route to `leader`.
+    /// Returns `None` if the picked member is `leader` itself, or if the client currently has no direct route to
+    /// `leader`.
     pub(crate) fn own_member(&self, leader: NodeId) -> Option<OwnMember> {
         self.route.filter(|route| *route == Route::to(leader))?;
         let position = self.lot.checked_rem(self.members.len() as u64)?;

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::question::Asked;
 
-/// Lower bound of the time that a client waits for a silent leader before it asks whether that node still leads. Two
-/// round trips are added to the wait.
+/// Minimum time that a client waits for an answer from the leader before it asks that node whether it still leads. The
+/// client adds an allowance for network delay and queueing to this time.
 const MIN_CHECK_DELAY: Duration = Duration::from_millis(25);
 
-/// Upper bound of the time that a client waits for a silent leader before it asks whether that node still leads. Two
-/// round trips are added to the wait.
+/// Maximum time that a client waits for an answer from the leader before it asks that node whether it still leads. The
+/// client adds an allowance for network delay and queueing to this time.
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Response time and latest answers of the leader that the client uses.

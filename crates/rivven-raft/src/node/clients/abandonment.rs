@@ -45,10 +45,11 @@ impl Abandonment {
         Some(Refusal::new(code, format!("node {} {message}", self.node)))
     }
 
-    /// Returns the rejection for a client that asks for the list of members while this node refuses requests.
+    /// Decides whether to reject a client's request for the list of members. Returns `None` if the client gets the
+    /// list.
     ///
-    /// Returns `None`, so that the client gets the list, if the node serves requests. Also returns `None` if the reason
-    /// for refusing is a recovery of the cluster, because the client needs the list to find the recovered nodes.
+    /// A node that refuses requests rejects this one too, unless the reason is a disaster recovery of the cluster.
+    /// After a recovery, the client needs the list to find the recovered nodes.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         let Refusal { code, message, .. } = self.explained()?;
         (code != CLUSTER_RECOVERED).then(|| Rejection::new(code, message))
@@ -66,8 +67,8 @@ impl Abandonment {
 
     /// Returns the response that refuses a proposal, or `None` if this node serves requests.
     ///
-    /// If the caller's `role` is that of a node, the response is a final refusal. Any other caller gets `Stopped`,
-    /// which makes a client look for a node of the recovered cluster.
+    /// If the caller is another node, the response is `Refused`, which is final. Any other caller gets `Stopped`, so
+    /// that a client tries other nodes. After a disaster recovery, the client thereby finds the recovered cluster.
     pub(crate) fn response_to(&self, role: Option<Role>) -> Option<ProposeResponse> {
         match role {
             Some(Role::Node) => self.refusal(),
