@@ -29,8 +29,8 @@ pub(crate) struct Mark {
     pub(crate) generation: u64,
     /// Index of the last applied command; 0 if no command of this Raft group has been applied yet.
     pub(crate) index: u64,
-    /// Migrations up to this version must not be applied again: the data either includes them already, or never needed
-    /// them. 0 if there is no such migration.
+    /// Version of the newest migration that counts as done; 0 if there is none. The data either includes the migrations
+    /// up to this version, or never needed them. These migrations must not be applied again.
     pub(crate) migrated: u32,
 }
 

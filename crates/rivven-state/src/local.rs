@@ -67,7 +67,8 @@ pub(crate) enum Phase {
         cause: String,
         /// Index of the command that the replica cannot apply.
         index: Option<u64>,
-        /// Whether only this replica has stopped, while other replicas continue.
+        /// Whether another replica is still working. If a command has failed here, that replica must have applied the
+        /// command.
         is_alone: bool,
     },
 }
@@ -81,7 +82,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Whether the replica applies the commands of the group of `generation`.
+    /// Whether the replica is applying commands, and these come from the Raft group with the number `generation`.
     pub(crate) fn is_applying(&self, generation: u64) -> bool {
         self.generation == generation && self.phase == Phase::Applying
     }
@@ -107,8 +108,8 @@ pub(crate) struct Local {
     pub(crate) level: Arc<Level>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Generation of the Raft group that this process must create; 0 if there is none. Nodes ask the cluster for the
-    /// right to create a state's group, and this field is set once the cluster has granted that right to this process.
+    /// Number (generation) of the Raft group that this process must create for the state; 0 if there is none. The
+    /// cluster chooses one node to create each group. This field is set once the cluster has chosen this process.
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -170,7 +171,7 @@ impl Local {
             .await
     }
 
-    /// Waits until the Raft group of `generation` is no longer the state's current group.
+    /// Waits until the state no longer uses the Raft group with the number `generation`.
     pub(crate) async fn replaced(&self, generation: u64) {
         let is_same = |record: &StateRecord| record.generation == generation && record.founder.is_some();
         self.await_record(|record| (!record.is_some_and(is_same)).then_some(()))
@@ -201,8 +202,8 @@ impl Local {
         Some((node, report.ok()??))
     }
 
-    /// Asks `node` whether its data was copied from another node, and for the latest hash of that data during an
-    /// upgrade.
+    /// Asks `node` for two facts about its data: the node from which the data was copied, if any, and the last hash
+    /// that was computed for an upgrade.
     ///
     /// A node of release 0.1.3 lacks this call. For such a node, the returned hash is `LastHash::Untold`.
     pub(crate) async fn ask_origin(&self, node: NodeId) -> Option<DataOrigin> {

@@ -10,7 +10,8 @@ use self::describe::describe;
 pub(crate) use self::{describe::parts, shape::Shapes};
 use crate::state::{Messages, State};
 
-/// Types that have no version of their own. The only change allowed to them is an added enum variant.
+/// Message types that must stay compatible across all versions of a state. They may change only by gaining an enum
+/// variant.
 const UNVERSIONED: [&str; 3] = ["Answer", "Query", "Reply"];
 
 /// Error of `pin`: the types of a state differ from their pinned descriptions, or the descriptions cannot be read or
@@ -53,8 +54,8 @@ pub fn pin_messages<M: Messages>(dir: impl AsRef<Path>) -> Result<(), PinError> 
 
 fn messages<M: Messages>() -> Vec<String> {
     let [answer, query, reply] = UNVERSIONED;
-    // `USES_CONTEXT` and the migrations both change what the log does to the state. Changing them therefore needs a new
-    // version, just like changing a type.
+    // Record `USES_CONTEXT` and the migrations along with the types. Both affect the data that results from applying
+    // the log, so changing either one requires a new version.
     let context = M::USES_CONTEXT.then(|| "Context: used".to_owned());
     let migrations = M::migrations().into_iter();
     let migrations = migrations.map(|(version, _)| format!("Migration: to version {version}"));

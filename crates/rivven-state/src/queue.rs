@@ -106,8 +106,8 @@ pub(crate) enum Next {
     Apply(Vec<Command>),
     Compare(u64),
     Sync(SyncRequest),
-    /// Commands are missing between the last applied command and the start of the queue. `is_in_log` tells whether a
-    /// replay of the log may still bring them.
+    /// Commands are missing between the last applied command and the start of the queue. `is_in_log` is `true` if the
+    /// Raft log may still have the missing commands, so that replaying the log is worth a try.
     Gap {
         is_in_log: bool,
     },
@@ -121,8 +121,9 @@ pub(crate) enum Mode {
     /// The replica does not apply commands now, but will need them later, so the queue keeps them.
     #[default]
     Holding,
-    /// The queue drops the commands, because the replica will get a full copy of the data from another replica. If
-    /// `may_forget` is set, enough other replicas have the commands, so the Raft log may drop them too.
+    /// The queue drops the commands, because the replica will get a full copy of the data from another replica.
+    /// `may_forget` says whether the Raft log may be compacted past the dropped commands, which is safe if enough other
+    /// replicas have applied them.
     Discarding {
         may_forget: bool,
     },
@@ -138,7 +139,8 @@ struct Item {
 
 #[derive(Default)]
 struct Items {
-    /// Number of the current [`Feed`]. Earlier feeds are ignored.
+    /// Number of the current [`Feed`], the handle that fills the queue. Calls on a feed with a lower number are
+    /// ignored.
     run: u64,
     generation: u64,
     mode: Mode,
@@ -146,8 +148,8 @@ struct Items {
     bytes: usize,
     /// Index of the last command that the queue has received from the Raft log.
     end: u64,
-    /// Whether any item has been removed or discarded since the queue was last reset. If so, replaying the Raft log may
-    /// restore commands that the replica lacks.
+    /// Whether any item has left the queue since the queue was last reset. If so, commands that the replica lacks may
+    /// have left with it, and replaying the Raft log may put them back into the queue.
     has_dropped: bool,
     time: Option<LogTime>,
 }
@@ -310,8 +312,9 @@ impl Queue {
         }
     }
 
-    /// Next step for a replica of `generation` that has applied the commands up to the index `applied`. The step has no
-    /// more than `most` commands.
+    /// Returns the next step for a replica that has applied the commands up to the index `applied`. The step has at
+    /// most `most` commands. `generation` is the number of the replica's Raft group. If the queue holds the commands of
+    /// another group, the step is `Next::Wait`.
     pub(crate) fn next(&self, generation: u64, applied: u64, most: usize) -> Next {
         let mut items = lock(&self.items);
         let next = if items.generation == generation {
@@ -335,8 +338,8 @@ impl Queue {
             items.mode = mode;
             match mode {
                 Mode::Applying => {}
-                // In the mode `Holding`, the replica does not answer sync requests. Drop those requests, so that the
-                // Raft node stops waiting for an answer.
+                // The replica handles no queue items in the mode `Holding`, so a queued sync request would go
+                // unanswered. Drop these requests, so that their senders stop waiting.
                 Mode::Holding => {
                     items.items.retain(|item| !matches!(item.work, Work::Sync(_)));
                     items.bytes = items.items.iter().map(|item| item.bytes).sum();
@@ -346,7 +349,8 @@ impl Queue {
         });
     }
 
-    /// Lowest index that a replica must have applied in order to continue with the commands in the queue.
+    /// Index of the last command before the queue's first item, or of the last received command if the queue is empty.
+    /// A replica can continue from the queue only if it has applied the commands up to this index.
     pub(crate) fn floor(&self) -> u64 {
         lock(&self.items).floor()
     }
@@ -415,7 +419,8 @@ impl Queue {
     }
 }
 
-/// Handle through which the Raft node fills the queue. It is valid only until the Raft node restarts.
+/// Handle through which the state's Raft instance puts committed commands into the queue. Once that instance has
+/// restarted, the old handle has no effect.
 #[derive(Clone)]
 pub(crate) struct Feed {
     queue: Arc<Queue>,

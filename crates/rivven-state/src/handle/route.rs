@@ -25,8 +25,8 @@ use crate::{
     wire::{Describe, Request},
 };
 
-/// Error codes with which a node says that it cannot serve the state at present. A handle retries after these codes, in
-/// addition to the codes after which any call is retried.
+/// Error codes with which a node says that it cannot serve the state at present. A handle adds these codes to the
+/// errors that the general retry policy for calls retries.
 const UNAVAILABLE_CODES: &[&str] = &["state-unavailable", "unknown-method", "not-running"];
 
 /// A call is retried only if at least this much time is left. A shorter attempt would just time out, and its timeout
@@ -59,7 +59,7 @@ pub(super) enum Use {
 /// Result of a call that has succeeded, perhaps after several attempts.
 pub(super) struct Called<R> {
     pub(super) response: R,
-    /// Whether one of the failed attempts may also have been executed, because its outcome is unknown.
+    /// Whether an earlier attempt has failed with an unknown outcome, and may therefore have been executed as well.
     pub(super) may_have_acted: bool,
 }
 
@@ -133,8 +133,8 @@ impl Route {
                     *lock(&answered) = Some(error);
                     CallError::Rejected(rejection)
                 }
-                // A JSON request from the admin API can reach a node whose program has no states at all. A retry would
-                // not change that, so fail at once.
+                // A JSON handle on a node, as the admin API uses it, gets `unknown-method` if the node's program runs
+                // no states at all. A retry would get the same error, so fail at once.
                 Err(cause)
                     if self.types.is_none()
                         && self.requester.node_id().is_some()
@@ -224,11 +224,12 @@ impl Route {
         }
     }
 
-    /// Chooses the node that a client talks to. Every error has the outcome "not done".
+    /// Chooses the node that a client talks to. An error always has the outcome `NotDone`, because the caller's actual
+    /// request has not been sent yet.
     async fn locate(&self, ctx: CallCtx) -> Result<NodeId, CallError> {
         *lock(&self.chosen_at) = Instant::now();
-        // `call_any` keeps searching for a node even if the client shuts down. Give it a timeout, so that control
-        // returns to the retry loop, which does notice a shutdown.
+        // `call_any` keeps searching for a node even after the client has shut down. Limit the search to
+        // `LOCATE_TIMEOUT`, so that the caller's retry loop gets a chance to notice the shutdown.
         let ctx = CallCtx::until(ctx.deadline.min(Instant::now() + LOCATE_TIMEOUT));
         let located = self.requester.call_any::<Locate>(&(), ctx).await;
         let node = located.map_err(without_effect)?;
@@ -263,8 +264,9 @@ fn without_effect(error: CallError) -> CallError {
     }
 }
 
-/// Converts the error of a replica into a `Rejection` for the retry policy. Returns `None` if the error is permanent
-/// and its outcome is unknown, because a `Rejection` cannot express that combination.
+/// Converts the error of a replica into a `Rejection`, which is the type that the retry policy works with. Returns
+/// `None` for a permanent error after which the request may have been executed, because no `Rejection` expresses that
+/// case.
 fn as_rejection(error: &StateError) -> Option<Rejection> {
     match error.may_have_acted() {
         true => error.is_transient().then(|| Rejection::maybe_executed(error)),

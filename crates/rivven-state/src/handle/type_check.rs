@@ -25,8 +25,8 @@ pub(super) enum Half {
     Queries,
 }
 
-/// Result of comparing the types of a handle with those of a node. A mismatch is never cached, because the next
-/// deployment may fix it.
+/// Checks that a handle has the same message types as the nodes, and remembers a successful check. A mismatch is not
+/// remembered, because the next deployment may fix it.
 pub(super) struct TypeCheck {
     own: Arc<Shapes>,
     passed: Mutex<Passed>,
@@ -47,9 +47,9 @@ impl TypeCheck {
         }
     }
 
-    /// Returns the hash of the handle's types, to be sent to a node for the type check. Returns `None` if no check is
-    /// due: either the types that `half` selects (those of commands or of queries) have passed, or the check is
-    /// postponed.
+    /// Returns the hash of the handle's types, which the handle sends to a node for the type check. `half` says whether
+    /// the types of commands or of queries are to be checked. Returns `None` if those types have already passed the
+    /// check, or if the check is postponed.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
         let passed = lock(&self.passed);
         let has_passed = match half {
@@ -75,7 +75,7 @@ impl TypeCheck {
         let Some(what) = difference(half) else {
             return Ok(());
         };
-        // For a mismatch of `Query`, use the error code that a node returns when it cannot decode a query.
+        // A node that cannot decode a query returns `QueryFailed`. Report a wrong `Query` type with the same code.
         let kind = if what == "Query" {
             StateErrorKind::QueryFailed
         } else {

@@ -27,7 +27,8 @@ pub struct Watch<M> {
     pub(super) batcher: Arc<Batcher>,
     pub(super) timeout: Duration,
     pub(super) query: Result<Bytes, StateError>,
-    /// Hash of the last reply.
+    /// Hash of the last reply that this watch has received. The node compares its current reply with this hash to
+    /// detect a change.
     pub(super) known: Option<u64>,
     pub(super) messages: PhantomData<fn() -> M>,
 }

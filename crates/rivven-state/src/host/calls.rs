@@ -56,8 +56,8 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
 
 /// Handles [`Propose`].
 ///
-/// `Propose` has no field for the caller's name, so relaying the request to another node would lose the name.
-/// [`Submit`] has such a field. Once all members support `Submit`, the request is therefore converted to a `Submit`.
+/// Once all members support [`Submit`], the request is converted to a `Submit`. The reason is that only `Submit` has a
+/// field for the caller's name. A `Propose` loses that name if it is relayed to another node.
 async fn propose(
     host: Arc<Replicas>,
     caller: Caller,
@@ -147,8 +147,8 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
     });
     serve::<Describe, _>(router, host, |host, caller, request| async move {
         let mut routed = Routed::new(request, caller.deadline);
-        // A node of release 0.1.3 lacks the RPC `Describe`. If the call is relayed to such a node, answer `None`, which
-        // tells the handle that its types match.
+        // A node of release 0.1.3 lacks the RPC `Describe`. If the call is relayed to such a node, let the type check
+        // pass. The answer `None` does that, because it means that the types match.
         routed.fallback = Some(None);
         let served = route::<Describe, _, _>(&host, routed, |replica, known, _| {
             ready(replica.describe(*known)).boxed()

@@ -106,9 +106,9 @@ impl<B, R> Routed<B, R> {
             (Err(failed), _) => Err(StateError::of_call(&request.name, &failed)),
         };
         answer.map_err(|there| match there.is(StateErrorKind::UnknownState) {
-            // The other node's program does not include this state, which can happen if that node is the cluster's
-            // leader. `UnknownState` would end the caller's retries, although a third node may have the state. Return
-            // this node's own error instead.
+            // Return this node's own error instead of `UnknownState`. That error would end the caller's retries,
+            // although a third node may have the state. The request can reach a node whose program lacks the state if
+            // that node is the cluster's leader.
             true => error,
             false => there.or_acted(error.may_have_acted()),
         })

@@ -34,8 +34,8 @@ struct Bound {
     earlier: Option<u64>,
     /// Highest command index that this process has applied itself, or knows another node to have applied.
     applied: u64,
-    /// Index that this process last tried to write to the file `acknowledged`; 0 if that write failed. `None` if the
-    /// process has not written the file, or has removed it since.
+    /// Index that this process has written, or is writing, to the file `acknowledged`. A failed write sets the index to
+    /// 0. `None` if this process has not written the file, or has removed it since.
     stored: Option<u64>,
 }
 
@@ -61,8 +61,9 @@ impl Acknowledged {
         }
     }
 
-    /// Highest command index of `generation` that this node may have acknowledged. `None` if no bound is known, so that
-    /// the node may have acknowledged any command.
+    /// Highest command index that this node may have acknowledged in the Raft group with the number `generation`.
+    /// Returns `None` if that index is unknown. The caller must then assume that the node may have acknowledged any
+    /// command.
     pub(crate) fn highest(&self, generation: u64) -> Option<u64> {
         let bound = lock(&self.bound);
         bound.highest().filter(|_| bound.generation == generation)
@@ -104,13 +105,15 @@ impl Acknowledged {
         let Some(index) = bound.highest().filter(|index| bound.stored != Some(*index)) else {
             return;
         };
-        // Set `stored` before the write, because even a failed write may have created the file.
+        // Set `stored` before the write. Even a write that fails may create the file, and the file is removed later
+        // only if `stored` is set.
         bound.stored = Some(index);
         let header = self.header(bound.generation, self.node.boot_epoch.0);
         drop(bound);
         if disk::replace(&self.dir.join(FILE), &encode(&header, index), 0o600).is_err() {
-            // The write has failed, so the file may still hold an older index, which a restart must not rely on. Treat
-            // the file as holding index 0, so that the next applied command makes it outdated and triggers its removal.
+            // After a failed write, the file may still hold an older index that is too low. Setting `stored` to 0 makes
+            // the replica remove the file before it acknowledges the next command, so that a restart does not rely on
+            // the old index.
             lock(&self.bound).stored = Some(0);
         }
     }
@@ -130,8 +133,8 @@ impl Acknowledged {
         format!("1 {} {boot_epoch} {generation} ", self.node.instance)
     }
 
-    /// Runs `change` on the `Bound` of the Raft group `generation`. Does nothing if a later group has replaced that
-    /// group.
+    /// Runs `change` on the `Bound` of the Raft group with the number `generation`. If the state already has a newer
+    /// Raft group, does nothing and returns `None`.
     fn change<T>(&self, generation: u64, change: impl FnOnce(&mut Bound) -> T) -> Option<T> {
         let mut bound = lock(&self.bound);
         if bound.generation < generation {

@@ -19,7 +19,7 @@ const REFRESH_AGE: Duration = Duration::from_secs(10);
 /// If the last measurement of the voters' clocks is this old, a command waits for a new measurement.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Timeout for asking a voter for its current time. The node waits four round trips on top of this timeout.
+/// Base timeout for asking a voter for its current time. Four times the round-trip time to that voter is added.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Two clocks count as agreeing if they differ by at most this many milliseconds.
@@ -53,7 +53,8 @@ impl Clock {
         })
     }
 
-    /// Milliseconds since 1970. `None` until a majority of the voters has answered once.
+    /// Returns the current time according to the median of the voters' clocks, in milliseconds since 1970. Returns
+    /// `None` until a majority of the voters has reported its time at least once.
     pub(crate) async fn now_ms(self: &Arc<Self>) -> Option<u64> {
         if self.is_older_than(MAX_AGE) {
             let _measuring = self.measuring.lock().await;

@@ -47,7 +47,7 @@ impl FreeSpace {
     /// Returns an error message if commands must be refused for lack of disk space. The message names the cause and the
     /// remedy.
     pub(crate) fn shortage(self: &Arc<Self>, tasks: &TaskGroup) -> Option<String> {
-        // A simulated volume without a size is never full, and needs no timer.
+        // A simulated disk without a size limit is never full, so do not start the task that measures its free space.
         if self.is_simulated && disk::space(&self.data_dir).is_err() {
             return None;
         }

@@ -96,15 +96,14 @@ impl<S: DiskState> Replica<S> {
         Ok(input.sum)
     }
 
-    /// Checks that this new replica, which was filled from the image `received`, has the same data as the image's
-    /// sender. `source` is the checksum of that image.
+    /// Checks that this new replica has the same data as the sender of the image (full copy) `received`, from which the
+    /// replica was filled. `source` is the checksum of that image.
     ///
     /// 1. The replica writes an image of its own. If that image has the checksum `source`, the check passes.
-    /// 2. If the state's `write_content` writes the same as its `write_image`, different images mean different data,
-    ///    and the check fails.
-    /// 3. Otherwise equal data may have different images, so the check uses the output of `write_content`. The checksum
-    ///    of that output must equal the one that the sender has appended to the image. Backups and nodes of release
-    ///    0.1.3 append no checksum, and the check then passes.
+    /// 2. The images differ, which proves different data only if equal data always gives equal images. The output of
+    ///    `write_content` has that property. If the replica's image is the same as that output, the check fails.
+    /// 3. Otherwise the checksum of `write_content` must equal the one that the sender has appended to the image.
+    ///    Backups and nodes of release 0.1.3 append no checksum, and the check then passes.
     fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
         let sum = |content: Content| {
             let mut sum = ByteSum::default();

@@ -18,7 +18,7 @@ pub(crate) struct Failure {
     message: String,
     /// Whether the program has panicked. A retry would panic again.
     pub(crate) is_panic: bool,
-    /// Version whose migration was being applied.
+    /// If the failed batch of commands included migrations, the version of the newest one.
     pub(crate) migration: Option<u32>,
 }
 

@@ -123,7 +123,8 @@ impl Serializer for Hasher {
         Ok(self.with(&(len.unwrap_or_default() as u64).to_le_bytes()))
     }
 
-    /// Serde passes a set as a sequence. Only the name of the type shows that the order of the items is arbitrary.
+    /// Hashes a sequence. For an unordered collection such as a `HashSet`, the hash ignores the order of the items.
+    /// Serde does not tell sets from lists, so such a collection is recognised by the name of its Rust type.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<u64, Error> {
         if is_unordered(type_name::<I>()) {
             return self.collect_map(items.into_iter().map(|item| (item, ())));

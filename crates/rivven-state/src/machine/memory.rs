@@ -34,9 +34,10 @@ pub(crate) struct InMemory<S>(pub(crate) S);
 struct Replica<S> {
     state: S,
     file: PathBuf,
-    /// Size in bytes of the last image file, used to estimate the cost of the next sync. After a failed write, this is
-    /// the larger of two sizes: that of the old file, which must still be replaced, and that of the new image, for
-    /// which the next attempt needs room.
+    /// Size in bytes of the state's file (its image), used to estimate the cost of the next sync.
+    ///
+    /// After a failed write, this is the size of the old file or of the new image, whichever is larger. The next
+    /// attempt must still replace the old file, and needs room for the new image.
     bytes: AtomicU64,
 }
 

@@ -32,7 +32,8 @@ pub(crate) struct Checked {
 }
 
 impl Program {
-    /// Checks the messages and the migrations of `M`. The error names the cause and the remedy.
+    /// Builds the `Program` of the state type `M`. Fails if its version, message types or migrations are invalid. The
+    /// error names the cause and the remedy.
     pub(super) fn of<M: Messages>(shapes: Arc<Shapes>) -> Result<Self, String> {
         if M::VERSION == 0 {
             return Err("it has `VERSION` 0; begin with 1".into());
@@ -53,10 +54,11 @@ impl Program {
         })
     }
 
-    /// Returns the highest version among the `logged` commands, if that version is newer than this program.
+    /// Returns the highest version among the `logged` commands, if that version is too new for this program. The
+    /// replica must then stop.
     ///
-    /// The replica must stop before any entry of a newer version. This includes a `NewVersion` entry, because the
-    /// replica would otherwise miss the migrations of that version.
+    /// A `NewVersion` entry counts too, although it carries no command. The entry triggers the migrations to its
+    /// version, and this program does not have those migrations.
     pub(crate) fn lacked_version(&self, logged: &[Command]) -> Option<u32> {
         let newest = logged.iter().map(|command| command.version).max();
         newest.filter(|version| *version > self.version && !is_planted("state-old-program-goes-on"))

@@ -34,8 +34,8 @@ impl EncodedCommand {
     }
 }
 
-/// Encodes a command of `version`, and checks that a replica will decode the same value. An undecodable command is
-/// refused here, because it would make the other commands of its batch fail.
+/// Encodes a command for the given `version` of the state, and checks that the bytes decode to the same command. A
+/// command that cannot be decoded is refused here, because on a node it would make its whole batch fail.
 pub(super) fn encode_command<M: Messages>(version: u32, command: &M::Command) -> Result<Vec<u8>, BoxError> {
     let bytes = encode(command)?;
     let decoded = decode_command::<M>(version, &bytes, Origin::Caller)?;
@@ -72,9 +72,11 @@ pub(crate) fn check<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<(),
     check_decoded(&decode::<T>(bytes)?, bytes)
 }
 
-/// Fails if a sample message of `M` decodes to a different value than was encoded, since such a fault would go
-/// unnoticed at run time. A sample that cannot be decoded at all passes: such a message causes an error when it is
-/// sent, and other messages of its type stay usable.
+/// Encodes and decodes sample messages of `M`. Fails if a sample decodes to a different value, because nothing would
+/// report that fault at run time.
+///
+/// A sample that cannot be decoded at all does not fail the check. Sending such a message causes a visible error, and
+/// the other messages of its type remain usable.
 pub(crate) fn check_messages<M: Messages>() -> Result<(), String> {
     check_samples::<M::Command>("Command", check_unchanged::<M::Command>)?;
     check_samples::<M::Answer>("Answer", check_unchanged::<M::Answer>)?;

@@ -53,8 +53,8 @@ impl Part {
         let sample = Sample::along(&self.path).recording(&tokens);
         let decoded = catch_unwind(AssertUnwindSafe(|| T::deserialize(sample).is_ok()));
         let mut tokens = tokens.into_inner();
-        // Append `Token::End` only if the type of this part is known. An unknown type may decode in any way, so there
-        // is no telling where its encoding ends.
+        // `Token::End` states that the encoding ends here. Leave it out if the type of this part is unknown, because
+        // the encoding of such a type may continue.
         if decoded.unwrap_or(false) && self.kind != UNKNOWN {
             tokens.push(Token::End);
         }
@@ -295,8 +295,8 @@ impl Parts<'_> {
         match self.key.take() {
             Some(name) => seed.deserialize(name.into_deserializer()),
             None if is_skipped => seed.deserialize(Sample::NEW),
-            // Return an error even if the probe appears to succeed. A type may ignore the probe's own error, and could
-            // then keep asking for further fields or items forever.
+            // The probe stops the deserialization by returning an error, but a type may swallow that error. Return an
+            // error in any case, because such a type could otherwise ask for further fields or items forever.
             None => seed.deserialize(self.probe).and(Err(Error::custom("found"))),
         }
     }

@@ -95,7 +95,8 @@ impl IntoDeserializer<'_, Error> for Sample<'_> {
     }
 }
 
-/// Tokens of a text or of bytes, which are encoded like a list of bytes.
+/// Tokens that describe the encoding of a string, a `char` or a byte array. Each of these is encoded as a list of
+/// bytes, so the tokens are a length and a byte.
 const BYTES: [Token; 2] = [Token::Items(1), Token::Byte];
 
 /// Defines deserializer methods. Each `method` records `tokens`, and then passes `value` to the visitor's method

@@ -11,7 +11,8 @@ impl Queue {
         lock(&self.items).items.len()
     }
 
-    /// Removes the first `count` items, as [`Self::next`] removes items that have been applied.
+    /// Removes the first `count` items from the queue. This has the same effect as if the replica had applied them and
+    /// [`Self::next`] had then removed them.
     pub(crate) fn remove_items(&self, count: usize) {
         let mut items = lock(&self.items);
         for _ in 0..count {

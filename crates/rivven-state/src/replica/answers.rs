@@ -1,4 +1,5 @@
-//! [`Answers`]: the latest answers of a replica, for handles that wait for them or repeat a command.
+//! [`Answers`]: cache of the answers to a replica's latest commands. A handle gets its answer from this cache, both
+//! when it first sends a command and when it retries the command.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,8 +11,8 @@ use crate::{
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
-/// Memory limit in bytes for one list of cached answers. Answers that are younger than `FETCH_TIME` may exceed this
-/// limit. Older answers are evicted, oldest first, while the list exceeds it.
+/// While a list of cached answers is larger than this many bytes, its oldest answers are evicted. This limit evicts
+/// only answers that are at least `FETCH_TIME` old.
 const LASTING_BYTES: usize = 16 << 20;
 
 /// Bytes of memory that are counted for each answer, in addition to its content.
@@ -24,8 +25,9 @@ const MAX_BURST_BYTES: usize = 1 << 30;
 /// Maximum number of answers in one list.
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
-/// Time that a handle has to fetch the answers that did not fit into the node's reply. Until an answer is this old, a
-/// higher memory limit protects it from eviction.
+/// Time that a handle has to fetch the answers that did not fit into the node's reply. A younger answer is evicted only
+/// if its list is full or exceeds the state's share of the memory budget. For older answers, the limit `LASTING_BYTES`
+/// applies too.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -92,9 +94,9 @@ impl List {
 
 /// Cache of the answers to the latest commands.
 ///
-/// The answers to one batch can be arbitrarily large, because their size is unknown until the batch is applied. So that
-/// handles can still fetch them, answers that are younger than [`FETCH_TIME`] get a higher memory limit: the state's
-/// whole share of the node's memory budget.
+/// A single batch can produce very large answers, and their size is unknown until the batch is applied. Handles need
+/// time to fetch these answers. Answers that are younger than [`FETCH_TIME`] may therefore use the state's whole share
+/// of the node's memory budget. Older answers are limited to `LASTING_BYTES` as well.
 #[derive(Default)]
 pub(super) struct Answers {
     recent: List,

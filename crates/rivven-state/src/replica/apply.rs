@@ -39,8 +39,8 @@ const GATHER_TIME: Duration = Duration::from_millis(10);
 /// Longest time for which a state on disk leaves an applied command unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A replica may skip a requested sync if writing the whole state is too expensive. It no longer does so once the
-/// commands that it has applied since the last sync total this many bytes.
+/// Limit on the total size in bytes of the commands that were applied since the last sync. Below this limit, a replica
+/// may skip a requested sync if rewriting the whole state is too expensive. At the limit, the cost no longer matters.
 const MAX_UNSYNCED_BYTES: u64 = 256 << 20;
 
 /// Pauses between attempts after a failure.
@@ -91,8 +91,8 @@ pub(super) struct Applier {
     pub(super) failed: Option<FailedCommand>,
     pub(super) unsynced: Option<Unsynced>,
     shrink_check: ShrinkCheck,
-    /// Hash of all answers since the last comparison. `None` if the data was opened or replaced since then, because the
-    /// hash would lack answers.
+    /// Hash of the answers to all commands since the last comparison of the replicas. `None` if the data was opened or
+    /// replaced since then, because the replica may then have missed some of those answers.
     answers: Option<u64>,
     pub(super) retry: Backoff,
     /// Whether this process has replaced the data by an image from another replica.
@@ -217,8 +217,8 @@ impl Applier {
         records.mark_changed();
         self.allow_acknowledging(index).await?;
         queue.set_mode(Mode::Applying);
-        // The data may include commands that the Raft log has lost. Wake the group's election task: each time it checks
-        // the leader, it also detects and reports such a loss.
+        // Request a leader check, because that check also reports if the Raft log has lost commands. The data that was
+        // just opened may reveal such a loss, by including commands that the log lacks.
         replica.group.request_leader_check();
         loop {
             if records.has_changed().unwrap_or(false) {
@@ -265,7 +265,7 @@ impl Applier {
         }
     }
 
-    /// Time for the next [`Self::sync_by_time`].
+    /// Time at which [`Self::sync_by_time`] must run next; `None` if no periodic sync is scheduled.
     fn sync_at(&self) -> Option<Instant> {
         let since = self.unsynced?.since;
         match self.replica.opener.is_in_memory() {
@@ -286,8 +286,9 @@ impl Applier {
         Ok(())
     }
 
-    /// Stores a description of the program's types on disk, so that a later start can detect changed types. During an
-    /// upgrade, the previous version's description is kept until the cluster uses this program's version of the state.
+    /// Stores a description of the program's types on disk, so that a later start can detect changed types. Does
+    /// nothing until the cluster uses this program's version of the state. During an upgrade, the description of the
+    /// old version thus stays on disk.
     async fn store_types(&mut self) {
         if self.has_stored_types || self.record.version != self.replica.local.version {
             return;
@@ -317,9 +318,9 @@ impl Applier {
         } else {
             RUN_ON_DISK
         };
-        // While searching for a failing command, apply the suspects one by one, and earlier commands in full batches.
-        // The suspects are the last `most` commands up to `careful_until`, since the failed batch ended there and
-        // cannot have been longer.
+        // After a batch has failed, its commands are applied one by one to find the failing command. That batch ended
+        // at `careful_until` and had at most `most` commands. Earlier commands cannot have been in it, and are still
+        // applied in batches.
         let before_suspects = self
             .careful_until
             .saturating_sub(index)
@@ -340,9 +341,9 @@ impl Applier {
         let last = commands.last().map_or(0, Command::index);
         let skipped = commands.extract_if(.., |command| {
             let is_skipped = self.record.skipped.contains(&command.index());
-            // A `NewVersion` entry triggers the migrations to a new version. If an operator has skipped the entry, turn
-            // it into `SkippedVersion` instead of dropping it, so that its migrations count as handled. Otherwise the
-            // leader would append a new `NewVersion` entry, and the migration would fail again.
+            // A skipped command is normally dropped. A skipped `NewVersion` entry, which would have triggered
+            // migrations, becomes a `SkippedVersion` instead. That marks the migrations as done without running them.
+            // If the entry were dropped, the leader would append another one, and the migration would fail again.
             if is_skipped && command.kind == Kind::NewVersion {
                 command.kind = Kind::SkippedVersion;
                 return false;
@@ -410,8 +411,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Records that this node may acknowledge commands up to `index`. Must be called before `index` is published as
-    /// progress, since callers then get their answers.
+    /// Records that this node may acknowledge commands up to `index`. Call this before setting `Progress::index` to
+    /// `index`, because that update lets the waiting callers get their answers.
     async fn allow_acknowledging(&mut self, index: u64) -> Result<(), Interruption> {
         let local = &self.replica.local;
         if !local.acknowledged.raise(self.record.generation, index) {
@@ -441,8 +442,11 @@ impl Applier {
             .send_modify(|progress| progress.index = last);
     }
 
-    /// Handles a failed batch of commands by making the applier reopen the data as it was last synced. `last` is the
-    /// index of the batch's last command. `alone` is the error if the batch had only one command, and `None` otherwise.
+    /// Handles a failed batch of commands: makes the applier reopen the data as it was at the last sync. `last` is the
+    /// index of the batch's last command.
+    ///
+    /// If the batch had only one command, that command is known to fail, and `alone` holds its error. For a larger
+    /// batch, `alone` is `None`.
     fn has_failed(&mut self, last: u64, alone: Option<Failure>) {
         self.replica.local.queue.set_mode(Mode::Holding);
         self.index = None;
@@ -471,8 +475,9 @@ impl Applier {
         let image_bytes = self.shrink_check.shrunk_bytes();
         let free_space = Arc::clone(&self.replica.local.free_space);
         let synced = self.replica.read(move |open| {
-            // Syncing an in-memory state rewrites the whole state. Unless the sync is forced, do that only once the
-            // commands since the last sync total as many bytes as the state itself, or `MAX_UNSYNCED_BYTES`.
+            // Syncing an in-memory state rewrites the whole state, which is expensive. Unless the sync is forced, wait
+            // until the total size of the unsynced commands reaches the size of the state or `MAX_UNSYNCED_BYTES`,
+            // whichever is smaller.
             let pays = is_forced || bytes >= open.machine.sync_bytes().min(MAX_UNSYNCED_BYTES);
             if pays && is_in_memory {
                 free_space
@@ -484,9 +489,9 @@ impl Applier {
         match synced.await {
             Some(Ok(Some(()))) => {
                 self.unsynced = None;
-                // A successful sync shows that the replica works again, so reset the retry backoff. The exception is
-                // the sync just before a command that is known to fail: that sync precedes every retry of the command,
-                // so a reset would keep the backoff from growing.
+                // A successful sync shows that the replica works again, so reset the retry backoff. Do not reset it
+                // while a command is known to fail. The replica syncs before each retry of that command, so the backoff
+                // would never grow.
                 if self.failed.is_none() {
                     self.retry = RETRY;
                 }

@@ -100,9 +100,9 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
                 continue;
             }
         }
-        // Besides applied commands, the restart of a member also triggers a comparison. The restarted node may have
-        // different data. It may also have been upgraded to the version of the other nodes, so that its hash can now be
-        // compared with theirs.
+        // A comparison is due if commands were applied, or if a member has restarted. A restarted node may have
+        // different data. It may also run a new version, which can make its hash comparable with those of the other
+        // nodes for the first time.
         let members = local
             .node
             .context
@@ -126,16 +126,16 @@ pub(super) async fn run(replica: Arc<Replica>, mut comparisons: mpsc::Receiver<C
 /// Stage of the *alignment*, in which the replicas make their data equal before the version of this program comes into
 /// use.
 enum Alignment {
-    /// No upgrade is waiting for equal data. Either this program's version is already in use, or some member does not
-    /// run that version yet.
+    /// The replicas need not make their data equal now. Either the upgrade to this program's version is complete, or it
+    /// cannot begin because some member is not known to run that version.
     NotDue,
     NeedsComparison,
     /// The upgrade needs no further comparison now. Either some replicas are still copying data, or all replicas
     /// already have the same hash.
     ///
-    /// A comparison at this stage could block the upgrade. A replica that copies data also adopts the last hash of its
-    /// source, which is how the hashes become equal. A new comparison would replace the adopted hashes by fresh ones.
-    /// If the state is not deterministic, fresh hashes may differ every time.
+    /// The upgrade waits until the last hashes of all replicas are equal. They become equal because a replica that
+    /// copies data takes over the last hash of its source. Another comparison would make each replica compute a new
+    /// hash. If the state is not deterministic, those hashes may differ every time, and the upgrade would never finish.
     Proceeds,
 }
 
@@ -181,16 +181,16 @@ async fn compare(
     };
     let hashed = local.blocking(hash).await;
     let took = began.elapsed();
-    // The status shows the last failure to write an image (a full copy of the data). Report a failed hash as such a
-    // failure. A successful hash clears the failure only for a state on disk: hashing an in-memory state does not show
-    // that its image can be written.
+    // The status has one field for a failure to write an image (a full copy of the data), and a failure to hash the
+    // data is reported there too. For a state on disk, successful hashing clears that field. For an in-memory state it
+    // does not, because hashing does not prove that the image can be written.
     if hashed.is_err() || !replica.opener.is_in_memory() {
         replica.note_image(hashed.as_ref().err());
     }
     let Ok(state) = hashed else { return took };
     let own = Digest { id, state, answers };
-    // Record now whether an upgrade is in progress, during which the replicas may differ. The upgrade may finish before
-    // the other hashes arrive, but those hashes must still be judged by the rules for an upgrade.
+    // Hashes that are computed during an upgrade are judged by special rules, because the replicas may differ then.
+    // Check for an upgrade now, since the upgrade may finish before the hashes of the other replicas arrive.
     let is_alignment = local.is_upgrading();
     {
         let mut notes = lock(&replica.notes);
@@ -275,14 +275,14 @@ fn judge(replica: &Replica, poll: &Poll, own: Digest, data_number: u64) {
 }
 
 /// Removes the record that this replica's data was copied from another replica. When the replicas vote on the correct
-/// hash, a copy and its source count as one vote. After this call, they count as two.
+/// hash, a copy and its source share one vote. After this call, this replica has a vote of its own.
 ///
 /// `counts` are the counters from the time at which the data was hashed. The function does nothing in two cases:
 ///
 /// - The data was replaced after it was hashed.
-/// - A third replica has copied the data after it was hashed. The data may have been corrupted in between, and both
-///   replicas would then share the fault. The third replica is recorded as a copy of this replica's source. Without
-///   this replica's own record, the two would count as two votes for the corrupt data.
+/// - Another replica has copied this replica's data after it was hashed. If the data was corrupted between the hashing
+///   and the copying, both replicas have the same fault, and must keep sharing one vote. They do so only while both are
+///   recorded as copies of the same original source.
 async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
     // Take the write lock, so that the data can neither be replaced nor be copied for another replica meanwhile.
     let confirmed = replica.write(move |replica, data| {
@@ -300,8 +300,8 @@ async fn confirm(replica: &Arc<Replica>, counts: DataCounts) {
 
 struct Asked {
     poll: Poll,
-    /// Whether all members run the version of this program, and `poll` has a hash from every member whose replica has
-    /// not stopped.
+    /// Whether the replicas can make their data equal for an upgrade. That requires that all members run this program's
+    /// version, and that `poll` has a hash from every member whose replica has not stopped.
     has_all_upgraded: bool,
 }
 
@@ -348,17 +348,17 @@ async fn ask(
     }
 }
 
-/// Returns a map from each replica in `digests` whose data is a copy to the node from which the data was copied. A copy
-/// is left out once an earlier comparison has confirmed that its data is correct. Asks each replica, and returns `None`
-/// if one does not answer.
+/// Asks each replica in `digests` whether its data was copied from another node. Returns a map from each such replica
+/// to that other node, or `None` if a replica does not answer. A replica no longer counts as a copy once a comparison
+/// has confirmed its data.
 async fn sources(replica: &Replica, digests: &BTreeMap<NodeId, Digest>) -> Option<BTreeMap<NodeId, NodeId>> {
     let all_agree = digests
         .values()
         .zip(digests.values().skip(1))
         .all(|(one, next)| one.state == next.state);
     let mut sources = BTreeMap::new();
-    // Knowing which replicas are copies matters in only two cases: to count the votes when the hashes differ, and to
-    // confirm this replica's data if it is a copy itself. Otherwise skip the calls.
+    // Skip the calls if all hashes agree and this replica's data is not a copy. Their answers are needed only to count
+    // the votes when hashes differ, or to confirm this replica's copied data.
     if all_agree && replica.origin().copied_from.is_none() {
         return Some(sources);
     }

@@ -98,9 +98,9 @@ pub(super) struct DataCounts {
     /// Number of attempts to open the data, or to replace it by a copy. If this number has risen since a hash was
     /// computed, the hash says nothing about the current data.
     pub(super) replacements: u64,
-    /// Number of times that the data was captured to be sent to another replica. If this number has risen since a hash
-    /// was computed, the other replica may have received data that the hash does not cover. The hash must then not be
-    /// used to confirm this replica's data (see `compare::confirm`).
+    /// Number of times that the data was captured to be sent to another replica. `compare::confirm` does nothing if
+    /// this number has risen since the data was hashed, because the data that was sent may differ from the data that
+    /// was hashed.
     pub(super) images: u64,
 }
 
@@ -125,8 +125,8 @@ pub(super) struct Notes {
 impl Notes {
     /// Records that the data is about to be opened, or replaced by a copy.
     ///
-    /// Also forgets the last hash, which may not match the new data. During an upgrade, the content of the data depends
-    /// on the log index at which it was converted to the new version, and that index may change now.
+    /// Also forgets the last hash, which may not match the new data. During an upgrade, even reopening the same file
+    /// can change the hash: the data is converted to the new version again, possibly at a different log index.
     pub(super) const fn begin_replacement(&mut self) {
         self.counts.replacements += 1;
         self.origin.last_hash = LastHash::Missing;
@@ -135,8 +135,8 @@ impl Notes {
     /// Records that an image has replaced the data.
     pub(super) fn refilled(&mut self, origin: DataOrigin, is_upgrading: bool) {
         self.origin = origin;
-        // Drop the hashes of the replaced data. A comparison counts this replica's hashes as votes of the node from
-        // which it has copied its data, but that node never had the replaced data.
+        // Drop the hashes of the replaced data. From now on, this replica's hashes count as votes of the node from
+        // which it has copied. An old hash would thus make that node vote for data that it never had.
         //
         // During an upgrade, keep the hashes, because slower replicas still need a hash from every member. That is
         // safe, since comparisons during an upgrade ignore which replicas are copies.
@@ -247,9 +247,9 @@ impl Replica {
 
     /// Captures the current data, and returns a function that writes it as an image (a full copy of the state).
     pub(super) async fn image(self: &Arc<Self>, purpose: Purpose) -> Result<Content, Failure> {
-        // For a state on disk, a checksum follows the image, so that the receiving replica can verify the data that it
-        // has loaded. An in-memory state needs none, because the sender checks that the image decodes to the original
-        // value.
+        // When a state on disk is sent to another replica, a checksum (the trailer) follows the image. The receiver
+        // uses it to verify the data that it has loaded. An in-memory state needs no trailer, because the sender has
+        // already checked that the image decodes to the original value.
         let has_trailer = purpose == Purpose::Refill && !self.opener.is_in_memory();
         let this = Arc::clone(self);
         let taken = self.read(move |open| {
@@ -279,8 +279,8 @@ impl Replica {
         }))
     }
 
-    /// Looks for a directory with replaced data that was kept for the operator. Caches the result, so that a status
-    /// request need not wait for the disk.
+    /// Looks for an old data directory, which newer data has replaced but which is kept for the operator. Caches its
+    /// path, so that a status request need not wait for the disk.
     pub(super) async fn note_set_aside(&self) {
         let dir = self.local.dir.clone();
         let found = self.local.blocking(move || files::set_aside(&dir)).await;
@@ -302,8 +302,11 @@ impl Replica {
     }
 }
 
-/// Writes the trailer that follows an image to `out`. The trailer holds the checksum of the bytes that `comparable`
-/// produces. A receiver that does not need the checksum ends the transfer, which aborts the computation.
+/// Writes the trailer, which follows a full copy of the data (an image), to `out`. The trailer holds the checksum of
+/// the bytes that `comparable` produces.
+///
+/// A receiver that does not need the checksum ends the transfer early. Writing to `out` then fails, which stops the
+/// computation of the checksum.
 fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
     let mut summing = Summing {
         sum: ByteSum::default(),

@@ -66,8 +66,10 @@ impl Schedule {
         pending
     }
 
-    /// Records the end of an attempt, and schedules a retry. A successful attempt gets a retry too, because its command
-    /// may leave the effect pending. `start` cancels the retry once the state no longer lists the effect as pending.
+    /// Records the end of an attempt to run an effect, and schedules a retry.
+    ///
+    /// A retry is scheduled even after a success, because the state may still list the effect as pending after it has
+    /// applied the result. Once the state no longer lists the effect, `start` cancels the retry.
     fn ended(&mut self, id: u64, result: Result<(), String>, now: Instant) {
         if let Some(begun) = self.begun.get_mut(&id) {
             begun.next_at = Some(now + begun.pauses.advance());

@@ -17,8 +17,9 @@ use crate::{
 /// log it must replay before it serves reads.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reason why skipping a command that every replica now fails to apply could lose an acknowledged write. A replica may
-/// have applied the same command successfully in the past.
+/// Reason to warn an operator against skipping a command at which all replicas have stopped. Although the command fails
+/// now, a node may have applied and acknowledged it earlier. Skipping the command would then lose an acknowledged
+/// write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Risk {
     /// The named node may have applied the command earlier: before a crash, or with another build of the program.
@@ -89,10 +90,10 @@ impl Replica {
         may_have_applied.then_some(Risk::Applied(node))
     }
 
-    /// Returns the index up to which a restarted replica must replay its log before it serves a local read. A read at
-    /// that index sees all commands that this node may have acknowledged before the restart.
+    /// Returns the index up to which a restarted replica must replay its log before it serves a local read. Such a read
+    /// then sees every command that this node may have acknowledged before the restart.
     ///
-    /// The index is capped at the end of this node's own log, so the replay needs no quorum.
+    /// The index is never beyond the end of this node's own log, so the replica can reach it without a quorum.
     pub(super) async fn replay_end(&self, deadline: Instant) -> u64 {
         let local = &self.local;
         let highest = || local.acknowledged.highest(local.progress.borrow().generation);

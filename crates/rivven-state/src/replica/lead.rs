@@ -52,8 +52,8 @@ async fn work(replica: &Arc<Replica>, effects: &[EffectKind], leadership: Leader
     let is_founded = |record: Option<&StateRecord>| record.filter(|record| record.is_founded).cloned();
     let record = replica.local.await_record(is_founded).await;
     // The fencing token must rise with each new leader. The Raft term alone is not enough, because restoring a backup
-    // or recovering from a lost quorum may lower the term. Both operations raise `first_index`, the lowest index for
-    // new commands, by more than they lower the term. The sum of the two therefore always rises.
+    // or recovering from a lost quorum may lower the term. The token therefore adds `first_index`, the lowest index for
+    // new commands. Both operations raise `first_index` by more than the term can fall.
     let token = record.first_index.saturating_add(leadership.term);
     let run_effects = async {
         // Catch up with the log first. Otherwise this leader would repeat effects that the previous leader has already

@@ -103,8 +103,8 @@ impl Applier {
             if self.may_go_on(&interruption, retry_at) {
                 return;
             }
-            // Store on disk the highest index that this node may have acknowledged. Otherwise a restarted node could
-            // not rule out that it had once applied and acknowledged the command that now fails.
+            // Store on disk the highest index that this node may have acknowledged. After a restart, that index shows
+            // whether the node can have acknowledged the failing command. Without it, the node would have to assume so.
             if interruption.failed_index().is_some() {
                 replica.store_acknowledged().await;
             }
@@ -155,10 +155,12 @@ impl Applier {
         }
     }
 
-    /// If this replica has failed to apply a command, records the highest index that any replica reports as applied.
+    /// Remembers that another replica may have acknowledged the command that this replica has failed to apply. To do
+    /// so, records the highest index that any replica reports as applied. Does nothing unless a command has failed.
     ///
-    /// The same command may have succeeded on another replica, which may have acknowledged it to a client. The recorded
-    /// index lets this node warn against skipping the command, even if that other replica is lost later.
+    /// An operator can skip a failed command. If the command has succeeded on another replica, skipping it may lose an
+    /// acknowledged write. The recorded index lets this node warn the operator, even if the other replica is lost
+    /// later.
     fn note_applied(&self, interruption: &Interruption, reports: &Reports) {
         let generation = self.record.generation;
         let current = reports.values().filter(|report| report.generation == generation);

@@ -49,8 +49,8 @@ fn check_state(states: &Path, name: String) -> FileCheck {
         name,
         ..FileCheck::default()
     };
-    // After a restore from a backup, the state has only the file `restored`, a full copy of its data. The log and the
-    // data directory do not exist until the node starts, so check only that file.
+    // Between a restore from a backup and the next start of the node, the state has no log and no data directory. Its
+    // data is in the file `restored`. If that file exists, check only that file.
     let restored = dir.join("restored");
     let (log, image) = match disk::exists(&restored).unwrap_or(false) {
         true => (Ok(None), check_image(&restored).map(Some)),
@@ -67,7 +67,7 @@ fn check_state(states: &Path, name: String) -> FileCheck {
     check
 }
 
-/// Checks the state's newest log, which is the one with the highest generation. Returns its number of entries.
+/// Checks the files of the state's newest Raft log. Returns the number of entries in that log.
 fn check_log(dir: &Path) -> Result<u64, String> {
     let names = disk::names(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let generation = |name: &String| {

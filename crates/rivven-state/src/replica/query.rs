@@ -15,8 +15,8 @@ use crate::{
     wire::{Freshness, MAX_REPLY_BYTES, MAX_WAIT, Reading, Replied},
 };
 
-/// Time after which a query without a reply counts as delayed. If any queries are still queued at that point, the
-/// replica starts an extra query thread.
+/// If a query has had no reply for this long, and queries are still waiting for a thread, the replica starts an extra
+/// query thread.
 const HURRY_AFTER: Duration = Duration::from_millis(20);
 
 /// A watch runs its query repeatedly, at most once per `WATCH_INTERVAL`.
@@ -76,8 +76,9 @@ impl Replica {
                 sleep_until(rested).await;
                 tokio::select! {
                     biased;
-                    // Check the freshness again. If the node has lost its leader, the watch must fail instead of
-                    // reporting that nothing has changed.
+                    // The group's leader may have changed, so repeat the query with the freshness that the caller asked
+                    // for. A node that has lost its leader then fails the watch, instead of reporting that nothing has
+                    // changed.
                     _ = view.changed() => reading.freshness,
                     _ = progress.changed() => Freshness::AtLeast(index),
                 }

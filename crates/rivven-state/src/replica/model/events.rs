@@ -33,7 +33,8 @@ pub(super) enum Event {
     LoseDisk(NodeId),
     /// The node is lagging, and receives a Raft snapshot instead of the log entries.
     Snapshot(NodeId),
-    /// Before the given node copies data from another node, it asks where that data came from. This call times out.
+    /// The given node's `AskOrigin` call times out. A node makes this call before it copies another node's data, to
+    /// learn whether that data is itself a copy.
     LoseOrigin(NodeId),
     /// The process syncs its data and exits. The node restarts with the new program.
     Deploy(NodeId),

@@ -82,8 +82,8 @@ impl Log {
     /// Returns the commands and migrations that a replica must have applied when it reaches `index`. The result is
     /// computed independently of the production code.
     pub(super) fn expected(&self, index: u64) -> History {
-        // `places` lists the command and its version for each command index. A `NewVersion` entry occupies an index
-        // too, but has no command.
+        // `places` has one element for each command index: the command at that index, and its version. A `NewVersion`
+        // entry occupies an index too, and its element has no command.
         let mut places = Vec::new();
         for (position, entry) in self.entries.iter().enumerate() {
             let is_repeat = self.entries[..position].contains(entry);

@@ -57,7 +57,8 @@ pub(super) enum Activity {
         need: Need,
         request: Option<ChosenSource>,
     },
-    /// The program is too old for the version in use, or for a command.
+    /// The replica has stopped, because its program is older than the version that the cluster uses, or than the
+    /// version of a command.
     Stopped,
 }
 
@@ -65,8 +66,8 @@ pub(super) enum Activity {
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) struct OpenComparison {
     pub(super) own: Digest,
-    /// Whether the hash was computed during an upgrade. That means that the node ran the new program, and had not yet
-    /// learned that the new version is in use.
+    /// Whether the hash was computed during an upgrade: the node already ran the new program, but as far as it knew,
+    /// the cluster still used the old version.
     pub(super) is_alignment: bool,
     /// Whether the replica has sent its data to another replica since it computed the hash.
     pub(super) has_sent_image: bool,

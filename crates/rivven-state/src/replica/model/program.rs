@@ -85,7 +85,7 @@ pub(super) struct Data {
     /// Index at which the new program converted the data; `None` while the data has the old version. The conversion
     /// derives new data from the existing data, so conversions at different indexes give different results.
     pub(super) converted_at: Option<u64>,
-    /// Whether a fault of a replica has changed the data.
+    /// Whether the event `Drift` has silently corrupted the data.
     pub(super) has_drifted: bool,
 }
 

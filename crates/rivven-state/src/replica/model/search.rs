@@ -72,8 +72,8 @@ struct Search {
 }
 
 impl Search {
-    /// Whether `world` is the first state found that breaks a rule. Only that state is reported to the model checker.
-    /// If later ones were reported too, the checker would replace the shortest trace by a longer one.
+    /// Whether `world` is the first state found that breaks a rule. The first such state has the shortest trace. Later
+    /// ones are hidden from the model checker, which would otherwise report their longer traces instead.
     fn is_first_breach(&self, world: &World) -> bool {
         !world.broken.is_empty() && self.first_breach.get_or_init(|| world.clone()) == world
     }
@@ -138,8 +138,8 @@ impl Model for Search {
                 transitions.extend(self.event(world, done, is_at_rest));
             }
             Stage::LastComparison { is_disputed } => {
-                // The final comparison models no timeouts: all replicas hash their data before any replica compares the
-                // hashes.
+                // Take the `Follow` steps first, so that all replicas hash their data before any replica compares the
+                // hashes. In the final comparison, no replica thus times out while it waits for a hash.
                 let follows = |taken: &&Transition| matches!(taken.action, Action::Step(_, NodeStep::Follow));
                 let steps = Vec::from_iter(self.steps(world));
                 match steps.iter().find(follows) {

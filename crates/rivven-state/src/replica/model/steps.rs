@@ -40,7 +40,7 @@ pub(super) enum NodeStep {
     Resume,
     /// The node learns from the cluster's log that the new version is in use.
     LearnVersion,
-    /// A node that was removed from the group creates an empty log.
+    /// A node that has lost its log, and has been removed from the Raft group, creates an empty log to join again.
     Join,
     /// The leader takes the next step of its [`Plan`].
     Lead,
@@ -102,8 +102,8 @@ impl World {
             NodeStep::Judge => self.judge(id),
         }
         if self.node(id).is_applying() {
-            // A real replica polls its queue before it goes idle, and the poll removes the applied items. Model that:
-            // if the replica has nothing left to do, store the queue position that results from the poll.
+            // Before a real replica goes idle, it polls its queue once more, which removes the applied items. To model
+            // this, poll the queue here, and keep the resulting position if the replica has nothing left to do.
             let polled = self.poll(product, id);
             if matches!(polled.task, Task::Wait) {
                 self.node_mut(id).position = polled.position;
@@ -222,8 +222,8 @@ impl World {
             index: data.index,
             is_converted: source.version < node.version,
         };
-        // `has_sent_image` matters only if the source's own data is still recorded as a copy of another node's data.
-        // Leave the flag unset for other sources, to keep the number of model states small.
+        // `has_sent_image` only keeps a comparison from confirming copied data. If the source's data is not recorded as
+        // a copy, the flag has no effect. Leave it unset then, to keep the number of model states small.
         let source = self.node_mut(request.source);
         if let Some(comparison) = &mut source.comparison {
             comparison.has_sent_image = source.origin.copied_from.is_some();

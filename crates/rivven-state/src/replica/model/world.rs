@@ -22,14 +22,16 @@ pub(super) enum Rule {
     KnownVersion,
     /// When the new version comes into use, all replicas hold the same converted data.
     AlignedAtUpgrade,
-    /// A replica with correct data is never outvoted in a comparison. Outvoting takes two votes, and the model corrupts
-    /// at most one replica. A violation therefore means that a copy of the corrupt data has counted as a second vote.
+    /// A replica with correct data is never outvoted in a comparison.
+    ///
+    /// The model corrupts at most one replica, and outvoting takes two votes. This rule can therefore break only if a
+    /// second replica copies the corrupt data, and is wrongly given a vote of its own.
     SoundDataStays,
     /// After the final comparison, all replicas have equal data.
     ///
-    /// There is one exception. A replica that is still recorded as a copy of another replica has no vote of its own, so
-    /// there may be no majority. If such a replica exists, the data may differ, provided that the difference is
-    /// reported.
+    /// The exception is a run in which some replica is still recorded as a copy of another. A copy and its source share
+    /// one vote, so the comparison may find no majority from which to repair the data. The data may then differ, but
+    /// the difference must be reported.
     DriftIsRepaired,
 }
 
@@ -46,7 +48,7 @@ impl Rule {
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq)]
 pub(super) enum Stage {
-    /// The script is running. Contains the number of its events that have happened.
+    /// The script is running. The value is the number of its events that have happened so far.
     Script(usize),
     /// The script has ended and all replicas are idle. They now compare their data one last time.
     LastComparison {
