@@ -32,7 +32,7 @@ const MAX_SNAPSHOT_BYTES: u64 = 32 << 20;
 /// Entry of the log. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Entry {
-    /// Batch of commands. The sequencer gives the commands indexes of at least `lowest`.
+    /// Batch of commands. `lowest` is a lower bound for the indexes that the commands are given.
     Commands { batch: Batch, lowest: u64 },
     /// Every replica hashes its state at this entry, so that the replicas can be compared.
     Compare,
@@ -52,10 +52,12 @@ pub(crate) enum Sequenced {
     /// Index of the first command of the batch. If the batch is a duplicate, this is the index from the earlier
     /// attempt.
     At(u64),
-    /// The batch was not applied in this attempt. The value is the index of the state's last command.
+    /// The batch was not applied in this attempt, for one of two reasons:
     ///
-    /// There are two possible causes. The client handle may already have sent a later batch. Or the sequencer may have
-    /// evicted its record of the handle, and so cannot rule out that the batch is a duplicate.
+    /// - Its sender has already sent a later batch.
+    /// - The batch could be a duplicate, because the record of its sender's last batch may have been evicted.
+    ///
+    /// The value is the index of the state's last command.
     Expired(u64),
     /// Result for each command of a submission with idempotency keys.
     Each(Vec<Placement>),
@@ -65,10 +67,10 @@ pub(crate) enum Sequenced {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     numbering: Numbering,
-    /// The state's clock and its idempotency keys. In an encoded snapshot, they follow `numbering`.
+    /// The state's clock and its idempotency keys.
     ///
-    /// Release 0.1.3 cannot read a snapshot that has this field. The field is therefore encoded only once a log entry
-    /// with a timestamp has been applied.
+    /// Release 0.1.3 cannot read a snapshot that has this field. The field is therefore left out of snapshots until the
+    /// first log entry with a timestamp is applied. From then on, it is encoded after `numbering`.
     timed: Timed,
 }
 

@@ -259,15 +259,18 @@ pub trait DiskState: Messages + Send + Sync {
     /// Consistent view of all data at one moment, such as a read transaction.
     type Image: Send + 'static;
 
-    /// Returns the `mark` that the last call of [`Self::apply`] has stored. The mark tells the node which commands are
-    /// applied. Returns `None` in a new directory.
+    /// Returns the `mark` argument of the last call of [`Self::apply`], which your state has stored with its data. From
+    /// the mark, the node learns which commands the data includes. Returns `None` in a new directory.
     ///
     /// # Errors
-    /// After an error, the node copies the data from another replica, and keeps the old directory.
+    /// After an error, the node copies the data from another replica. It does not delete the old directory.
     fn mark(&self) -> Result<Option<Vec<u8>>, BoxError>;
 
-    /// Applies `commands` and stores `mark`, in one transaction. The list of commands may be empty. The transaction
-    /// need not be durable yet. Returns an answer for each command. The rules of [`State::apply`] hold here too.
+    /// Applies `commands`, and returns an answer for each. The list may be empty. The rules of [`State::apply`] hold
+    /// here too.
+    ///
+    /// Store `mark` in the same transaction as the changes. After a restart, the mark tells the node which commands the
+    /// data includes. The transaction need not be durable yet.
     ///
     /// Required unless [`Messages::USES_CONTEXT`] is set.
     ///

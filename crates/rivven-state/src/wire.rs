@@ -55,8 +55,8 @@ methods! {
     };
     /// Returns the node's report about its replica of a state; `None` if the node does not run the state.
     pub(crate) AskReport = 0x0703, "state.report", Control, 128 => 1 << 10, ReportRequest => Option<Report>;
-    /// Asks the leader of a state's Raft group whether the caller may join with an empty log. If the caller may join,
-    /// returns the leader's term.
+    /// Asks the leader of a state's Raft group whether the calling node may join the group with an empty log. Returns
+    /// the leader's term if the node may join, and `None` otherwise.
     pub(crate) MayJoin = 0x0704, "state.may-join", Control, 128 => 16, GroupId => Option<u64>;
     /// Asks the node to send a full copy of its state to the caller, as an [`Image`] transfer.
     pub(crate) SendImage = 0x0705, "state.send-image", Client, 256 => 4 << 10, ImageRequest => Result<(), String>;
@@ -75,8 +75,8 @@ methods! {
         Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
-    /// Answers a query, and also returns the index of the queried data. Can wait until the reply differs from the reply
-    /// that the caller already has.
+    /// Answers a query, and also returns the index of the last command that the queried data included. As a long poll,
+    /// the call waits until the reply differs from the caller's previous reply.
     pub(crate) Read = 0x0709, "state.read", Client, REQUEST => REPLY,
         Request<Reading> => Result<Replied, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
@@ -89,8 +89,8 @@ methods! {
     };
     /// Returns a description of the structure of the state's types.
     ///
-    /// The request may carry a hash of the caller's message types. If the node's message types have the same hash, the
-    /// result is `None`.
+    /// The request may carry the caller's hash of the types of commands, answers, queries and replies. Returns `None`
+    /// if the node has the same hash, because the caller then needs no description.
     pub(crate) Describe = 0x070a, "state.describe", Client, 256 => 256 << 10,
         Request<Option<u64>> => Result<Option<Shapes>, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);
@@ -170,8 +170,8 @@ impl Transfer for Image {
 pub enum Freshness {
     /// The query sees all commands that were acknowledged before it began. Costs a round trip to a quorum.
     Linearizable,
-    /// The query sees the commands that the answering replica has applied. These may be fewer than an earlier query
-    /// saw. Needs no quorum. After a crash, the replica replays its log before it answers.
+    /// The query sees whatever the answering replica has applied so far, so it may see older data than an earlier query
+    /// did. Needs no quorum. After a crash, the replica replays its log before it answers.
     Local,
     /// The query sees all commands up to this index. Pass the index of a [`Receipt`](crate::Receipt) to read your own
     /// writes. Needs no quorum.
@@ -246,7 +246,7 @@ pub(crate) struct Submission {
 /// reordered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Commands {
-    /// Commands that are applied once, however often the client handle sends the batch.
+    /// Batch with duplicate detection. Its commands are applied only once, even if the client sends the batch again.
     Batch(Batch),
     /// Commands with idempotency keys. A command is applied unless its caller has used the same key within
     /// [`KEY_TIME`].
@@ -361,19 +361,20 @@ pub(crate) struct JsonReply {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReportRequest {
     pub(crate) name: String,
-    /// Whether the receiver should check that its leader is alive, because the caller has lost contact with the leader.
+    /// Asks the receiver to check that the leader of the state's Raft group is alive. The caller sets this flag when it
+    /// has lost contact with that leader.
     pub(crate) checks_leader: bool,
 }
 
-/// One Raft group of a state.
+/// Identifies a state's Raft group. If the group is replaced by a new one, the new group has a higher `generation`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct GroupId {
     pub(crate) name: String,
     pub(crate) generation: u64,
 }
 
-/// Where the data of a replica came from. This decides whether the replica counts as an independent vote when the
-/// replicas compare their hashes.
+/// Says whether a replica has computed its data itself, or has copied it from another node. When the replicas compare
+/// their hashes and vote on the correct data, a copy does not count as an independent vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct DataOrigin {
@@ -385,9 +386,9 @@ pub(crate) struct DataOrigin {
 
 /// Most recent hash of a replica's data during an upgrade.
 ///
-/// Each node converts its data to the new version on its own, so the converted data may differ between nodes. Two
-/// replicas with the same known hash have the same converted data. A replica that copies the data of another replica
-/// copies the `LastHash` too.
+/// Each node converts its data to the new version on its own, so the results may differ. Equal hashes show that two
+/// replicas have the same result. When a replica copies the data of another replica, it also takes over that replica's
+/// `LastHash`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) enum LastHash {
@@ -409,7 +410,7 @@ pub(crate) struct ImageRequest {
     pub(crate) at_least: u64,
 }
 
-/// Condition of the log of a node.
+/// Whether a node's Raft log for a state is being opened, is missing or is running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LogState {
     #[default]
@@ -442,19 +443,20 @@ pub(crate) struct Report {
     /// Whether the replica has caught up, and applies commands without delay.
     pub(crate) is_serving: bool,
     pub(crate) is_stopped: bool,
-    /// Hashes that the replica has computed for the most recent comparisons.
+    /// The replica's hashes from the last few log entries at which all replicas hashed their data to compare it.
     pub(crate) digests: Vec<Digest>,
 }
 
-/// Hashes of a replica at one comparison.
+/// Hashes of one replica's data and answers at one log entry. All replicas compute them at the same entry, and compare
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Digest {
     /// Identifies the comparison: the Raft log index of the entry at which all replicas hashed their data.
     pub(crate) id: u64,
     pub(crate) state: u64,
-    /// Hash of the answers to all commands since the previous comparison. `None` if the replica has not computed all of
-    /// those answers itself.
+    /// Hash of the answers to all commands since the replicas last compared their hashes. `None` if this replica has
+    /// not computed all of those answers itself.
     pub(crate) answers: Option<u64>,
 }
 

@@ -41,7 +41,7 @@ impl Replica {
     async fn measure_size(self: Arc<Self>, index: u64) {
         let bytes = match self.read(|open| open.machine.size()).await {
             Some(Ok(measure)) => self.local.blocking(measure).await.ok(),
-            // Ignore the error here. If the state cannot be serialized, the comparison of the replicas reports that
+            // Ignore a failure to serialize the state. The replicas' next comparison of hashes reports the same
             // failure.
             Some(Err(_)) | None => None,
         };

@@ -30,12 +30,12 @@ impl Replica {
 
     /// Returns a description of the structure of the state's types.
     ///
-    /// `known` is a hash of the caller's message types. If this node's message types have the same hash, the result is
-    /// `None`.
+    /// `known` is the caller's hash of the types of commands, answers, queries and replies. Returns `None` if this node
+    /// has the same hash, because the caller then needs no description.
     pub(crate) fn describe(&self, known: Option<u64>) -> Result<Option<Shapes>, StateError> {
         let progress = self.local.progress.borrow().clone();
-        // Describe the types only after the program has opened the replica's data. Before that, the program's types may
-        // still turn out not to match the stored data.
+        // Return an error until the replica has opened its stored data. Until then, it is not known whether this
+        // program's types match that data.
         let has_data = matches!(
             progress.phase,
             Phase::Applying | Phase::Searching | Phase::Stopped { index: Some(_), .. }
@@ -103,8 +103,8 @@ impl Replica {
         let progress = self.await_index(needed, deadline).await;
         match progress.phase {
             Phase::Applying if progress.index >= needed => Ok(needed),
-            // A command has failed on all replicas, so they apply no further commands. The data still includes all
-            // earlier commands, so queries can be answered.
+            // All replicas have stopped, because the same command has failed on each of them. Their data still includes
+            // all commands before the failed one, so queries can be answered.
             Phase::Stopped {
                 index: Some(_),
                 is_alone: false,

@@ -1,7 +1,9 @@
-//! [`ShrinkCheck`]: detects that a state in memory has become much smaller than its *image*, which is its copy on disk.
+//! [`ShrinkCheck`]: detects that an in-memory state has become much smaller than its file on disk, so that the node can
+//! rewrite the file and free disk space.
 //!
-//! Normally the image is rewritten once the commands since the last rewrite are together as large as the image. But one
-//! small command can delete all data. Without this check, the large image would then stay on disk.
+//! Normally the node rewrites the file only after it has applied about as many bytes of commands as the file holds, or
+//! `MAX_UNSYNCED_BYTES` if that is less. But one small command can delete all data. Without this check, the large file
+//! would then stay on disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +18,7 @@ const DELAY: Duration = Duration::from_secs(30);
 /// check is delayed by at least `REST_FACTOR * t`.
 const REST_FACTOR: u32 = 500;
 
-/// Minimum size in bytes of the state's file on disk for the shrink check to apply. Smaller files are not checked.
+/// If the state's file on disk has fewer bytes than this, the node does not check whether the state has shrunk.
 const MIN_IMAGE_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -27,7 +29,8 @@ pub(super) struct ShrinkCheck {
 }
 
 impl ShrinkCheck {
-    /// Forgets the last result, and schedules a check unless one is scheduled.
+    /// Schedules a check of whether the state has shrunk, unless one is already scheduled. Discards the result of the
+    /// last check.
     pub(super) fn schedule(&mut self) {
         self.shrunk_bytes = None;
         let delay = DELAY.max(self.took * REST_FACTOR);
@@ -58,10 +61,11 @@ impl ShrinkCheck {
         self.due_at
     }
 
-    /// Serialized size of the state in bytes, if the last check found the state much smaller than its file on disk.
+    /// Serialized size of the state in bytes, if the last check found that the state has shrunk to at most half the
+    /// size of its file.
     ///
-    /// The caller uses this size to decide whether the disk has room for a new file. The size of the old file would
-    /// overestimate the space needed.
+    /// Before the caller rewrites the file, it checks that the disk has room for this many bytes. The size of the old
+    /// file would be too high an estimate.
     pub(super) const fn shrunk_bytes(&self) -> Option<u64> {
         self.shrunk_bytes
     }

@@ -59,11 +59,12 @@ pub(super) const fn gives_up_alignment(
     matches!(interruption, Interruption::Outvoted(_)) && is_upgrading && sources.is_empty()
 }
 
-/// Returns the `DataOrigin` of a received image (a full copy of the data). The origin says whether the sender had
-/// itself copied its data from another node.
+/// Returns the origin of a received image (a full copy of the data). The origin says whether the sender had itself
+/// copied its data from another node.
 ///
-/// The sender is asked for its origin twice: `before` and `after` it captures the image. Returns `None` if the second
-/// answer is missing or differs from the first answer. The image must then not be used.
+/// `before` and `after` are the origins that the sender reported before and after it captured the image. If `after` is
+/// missing or differs from `before`, the origin is uncertain. The result is then `None`, and the image must not be
+/// used.
 pub(super) fn origin_of_image(before: DataOrigin, after: Option<DataOrigin>) -> Option<DataOrigin> {
     (after == Some(before) || is_planted("state-origin-precedes-image")).then_some(before)
 }
@@ -89,8 +90,8 @@ impl ReceivedImage {
             .filter(|_| !is_planted("state-copy-of-copy-is-witness"))
             .unwrap_or(self.source);
         DataOrigin {
-            // An image with index 0 includes no command, so it cannot have diverged from the other replicas. Such an
-            // image is therefore not marked as a copy.
+            // Do not record the data as a copy if its index is 0. No command has been applied to such data, so it
+            // cannot have diverged from the other replicas.
             copied_from: Some(witness).filter(|_| self.index > 0),
             last_hash: match self.is_converted {
                 true => LastHash::Missing,

@@ -140,8 +140,8 @@ impl Replica {
 
     fn assess(&self, view: &View, progress: &Progress, is_founded: bool) -> Assessment {
         if let Phase::Stopped { cause, is_alone, .. } = &progress.phase {
-            // If all replicas have stopped, the fix is to deploy a corrected program. Report the node as ready in that
-            // case, because unready nodes would block the deployment.
+            // If only this replica has stopped, its node is not ready. If all replicas have stopped, the node reports
+            // as ready: the operator must deploy a corrected program, and unready nodes would block that deployment.
             return Assessment::unready(StateCondition::Stopped, cause).ready_if(!is_alone);
         }
         if !is_founded {

@@ -234,9 +234,9 @@ impl Replica {
         earliest_ms: u64,
     ) -> Result<Entry, StateError> {
         let level = &self.local.level;
-        // Logging the time and the caller of a command (`USES_CONTEXT`) requires feature level 8. During an upgrade,
-        // this program may set `USES_CONTEXT` before the cluster has finalised that level. Commands of the earlier
-        // program version must keep working meanwhile, so they are logged without a time and a caller.
+        // A program that sets `USES_CONTEXT` needs the time and the caller of each command in the log. That requires
+        // feature level 8, which the cluster may not have finalised yet during an upgrade. Until it has, commands of an
+        // earlier program version are logged without a time and a caller, so that they keep working.
         let is_earlier = submission.commands.version() < self.program.version;
         let has_context = self.program.uses_context && (!is_earlier || level.is_finalized().await);
         match submission.commands {

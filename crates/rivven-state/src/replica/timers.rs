@@ -1,4 +1,5 @@
-//! Commands that the leader of a state proposes on its own: the start of a new version, and the commands of due timers.
+//! Log entries that the leader of a state proposes without any caller: the switch to a new version of the state, and
+//! the command of each timer that is due.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,8 +43,8 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 enum Step {
     /// Nothing is due now. Check again when the state changes, or after the given time.
     Wait(Option<Duration>),
-    /// The leader has proposed a log entry. `Some` holds the timer whose command was applied. `None` means that the
-    /// entry starts a new version of the state.
+    /// The leader has proposed the command of this timer. `None` if the leader has instead proposed the switch to a new
+    /// version of the state.
     Proposed(Option<Timer>),
 }
 
@@ -75,8 +76,8 @@ pub(super) async fn run(replica: &Arc<Replica>) {
             }
         }
         let failure = step.as_ref().err().filter(|error| !error.is_transient());
-        // Report a failure only once the retry backoff has grown to `MAX_REST`. A single failure is not worth
-        // reporting, because an upgrade can cause one.
+        // Report a failure only if it persists until the retry backoff has grown to `MAX_REST`. A single failure can be
+        // a harmless effect of an upgrade. If this step has no failure to report, clear the earlier report at once.
         if failure.is_none() || pauses.pause() >= MAX_REST {
             replica.note_work(
                 WORK,

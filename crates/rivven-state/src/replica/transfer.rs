@@ -66,8 +66,8 @@ impl Replica {
     /// Replaces this replica's data with a full copy from the node `source`. Returns the index of the last command in
     /// the copy.
     ///
-    /// `lowest` states which copies are acceptable. A copy must have the same state id and the same Raft group as
-    /// `lowest`, and must include all commands up to `lowest.index`.
+    /// The copy is rejected unless it includes all commands up to `lowest.index`. It must also belong to the state and
+    /// the Raft group that `lowest` names.
     pub(super) async fn receive(self: &Arc<Self>, source: NodeId, lowest: Mark) -> Result<u64, NotRefilled> {
         lock(&self.notes).begin_replacement();
         self.check_types_of(source).await?;
@@ -156,11 +156,11 @@ impl Replica {
         }
     }
 
-    /// Requests a copy of the data of `source`. Also asks `source` whether it has itself copied that data from another
-    /// node.
+    /// Requests a copy of the data of `source`. Also asks for the origin of that data: whether `source` has itself
+    /// copied it from a third node.
     ///
-    /// The answer matters when the replicas compare their hashes and vote on the correct data. All copies of one node's
-    /// data share that node's faults, so they must count as one vote.
+    /// The origin is needed later, when the replicas compare their hashes and vote on the correct data. A copy has
+    /// every fault of its original, so an original and all its copies must count as one vote.
     async fn request_with_origin(
         &self,
         source: NodeId,
@@ -287,8 +287,8 @@ impl Read for WithinReserve<'_> {
         if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES {
             return Ok(read);
         }
-        // Count the received bytes that still need disk space. A state that is kept in memory writes its file only
-        // after the transfer, so all its bytes count. A state that is kept on disk has already written its bytes.
+        // Find out how many of the received bytes have not been written to disk yet. For an in-memory state that is all
+        // of them, because its file is written only after the transfer. For a state on disk it is none.
         let unwritten = if self.replica.opener.is_in_memory() {
             self.bytes
         } else {

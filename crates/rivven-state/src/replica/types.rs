@@ -1,4 +1,5 @@
-//! File that describes the structure of the types with which a replica's data was written. All functions block.
+//! Reads and writes a replica's types file. The file describes the Rust types with which the replica's data was
+//! encoded. All functions do blocking I/O.
 
 use std::path::Path;
 
@@ -14,10 +15,11 @@ const FILE: &str = "types";
 /// Maximum size of the file in bytes.
 const MAX_BYTES: u64 = 256 << 10;
 
-/// Detects a type that has changed although the program's version has not. Compares the program's types, `own`, with
-/// the types that the file in `dir` records for the state `id`. Returns the name of a changed type.
+/// Detects that a developer has changed a type without raising the state's version, and returns the name of that type.
+/// Compares this program's types, `own`, with the types recorded in `dir` for the state `id`.
 ///
-/// Returns `None` if the file is damaged or missing. Release 0.1.3 did not write the file.
+/// Returns `None` if no type has changed, or if the types file is damaged or missing. Release 0.1.3 did not write that
+/// file.
 pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str> {
     let bytes = disk::read(&dir.join(FILE), MAX_BYTES).ok()?;
     let (content, checksum) = bytes.split_last_chunk()?;
@@ -26,8 +28,8 @@ pub(super) fn changed(dir: &Path, id: u64, own: &Shapes) -> Option<&'static str>
     stored.changed_type(own).filter(|_| counts)
 }
 
-/// Records `own` as the types of the state `id`. Errors are ignored, because the node writes the file again at its next
-/// start.
+/// Writes `own`, the description of this program's types, to the types file of the state `id`. Errors are ignored,
+/// because the node writes the file again at its next start.
 pub(super) fn store(dir: &Path, id: u64, own: &Shapes) {
     let Ok(mut bytes) = encode(&(id, own)) else { return };
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());

@@ -27,23 +27,25 @@ pub(super) enum Verdict {
     OtherAnswers(Vec<NodeId>),
 }
 
-/// Hashes of the replicas that have answered in one comparison.
+/// Hashes of the replicas that have answered in one comparison of their data. The hashes act as votes on which data is
+/// correct.
 ///
-/// A *witness* is a replica that has computed its data itself, and so casts an independent vote. A replica that has
-/// copied its data has every fault of its source. The copy and its source therefore count as one witness, until a
-/// comparison confirms the copy.
+/// Votes are counted per *witness*: a replica that has computed its data itself. A replica that has copied its data has
+/// every fault of its source. The copy and its source therefore count as one witness, until a comparison confirms that
+/// the copy is correct.
 ///
-/// A replica is outvoted only if the witnesses that agree on other data make up a majority of the voters. A single
-/// witness is never enough.
+/// To outvote a replica, the witnesses that agree with each other must make up a majority of the Raft voters. There
+/// must also be at least two such witnesses.
 pub(super) struct Poll {
     pub(super) me: NodeId,
     /// Hashes by node, including this node.
     pub(super) digests: BTreeMap<NodeId, Digest>,
     pub(super) voters: BTreeSet<NodeId>,
-    /// Members of the cluster. Any member may hold data of the state, even while it is outside the state's Raft group.
+    /// All members of the cluster. This includes members outside the state's Raft group, because they too may hold data
+    /// of the state.
     pub(super) members: BTreeSet<NodeId>,
-    /// Maps each replica that has copied its data to the node that it copied from. A replica is left out once a
-    /// comparison has confirmed its copy.
+    /// For each replica whose data is a copy, the node that the data came from. A replica has no entry once a
+    /// comparison of hashes has confirmed that its copy is correct.
     pub(super) sources: BTreeMap<NodeId, NodeId>,
 }
 
@@ -64,17 +66,15 @@ impl Poll {
         }
     }
 
-    /// Returns the nodes from which this replica must copy its data before an upgrade can complete. Returns `None` if
-    /// this replica keeps its own data.
+    /// Chooses the data that all replicas must adopt during an upgrade, and returns the nodes that have it. Returns
+    /// `None` if this replica is one of those nodes, and so needs no copy.
     ///
     /// Each node converts its data to the new version at a different point in the log, so the results may differ. All
-    /// results are valid, but the replicas must agree on one.
+    /// results are valid, but the replicas must agree on one before the upgrade can complete.
     ///
-    /// Nodes with equal data form a *side*. The side with the most voters wins, and all other replicas copy its data.
-    /// In a tie, the side that contains the lowest node id wins.
-    ///
-    /// A replica that has copied the data joins the winning side. Later comparisons therefore choose the same side,
-    /// unless a fault occurs in between.
+    /// Nodes with equal data form a *side*. The side with the most voters wins. In a tie, the side that contains the
+    /// lowest node id wins. Copying only enlarges the winning side, so later comparisons choose the same side, unless a
+    /// fault occurs in between.
     pub(super) fn side_to_copy(&self) -> Option<Vec<NodeId>> {
         let rank = |side: &Vec<NodeId>| {
             let voters = side.iter().filter(|node| self.voters.contains(node)).count();
@@ -84,14 +84,13 @@ impl Poll {
         chosen.filter(|side| !side.contains(&self.me))
     }
 
-    /// Whether this comparison of hashes confirms that the data of this replica is correct, after it was copied from
-    /// another node. Until the copy is confirmed, this replica and that node count as one vote.
+    /// Whether this comparison of hashes confirms the data that this replica has copied from another node, its source.
+    /// Until the copy is confirmed, this replica and its source count as one vote.
     ///
     /// The copy is confirmed in either of two cases:
     ///
-    /// - An independent replica has the same hash. The node that supplied the copy is not independent, and neither are
-    ///   other unconfirmed copies of that node's data.
-    /// - All members have the same hash. An extra vote can then do no harm, because no replica has different data.
+    /// - Another replica has the same hash, and is neither the source nor an unconfirmed copy of the source.
+    /// - All members have the same hash. No replica can then be outvoted, so it is safe to give the copy its own vote.
     pub(super) fn confirms(&self, own: Digest) -> bool {
         let side = self.side(own.state);
         let has_other_witness = side
@@ -115,9 +114,9 @@ impl Poll {
     fn is_majority(&self, nodes: &[NodeId]) -> bool {
         let voters = nodes.iter().filter(|node| self.voters.contains(node));
         let witnesses: BTreeSet<NodeId> = voters.map(|node| self.witness(*node)).collect();
-        // A majority must include at least two replicas that have computed their data independently. Learners count for
-        // this rule. After disk losses the group can have a single voter, which must not outvote a learner on its own:
-        // its data is no more trustworthy than the learner's data.
+        // A majority also needs at least two replicas, voters or learners, that have computed the same data
+        // independently. This matters if disk losses have left the group with a single voter. That voter must not
+        // outvote a learner on its own, because the learner's data is just as trustworthy.
         let with_learners: BTreeSet<NodeId> = nodes.iter().map(|node| self.witness(*node)).collect();
         let is_seconded = with_learners.len() > 1 || is_planted("state-one-witness-outvotes");
         (witnesses.len() > self.voters.len() / 2 && is_seconded) || is_planted("state-any-side-is-majority")
@@ -138,12 +137,15 @@ impl Poll {
     }
 }
 
-/// Whether the hash of the replica that sent `report` may be compared with the local hash. That replica must have the
-/// local program `version`, and must belong to the local Raft group, which `generation` identifies.
+/// Whether the hash of the replica that sent `report` may be compared with this node's hash. All of these must hold:
 ///
-/// Normally the replica must also be applying commands. The exception is `is_alignment`, which marks the comparison
-/// that chooses the data that all replicas copy during an upgrade. There, a replica still counts after it has begun to
-/// copy. Slower replicas thus see the same set of hashes, and choose the same data.
+/// - The replica runs the program `version`.
+/// - It belongs to the Raft group `generation`.
+/// - It is applying commands. If `is_alignment` is set, it is enough that the replica has not stopped.
+///
+/// `is_alignment` is set during an upgrade, when the comparison chooses the data that all replicas must copy. A fast
+/// replica may already be copying, and so not be applying commands. Its hash must still count, so that slower replicas
+/// see the same hashes and choose the same data.
 pub(super) fn is_comparable(report: &Report, version: u32, generation: u64, is_alignment: bool) -> bool {
     let takes_part = report.index.is_some() || (is_alignment && !report.is_stopped);
     (report.version, report.generation) == (version, generation) && takes_part

@@ -21,7 +21,7 @@ pub(crate) enum Placement {
     At(u64),
     /// The caller has already used the key for a different command.
     Reused,
-    /// The command is refused, because the caller has used up its share of the key table.
+    /// The command is refused, because the caller has used up its share of the table of idempotency keys.
     Full,
 }
 
@@ -48,24 +48,27 @@ struct Used {
     time_ms: u64,
 }
 
-/// Idempotency keys that were used within the last [`KEY_TIME`].
+/// Table of the idempotency keys that were used within the last [`KEY_TIME`].
 ///
-/// A key is never evicted early, because its command could then be applied twice. New keys are refused instead.
+/// A key is never evicted early, because a retry of its command would then be applied a second time. To bound the
+/// table, new keys are refused instead.
 ///
-/// A caller's new keys are refused once the caller holds as many keys as the table has free slots. One caller can
-/// therefore fill at most half of the table. A second caller can fill at most half of the remaining slots.
+/// A caller may add a key only while it holds fewer keys than the table has free slots. One caller can therefore fill
+/// at most half of the table, and a second caller at most half of the rest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "VecDeque<Used>", into = "VecDeque<Used>")]
 pub(super) struct Keys {
-    /// Keys in the order of their commands' indexes, which is also the order of their times.
+    /// Keys, oldest first. They are sorted both by the index and by the time of their commands.
     used: VecDeque<Used>,
     indexes: BTreeMap<Id, u64>,
     counts: BTreeMap<u64, usize>,
 }
 
 impl Keys {
-    /// Returns the result of an earlier use of `key`, if there is one. Otherwise records the key with the index `next`,
-    /// unless the caller has used up its share of the table.
+    /// Records that `caller` uses the idempotency `key` for `command`, and assigns the index `next` to the command.
+    ///
+    /// Records nothing in two cases. If the caller has used the key before, returns the same result as `earlier`. If
+    /// the caller has used up its share of the table, returns `Full`.
     pub(super) fn place(
         &mut self,
         caller: Option<&str>,

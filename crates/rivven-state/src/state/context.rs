@@ -8,10 +8,10 @@ use std::{
 /// Index, time and caller of a command. They are the same on all replicas. See
 /// [`State::apply_with`](crate::State::apply_with).
 ///
-/// During an upgrade, a command may have been accepted by an earlier version of your program that did not set
-/// [`USES_CONTEXT`](crate::State::USES_CONTEXT). Such a command has no caller, and takes the time of the previous
-/// command. If no earlier command had a time, the time is the start of 1970. No such commands arrive once the upgrade
-/// is complete.
+/// While you upgrade from a version of your program that did not set [`USES_CONTEXT`](crate::State::USES_CONTEXT),
+/// commands of that version may be logged without a caller and a time. For such a command, the caller is `None`. The
+/// time is that of the previous command, or the start of 1970 if no command has had a time yet. No such commands arrive
+/// once the upgrade is complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub(crate) index: u64,

@@ -14,8 +14,8 @@ const MAX_HELD: usize = 160;
 /// Maximum number of long polls of one method that wait at one peer.
 const MAX_HELD_OF_METHOD: usize = 128;
 
-/// Maximum number of replacement calls in flight, for each peer and method. When the limit on long polls is reached, a
-/// further long poll is sent as a *replacement call*, which the peer answers at once.
+/// Once the limit on long polls is reached, each further long poll is replaced by a call that the peer answers at once.
+/// At most this many such replacement calls are in flight for each peer and method.
 const MAX_REPLACEMENTS: usize = 32;
 
 /// Limits on the outgoing long polls, for each peer and for each method at a peer.

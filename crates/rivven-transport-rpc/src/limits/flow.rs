@@ -86,10 +86,10 @@ struct Window {
 #[derive(Debug, Default)]
 struct Queue {
     waiting: BTreeMap<QueuePosition, (u32, oneshot::Sender<FlowPermit>)>,
-    /// Estimated time at which the message last admitted from this queue will complete.
+    /// Estimated completion time of the last message that was admitted from this queue.
     ///
-    /// When the queues compete for the next admission, this queue's next message counts as having arrived no earlier
-    /// than this time. Messages of other senders can therefore go first.
+    /// This time makes senders take turns. Waiting messages are ranked by arrival time plus a penalty for their size.
+    /// If this queue's next message arrived before `busy_until`, it is ranked as if it had arrived at `busy_until`.
     busy_until: Option<Instant>,
 }
 
@@ -131,8 +131,9 @@ impl Window {
 
     /// Records that a message of `bytes` has completed. `self.latency` must already be the latency of that message.
     fn record(&mut self, bytes: u64, now: Instant) {
-        // The limit must reflect only the bytes that were transferred during the last period. If the message took
-        // longer than a period, count only a proportional share: half of its bytes if it took two periods.
+        // The limit on bytes in flight is based on the bytes transferred during the last period. If the message took
+        // longer than one period, count only one period's share of its bytes. For example, count half of the bytes if
+        // it took two periods.
         let share = u128::from(bytes) * self.period.as_micros() / self.latency.as_micros().max(1);
         let bytes = bytes.min(share.try_into().unwrap_or(bytes));
         match self.completed.back_mut() {
@@ -232,8 +233,8 @@ impl Drop for Waiting<'_> {
 }
 
 impl FlowPermit {
-    /// Reports that the message was delivered. Its bytes are then added to the limit on bytes in flight, for the length
-    /// of one `period`. If the message has failed, drop the permit instead.
+    /// Reports that the message was delivered. This raises the limit on bytes in flight by the size of the message, for
+    /// the next `period`. If the message has failed, drop the permit instead.
     pub fn complete(mut self) {
         self.is_complete = self.bytes < PAUSE_BYTES;
     }

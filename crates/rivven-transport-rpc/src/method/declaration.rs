@@ -106,7 +106,7 @@ pub struct Cost {
 /// Priority of a call when memory is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
-    /// Keys, leases, heartbeats and administration.
+    /// Calls for keys, leases, heartbeats and administration. They have priority when memory is short.
     Core,
     /// Calls to services, such as records and states. When memory is short, these calls are delayed and refused before
     /// the calls of the `Core` tier.
@@ -141,10 +141,10 @@ impl Cost {
         answer_bytes: 0,
     };
 
-    /// Cost of a read-only call to the core, which serves keys, leases, heartbeats and administration.
+    /// Cost of a read-only call to the node's core, which serves keys, leases, heartbeats and administration.
     ///
-    /// If the handler's answer does not fit into the memory budget, the router discards the answer. The router then
-    /// waits for free memory, and runs the handler again.
+    /// The handler may run more than once for one call. If its answer does not fit into the memory budget, the router
+    /// discards the answer, waits for free memory, and runs the handler again.
     pub const CORE_READ: Self = Self {
         is_read: true,
         ..Self::CORE_WRITE
@@ -164,8 +164,8 @@ impl Cost {
 
     /// Cost of a read-only service call. Counts against [`Quota::Requests`].
     ///
-    /// If the handler's answer does not fit into the memory budget, the router discards the answer. The router then
-    /// waits for free memory, and runs the handler again.
+    /// The handler may run more than once for one call. If its answer does not fit into the memory budget, the router
+    /// discards the answer, waits for free memory, and runs the handler again.
     pub const READ: Self = Self {
         is_read: true,
         ..Self::WRITE
@@ -194,7 +194,8 @@ impl Cost {
         self
     }
 
-    /// Whether this is the cost of a call to a service, as opposed to a call to the core.
+    /// Whether the call goes to a service, such as records or states. `false` for a call to the node's core, which
+    /// serves keys, leases, heartbeats and administration.
     #[must_use]
     pub fn is_service(&self) -> bool {
         self.tier == Tier::Service

@@ -9,14 +9,14 @@
 //! | before the handler | waits for the client's [`Quota`] | `request-quota` or `append-quota` |
 //! | | reserves memory to [build](Cost::building) the answer | `overloaded` at the deadline |
 //! | | checks the client's permission | the declared refusal |
-//! | after the handler | reserves memory for the answer until the client has received it | see below |
+//! | after the handler | reserves memory for the answer, until the client has received the answer | see below |
 //! | | counts the answer against the quota | the client's next call waits |
 //!
-//! If no memory is free for the answer of a read, the router waits for memory, and then runs the handler again. If no
-//! memory is free for the answer of a write, the call fails with an unknown outcome.
+//! If the handler has run and no memory is free for its answer, the result depends on the kind of call. For a read, the
+//! router discards the answer, waits for memory, and runs the handler again. A write fails with an unknown outcome.
 //!
-//! Calls from members bypass these checks, so votes, heartbeats and replication never wait. Small calls of clients to
-//! the core, such as the renewal of a lease, never wait either.
+//! Calls from members bypass these checks, so votes, heartbeats and replication never wait. A client's small calls to
+//! the node's core (keys, leases, heartbeats and administration) never wait either.
 //!
 //! ```
 //! use rivven_transport::{

@@ -52,7 +52,8 @@ impl Process {
         lock(&self.0).clock_offset_ms = offset;
     }
 
-    /// Polls `task` with the wall clock of this process. Does not poll the task while the process is suspended.
+    /// Runs `task` as part of this simulated process. The task sees the process's own wall clock, and is not polled
+    /// while the process is suspended.
     pub(super) async fn run<F: Future>(self, task: F) -> F::Output {
         let mut task = pin!(task);
         poll_fn(|cx| {

@@ -1,16 +1,16 @@
 //! Admission of incoming QUIC handshakes: decides which handshakes begin now, and which wait.
 //!
 //! A handshake needs a permit to begin. If no permit is free, the handshake waits in a queue, provided that the peer
-//! has proven its address. Refusing the handshake would multiply the work, because a refused peer computes new keys and
-//! dials again.
+//! has proven its address. Queueing is cheaper than refusing, because a refused peer computes new keys and dials again.
 //!
 //! - **The newest handshake begins first**, because its peer is the least likely to have given up. A peer that arrives
 //!   after a burst of other peers also does not have to wait behind them.
 //! - **Each source address is [paced](super::source_pace).** It begins new handshakes only as fast as it completes
 //!   earlier handshakes.
 //! - **Members have separate permits**, if they dial from a known address.
-//! - **Attackers cannot build up a long queue.** A long queue would help the attack, and would cost memory. Whenever
-//!   the node has to revoke the permit of a stalled handshake, it therefore drops all waiting handshakes.
+//! - **A stalled handshake empties the queue.** If permits run out, the node may revoke the permit of a stalled
+//!   handshake. Such a handshake may be part of an attack, so the node then drops all waiting handshakes too. A long
+//!   queue would help the attacker, and would cost memory.
 //!
 //! A dropped handshake gets no answer. Its peer retransmits the first packets, and the handshake then arrives again.
 
@@ -37,10 +37,10 @@ use super::{
     source_pace::SourcePace,
 };
 
-/// Maximum number of source addresses that can be at their per-source limit of handshake permits at the same time.
+/// Number of source addresses that use up all handshake permits if each takes its maximum.
 ///
-/// `begin_waiting` stops once more sources than this were refused a permit. At least one of those sources is below its
-/// own limit, so the node must have run out of permits altogether.
+/// `begin_waiting` uses this number to detect that no permit is left. If more sources than this are refused a permit,
+/// the per-source limit cannot explain all those refusals, so it stops trying further sources.
 const MAX_FULL_SOURCES: usize = HANDSHAKES.permits / HANDSHAKES.per_source;
 
 /// Accepts connections until the endpoint is closed.

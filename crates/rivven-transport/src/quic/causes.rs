@@ -1,9 +1,11 @@
-//! Recognises the cause of a failed connection in the text of its error.
+//! Finds out why a connection has failed, by searching the error message for fixed phrases.
 //!
-//! These causes reach a caller only as text. [`CallError`](crate::CallError) keeps them in a string, a close frame
-//! carries the sentence of the peer, and a node quotes its failed calls in its health report. Nodes of earlier releases
-//! write and search for the same phrases, so the phrases are part of the protocol and must not change. Every message
-//! with such a cause is built from the constants of this module.
+//! Searching is necessary because the cause is passed on only as text: in a [`CallError`](crate::CallError), in the
+//! peer's close frame, and in a node's health report. Every error message for one of these causes is therefore built
+//! from the constants of this module.
+//!
+//! Do not change the phrases. They are part of the protocol, because nodes of earlier releases write and search for
+//! them too.
 
 /// Part of every message about a certificate whose validity has ended.
 pub(super) const EXPIRED: &str = "expired";
@@ -11,23 +13,26 @@ pub(super) const EXPIRED: &str = "expired";
 /// Part of every message about a revoked certificate.
 pub(super) const REVOKED: &str = "revoked";
 
-/// Part of the message that the peer does not trust the issuer of this node's certificate.
+/// Phrase in the error message which says that the peer does not trust the issuer of this node's certificate.
 pub(super) const UNKNOWN_AUTHORITY: &str = "does not know the authority";
 
-/// Names of the errors with which rustls refuses a certificate of another authority. This node quotes these errors.
+/// Names of the errors with which rustls refuses a certificate from an untrusted authority. They appear verbatim in
+/// this node's error messages.
 const RUSTLS_OTHER_AUTHORITY: [&str; 3] = [
     "UnknownIssuer",
     "BadSignature",
     "UnsupportedSignatureAlgorithmForPublicKey",
 ];
 
-/// Part of the message that the packets of a handshake are too large for the path.
+/// Phrase in the error message which says that the path's MTU is too small for QUIC's handshake packets.
 pub(super) const PATH_MTU: &str = "the MTU of the path";
 
-/// Part of the refusal of a node whose boot epoch has gone backwards.
+/// Phrase in the error message with which a node is refused because its boot epoch (its count of starts) has gone
+/// backwards.
 pub(super) const ROLLED_BACK: &str = "its disk was rolled back";
 
-/// Part of every message that quotes a refusal by the peer. A refusal by this node lacks this phrase.
+/// Phrase that appears in an error message only if the peer has refused this node. It distinguishes that case from a
+/// refusal of the peer by this node.
 pub(super) const BY_PEER: &str = "refused this node";
 
 /// Whether `cause` says that the certificate of this node or of the peer has expired.

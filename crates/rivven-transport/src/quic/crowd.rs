@@ -1,13 +1,15 @@
-//! [`Crowd`]: tells the clients of a node how long the node may need to answer if they all call at once.
+//! [`Crowd`]: tells the clients of a node how long the node may need to answer if they all call at once. The clients
+//! then wait longer before they consider the node dead.
 //!
-//! A client cannot tell a busy node from a dead node. If thousands of clients timed out at the same time, their pings
-//! and new handshakes would keep the node overloaded for ever.
+//! Without this estimate, a client cannot tell a busy node from a dead node. Thousands of clients could time out
+//! together, and their pings and new handshakes would keep the node overloaded for ever.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Estimated time that a busy node needs for one call, including the packets that the call causes.
+/// Queueing delay that each connection adds if all clients call at once. It is the estimated time that a busy node
+/// needs for one call, including the call's packets.
 const TIME_PER_CONNECTION: Duration = Duration::from_millis(1);
 
 /// A node with at most this many connections tells its clients to expect no queueing delay.
@@ -46,14 +48,16 @@ impl Crowd {
     }
 }
 
-/// Subscription through which one client learns of changes in the node's queueing delay. A [`Crowd`] derives that delay
-/// from the node's connection count. The second field is the count at the last announcement to this client.
+/// Subscription through which one client learns of changes in the node's queueing delay.
+///
+/// The delay is computed from the node's number of connections. The first field watches that number in the [`Crowd`].
+/// The second field is the number on which the last announcement to this client was based.
 pub(super) struct Notices(watch::Receiver<usize>, usize);
 
 impl Notices {
-    /// Waits until the node's estimated queueing delay changes. The estimate follows the number of connections.
+    /// Waits until the node's estimated queueing delay changes. The estimate depends on the number of connections.
     ///
-    /// Returns the number to send in a pong message, which announces the new delay to the client. Cancel safe.
+    /// Returns the new delay, encoded as the 64-bit value of a pong message for the client. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<u64> {
         let known = self.1;
         self.1 = *self.0.wait_for(|count| *count != known).await.ok()?;

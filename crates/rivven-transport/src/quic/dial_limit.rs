@@ -37,14 +37,14 @@ pub(super) struct DialPermit {
 impl DialPermit {
     /// Waits until the endpoint may dial on `route`.
     pub(super) async fn acquire(shared: &Shared, route: &Route) -> Self {
-        // TCP clients need no permit: their handshakes wait in the node's listen queue, which costs neither side
-        // anything. QUIC clients need a permit only if a node has announced that its many clients cause delays.
+        // Only QUIC clients need a permit, and only after a node has announced a queueing delay because it has many
+        // clients. TCP clients need none: their connections wait in the node's listen queue, at no cost to either side.
         let is_limited = shared.tcp_client.is_none() && !shared.handshake_delay().is_zero();
         let mut permit = is_limited.then(|| PERMITS.try_acquire().ok()).flatten();
         let has_waited = is_limited && permit.is_none();
         if has_waited {
-            // Clear the error of the previous dial. Otherwise, callers that wait for this connection would conclude
-            // that the node is dead, although this dial is only waiting for a permit.
+            // Clear the error of the previous dial before waiting for a permit. Callers that need this connection would
+            // otherwise see the old error during the wait, and conclude that the node is dead.
             route.begin_attempt(None);
             permit = PERMITS.acquire().await.ok();
         }

@@ -152,8 +152,8 @@ impl<F: Future + Unpin, T> Handlers<F, T> {
                 end(Ended { outcome, kept });
             }
         }
-        // If calls remain in the queue, schedule another poll. No wake-up may be pending for them, because they may
-        // have been queued before this task registered its waker.
+        // If calls remain in the queue, wake this task again. Calls that were queued before the task registered its
+        // waker have not woken it, and might otherwise never be polled.
         if !lock(&self.woken.calls).is_empty() {
             cx.waker().wake_by_ref();
         }

@@ -8,8 +8,8 @@
 
 use std::net::SocketAddr;
 
-/// Largest UDP payload in bytes. QUIC passes up to ten packets to the operating system in one call, and these packets
-/// together must fit into 64 KiB.
+/// Largest UDP payload in bytes that a member probes for. QUIC passes up to ten packets to the operating system in one
+/// call, and all ten together must fit into 64 KiB.
 pub(super) const MAX_PACKET: u16 = 6_500;
 
 /// MTU of Ethernet without jumbo frames.

@@ -1,10 +1,11 @@
-//! MTU probe: finds out whether a handshake fails because the path does not carry packets of QUIC's smallest size.
+//! MTU probe: finds out whether a handshake fails because the path's MTU is too small for QUIC.
 //!
-//! QUIC forbids the fragmentation of its packets, and its handshake packets have 1,200 bytes (RFC 9000, section 14).
-//! The probe sends packets of that size from two sockets. One socket allows fragmentation, and the other forbids it.
+//! QUIC's handshake packets have 1,200 bytes, and must not be fragmented (RFC 9000, section 14). The probe sends
+//! packets of that size from two sockets, of which only one allows fragmentation. If only that socket gets answers, the
+//! MTU is too small.
 //!
-//! The probe cannot detect a path that drops large packets without telling the sender. On such a path, the sender's
-//! host fragments no packets, so both sockets get the same result.
+//! The probe cannot detect a path that drops large packets silently. The sender's host then never learns that it must
+//! fragment the packets, so neither socket gets an answer.
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -1,13 +1,13 @@
-//! [`SourcePace`]: limits the concurrent handshakes of one source address, so that new handshakes begin only as fast as
-//! earlier ones complete.
+//! [`SourcePace`]: limits the concurrent handshakes of one source address. At the limit, a new handshake begins only
+//! when an earlier one ends.
 //!
-//! Many clients on one host share the host's processors. If that host ran its maximum number of handshakes at once,
-//! each handshake would be very slow. The node would mistake the slow handshakes for stalled ones, and would abort them
-//! in favour of newer handshakes.
+//! The limit helps a host that runs many clients. If those clients all ran their handshakes at once, they would compete
+//! for the host's CPU, and every handshake would be slow. The node would then abort the handshakes as stalled, to make
+//! room for newer ones.
 //!
-//! The limit applies only for [`PACED_FOR`] after the source has completed a handshake. An attacker may fill the limit
-//! with handshakes that never complete. The limit then expires, so real clients at the same address are delayed for at
-//! most that time.
+//! The limit applies only if the address has completed a handshake within the last [`PACED_FOR`]. This protects real
+//! clients that share their address with an attacker. If the attacker fills the limit with handshakes that never
+//! complete, the real clients are delayed for at most `PACED_FOR`.
 
 use std::{
     collections::BTreeMap,

@@ -51,9 +51,11 @@ pub(super) async fn reach_peer(
 ) -> Result<Connection, DialError> {
     let entries = lock(&client.entries).all().to_vec();
     let mut addrs = peer.addrs();
-    // Normally, also try the addresses at which any node has answered before, because those nodes can relay the
-    // connection. Skip the relays if the target node has a single address that this client has reached before. If that
-    // address fails now, the target node is down, and a relay could not reach it either.
+    // Add as fallbacks the addresses at which any node has answered before, because those nodes can relay the
+    // connection to the target node.
+    //
+    // Add no fallbacks if the target node has only one address, and this client has reached that address before. A
+    // failure of that address then means that the node is down, so a relay would not help.
     if !matches!(addrs.as_slice(), [only] if entries.contains(only)) {
         addrs.retain(|addr| !entries.contains(addr));
         let (own, others): (Vec<_>, Vec<_>) = entries

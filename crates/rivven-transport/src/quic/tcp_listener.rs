@@ -78,7 +78,7 @@ pub(super) async fn listen(shared: Arc<Shared>, socket: std::net::TcpListener, t
         Err(error) => return error!(%error, "cannot accept clients over TCP"),
     };
     let budget = shared.connection_limits.tcp;
-    // Let a single source address take all permits, because all clients behind a load balancer share one address.
+    // Set no separate limit per source address, because all clients behind a load balancer share one address.
     let handshakes = FairLimit::new(FairShare {
         permits: budget.handshakes,
         per_source: budget.handshakes,
@@ -175,8 +175,8 @@ impl Listener {
         let mut onward = self.connect(node).await.ok_or(io::ErrorKind::HostUnreachable)?;
         onward.set_nodelay(true)?;
         onward.write_all(&[&[RELAYED], bytes.as_slice()].concat()).await?;
-        // Wait for the first byte from the target node, so that the connection counts against this node's handshake
-        // limit until then. Once the target node answers, the connection counts against the target node's limit.
+        // Wait for the first byte from the target node. Returning earlier would release this node's handshake permit
+        // before the target node has counted the connection against its own handshake limit.
         onward.peek(&mut [0]).await?;
         // Run the relay outside the transport's own thread, because that thread must stay free for the pings of
         // members.

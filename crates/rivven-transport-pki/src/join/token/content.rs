@@ -24,12 +24,11 @@ pub trait TokenContent {
     /// The key cannot sign.
     fn request(&self, key: &SigningKey) -> Result<JoinRequest, IdentityError>;
 
-    /// Searches `authorities`, a list of CA certificates in PEM format, for the certificate whose fingerprint is in the
-    /// token.
+    /// Returns the CA certificate whose fingerprint is in the token, if the PEM list `authorities` contains it.
     ///
-    /// The list comes from the member that has answered the join request. That member was authenticated only against
-    /// the token's CA, so it may not make the joining node trust further CAs. All other certificates in the list are
-    /// therefore ignored.
+    /// All other certificates in the list are ignored. The list comes from the member that has answered the join
+    /// request, and the token vouches for only one CA. That member must not be able to make the joining node trust
+    /// further CAs.
     fn pinned<'a>(&self, authorities: &'a str) -> Option<&'a str>;
 }
 

@@ -18,7 +18,8 @@ use super::error::{DecodeError, MAX_DEPTH};
 /// not protect the stack, because unoptimised code needs many KiB for one level of an enum with many variants.
 const MAX_STACK_BYTES: usize = 512 << 10;
 
-/// Number of zero-sized elements, such as `()`, that all lists of one value may have together.
+/// Number of list elements that a value may have beyond one per byte of input. This allowance is for zero-sized
+/// elements such as `()`, which take no bytes.
 const MAX_EMPTY_ELEMENTS: usize = 1 << 16;
 
 /// Input that is being decoded.

@@ -1,17 +1,17 @@
 //! [`Budget`]: memory that many clients share, in such a way that no client can use it all up.
 //!
-//! Memory is accounted per *holder*. Each client has four holders: its requests and its answers count separately, and
-//! so do its calls to the core and its calls to services.
+//! Memory is accounted per *holder*. A holder is one combination of a client, a purpose (requests or answers) and a
+//! tier. The two tiers are the core (keys, leases, heartbeats, administration) and the services (such as records).
 //!
-//! A holder that already has memory may reserve more only if, afterwards, it holds no more than remains free. One
-//! greedy holder thus gets at most half of the budget, and two greedy holders settle at a third each. A new holder
-//! always finds free memory. The rule is from Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
-//! packet switches".
+//! Three rules decide whether a holder may reserve memory:
 //!
-//! A holder that has no memory yet may reserve any amount, as long as some memory is free. This lets the largest call
-//! run even on the smallest node. The budget is exceeded by at most one such reservation.
-//!
-//! Calls to services may fill only three quarters of the budget. The last quarter is left for calls to the core.
+//! - A holder that already has memory may reserve more only if its new total is at most the memory that then remains
+//!   free. One greedy holder thus gets at most half of the budget, and two settle at a third each. The rest stays free
+//!   for new holders. The rule is from Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
+//!   switches".
+//! - A holder that has no memory yet may reserve any amount, as long as some memory is free. This lets the largest call
+//!   run even on the smallest node. The budget is exceeded by at most one such reservation.
+//! - Calls to services may fill only three quarters of the budget. The last quarter is left for calls to the core.
 
 use std::{
     collections::BTreeMap,
@@ -77,7 +77,7 @@ struct Ledger {
     limit: usize,
     /// Sum of `held`.
     used: usize,
-    /// Bytes of each holder that has any.
+    /// Reserved bytes of each holder. A holder without reserved bytes has no entry.
     held: BTreeMap<Holder, usize>,
 }
 
@@ -206,8 +206,8 @@ pub struct MemoryPermit {
     budget: Budget,
     holder: Holder,
     bytes: usize,
-    /// Key of this permit in the queue of waiting reservations, if the permit had to wait. Once the queue no longer
-    /// contains the key, the permit's bytes are reserved.
+    /// Serial number of this permit's entry in the queue of waiting reservations. `None` if the permit did not have to
+    /// wait. The entry is removed when the memory is granted, so a missing entry means that `bytes` are reserved.
     waiter: Option<u64>,
 }
 
@@ -225,8 +225,8 @@ impl MemoryPermit {
         }
     }
 
-    /// Grows the reservation to at least `bytes`, and returns whether it is now that large. Fails if the budget does
-    /// not allow this at once, or if other reservations of the same holder are waiting.
+    /// Tries to grow the reservation to at least `bytes`, without waiting. Returns `false` if the budget does not allow
+    /// that size now, or if other reservations of the same holder are waiting for memory.
     pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
         if bytes <= self.bytes {
             return true;

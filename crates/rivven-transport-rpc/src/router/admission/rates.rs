@@ -9,14 +9,16 @@ use crate::mutex::lock;
 /// Limits the size of a burst. A client that has been idle may make `rate * BURST` calls at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Upper limit of the time for which a client's earlier calls can delay its next call.
+/// Cap on a client's debt, which is the time that its rate limit needs to cover its past calls. However much a client
+/// has used, its next call is never delayed for longer than this.
 const MAX_DEBT: Duration = Duration::from_secs(3_600);
 
 /// Threshold for cleaning up the table of clients. If a client is added while the table has at least this many entries,
 /// all idle clients are removed first. A client is idle if its past calls no longer count against its rate.
 const MAX_IDLE_CLIENTS: usize = 1_024;
 
-/// State of the rate limit for each client: the time at which the client's past calls stop counting against its rate.
+/// Rate limiter for all clients. Maps each client to the time at which its past calls are paid off at its allowed rate.
+/// For example, at 100 calls per second, each call moves that time 10 ms further into the future.
 #[derive(Default)]
 pub(super) struct Rates(Mutex<BTreeMap<String, Instant>>);
 

@@ -20,8 +20,8 @@ use crate::quic::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
 /// A write to a stream waits while the connection has at least this many unsent bytes.
 const MAX_UNSENT: usize = 64 << 10;
 
-/// Size in bytes up to which a write counts as small. A small write waits only once the connection has twice
-/// `MAX_UNSENT` unsent bytes. A ping therefore finds room even when large answers have filled the send buffer.
+/// Writes of at most this many bytes, such as pings, may fill the send buffer up to twice `MAX_UNSENT`. Larger writes
+/// wait once it holds `MAX_UNSENT` bytes. Large answers therefore cannot keep a ping out of the buffer.
 const SMALL_WRITE: usize = 64;
 
 /// The connection is closed if it has more unsent bytes than this. That happens only if the peer keeps sending frames
@@ -334,7 +334,8 @@ impl Mux {
     }
 
     fn handle_head(&mut self, now: Instant, head: Head) -> Result<(), Violation> {
-        // Frames of a stream that this side has forgotten may still be on their way, and are ignored.
+        // Frames may still arrive for a stream that this side has already closed and removed from `streams`. Such
+        // frames are ignored.
         match (head.kind, self.streams.get_mut(&head.stream)) {
             (Kind::Open, _) => self.handle_open(head.stream)?,
             (Kind::Probe, _) => self.send(Kind::Echo, 0, 0),
