@@ -28,8 +28,8 @@ pub struct Condition {
     /// Mean delay with which the timers of the process have fired. A long delay means that the process gets too little
     /// CPU time.
     ///
-    /// The process may also have stalled while it measured `bandwidth`. If such stalls slowed down the measurement,
-    /// this field is at least as long as the longest stall.
+    /// If stalls of the process have slowed down its measurement of `bandwidth`, and the longest stall exceeds that
+    /// mean, this field holds the longest stall instead.
     pub late: Duration,
     /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
     /// voters.

@@ -31,7 +31,8 @@ pub(super) struct Purged {
     pub(super) upto: Option<u64>,
 }
 
-/// Tracks the purges and truncations in the journal, to decide which purge a checkpoint may apply early.
+/// Decides whether a checkpoint may apply the journal's newest purge to redb ahead of the older frames. A purge must
+/// not overtake a truncation, so this type tracks both.
 #[derive(Debug, Default)]
 pub(super) struct EarlyPurge {
     /// Position of the newest truncation in the journal: the number of frames up to and including that truncation.

@@ -460,7 +460,7 @@ impl Partition {
     }
 }
 
-/// Whether a reader detects a truncation if, and only if, the log has lost the batch `last`.
+/// Whether a reader gets the right answer: a truncation if the log has lost the batch `last`, and none otherwise.
 ///
 /// `last` is the last batch that the reader has read. `disk` holds the log, which is committed up to the offset `end`.
 fn is_told_truly(last: &Batch, disk: &Contents, end: u64) -> bool {
