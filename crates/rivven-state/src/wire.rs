@@ -75,8 +75,8 @@ methods! {
         Request<Submission> => Result<Submitted, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::writes(Cost::WRITE);
     };
-    /// Answers a query, and also returns the index of the last command that the queried data included. As a long poll,
-    /// the call waits until the reply differs from the caller's previous reply.
+    /// Answers a query, and also returns the index of the last command that the queried data included. With `may_wait`,
+    /// the call is a long poll: it waits until the reply differs from the caller's previous reply.
     pub(crate) Read = 0x0709, "state.read", Client, REQUEST => REPLY,
         Request<Reading> => Result<Replied, StateError>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Request::reads(Cost::READ);

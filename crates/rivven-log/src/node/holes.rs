@@ -41,7 +41,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 const VERIFY_READS: usize = 8;
 
 /// Approximate size limit of one repair write, which replaces damaged batches with copies from another replica. The
-/// limit is high so that one write covers a bad disk block entirely. A write to only a part of the block would fail.
+/// limit is high so that one write can cover a bad disk sector entirely.
 const PATCH_BYTES: usize = 16 << 20;
 
 /// Maximum number of holes (runs of damaged batches) that a node tracks. Further holes are not recorded, but later

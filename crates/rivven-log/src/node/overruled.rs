@@ -31,7 +31,7 @@ use crate::{
 const REFOUNDING_LEAP: u64 = 1 << 20;
 
 /// Before the node truncates or deletes a replica, it may save the replica's records to a file. That file lists the ids
-/// of up to this many nodes' data directories, to show which cluster the records came from.
+/// of up to this many nodes' first data directories, to show which cluster the records came from.
 ///
 /// One id would not be enough, because a cluster that is restored from a backup may lack some of its former nodes.
 const HISTORY_NODES: usize = 8;

@@ -56,8 +56,8 @@ pub(super) struct Journal {
     writer: Mutex<Writer>,
     tails: Mutex<Tails>,
     open: Mutex<BTreeMap<Key, Weak<Files>>>,
-    /// Whether the disk has enough free space to flush all batches from the journal to their segments, without using
-    /// the reserved space. While this is `false`, the journal accepts no appends.
+    /// Whether the disk has room for a second copy of all unflushed batches, plus a margin, in addition to its reserved
+    /// space. While this is `false`, the journal accepts no appends.
     has_room: AtomicBool,
     /// Memory limit for unflushed batches. At the limit, appends bypass the journal and go straight to their segments.
     pub(super) max_bytes: AtomicUsize,

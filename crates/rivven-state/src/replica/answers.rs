@@ -26,8 +26,8 @@ const MAX_BURST_BYTES: usize = 1 << 30;
 const MAX_ANSWERS: usize = LASTING_BYTES / OVERHEAD;
 
 /// Time that a handle has to fetch the answers that did not fit into the node's reply. A younger answer is evicted only
-/// if its list is full or exceeds the state's share of the memory budget. For older answers, the limit `LASTING_BYTES`
-/// applies too.
+/// if its list exceeds `MAX_ANSWERS`, `MAX_BURST_BYTES` or the state's share of the memory budget. For older answers,
+/// the limit `LASTING_BYTES` applies too.
 const FETCH_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]

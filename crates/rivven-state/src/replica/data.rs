@@ -125,8 +125,8 @@ pub(super) struct Notes {
 impl Notes {
     /// Records that the data is about to be opened, or replaced by a copy.
     ///
-    /// Also forgets the last hash, which may not match the new data. During an upgrade, even reopening the same file
-    /// can change the hash: the data is converted to the new version again, possibly at a different log index.
+    /// Also forgets the last hash, which may not match the new data. During an upgrade, the new data may have been
+    /// converted to the new version at a different log index, which can give a different result.
     pub(super) const fn begin_replacement(&mut self) {
         self.counts.replacements += 1;
         self.origin.last_hash = LastHash::Missing;

@@ -19,9 +19,9 @@ use crate::{
 /// This pass stops filling a node once the node is within this fraction of its target size.
 const NEAR: f64 = 0.01;
 
-/// The quick pass in this module moves replicas off overfull nodes only if the plan has more than this many partitions.
-/// Smaller plans leave those nodes to the full search for moves and swaps, which is slower, but finds a plan that
-/// copies less data.
+/// The second step of `run`, which moves replicas off overfull nodes, runs only if the plan has more than this many
+/// partitions. Smaller plans leave those nodes to the full search for moves and swaps, which is slower, but finds a
+/// plan that copies less data.
 const FEW_PARTITIONS: usize = 2_000;
 
 /// Maximum number of nodes that are tried as the destination of one replica.
