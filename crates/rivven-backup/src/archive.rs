@@ -200,8 +200,8 @@ impl Selection {
     /// For each selected topic, chooses the backup to read it from. `manifests` must be ordered newest first.
     ///
     /// By default, a topic is read from the newest backup that contains it. If `until_ms` is set, the oldest backup
-    /// taken at or after that time is preferred. That backup has all records up to `until_ms`, whereas newer backups
-    /// may lack old records that have since been deleted.
+    /// taken at or after that time is preferred. That backup is recent enough, and newer backups may lack old records
+    /// that have since been deleted.
     fn choose(
         &self,
         path: &Path,

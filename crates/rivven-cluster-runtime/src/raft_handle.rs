@@ -105,7 +105,7 @@ impl RaftHandle {
     }
 
     /// Whether the cluster refuses `node`. It does if the node was removed, or if the node's data directory `instance`
-    /// was fenced (barred from the cluster) when another directory replaced it.
+    /// was fenced (barred from the cluster).
     pub fn is_shut_out(&self, node: NodeId, instance: InstanceId) -> bool {
         self.get().is_some_and(|raft| raft.is_shut_out(node, instance))
     }

@@ -163,8 +163,8 @@ impl StateList {
         true
     }
 
-    /// Called after the cluster was recovered from the disk of one node. Makes the command indexes of each replicated
-    /// state jump ahead, by raising `first_index`. No index from before the recovery is then used again.
+    /// Called after the cluster was recovered from the disk of one node, or restored from a backup. Makes the command
+    /// indexes of each replicated state jump ahead, by raising `first_index`. No earlier index is then used again.
     pub(crate) fn refounded(&mut self, continue_at: impl Fn(u64) -> u64) {
         for record in self.records.values_mut() {
             (record.first_index, record.reached) = (continue_at(record.first_index.max(record.reached)), 0);

@@ -13,8 +13,8 @@ use crate::log::max_journal_bytes;
 /// Minimum and maximum size of the ballast file, which sets disk space aside for the node. On a small volume the file
 /// can be below the minimum, because it never takes more than an eighth of the volume.
 ///
-/// The limits are chosen so that the file is at least four times as large as the Raft log's journal. When the disk is
-/// full, a running node shrinks the file to twice the journal's size, and keeps that remainder for a restart.
+/// Within these limits, the file is at least four times as large as the Raft log's journal. When the disk is full, a
+/// running node shrinks the file to twice the journal's size, and keeps that remainder for a restart.
 const MIN_BYTES: u64 = 32 << 20;
 const MAX_BYTES: u64 = 256 << 20;
 
