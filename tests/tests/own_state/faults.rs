@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use cluster_rig::link;
 use futures_util::future::join_all;
 use rivven_cluster::{Cluster, Outcome};
 use rivven_sim::{Faults, World};
@@ -107,6 +108,26 @@ fn commands_go_on_soon_after_the_leader_has_lost_power() {
         );
         sim.host(leader).boot().await;
         sim.assert_all_have(3).await;
+    });
+}
+
+/// The time limit is enough for a command, but not for a search for a node and a command.
+#[test]
+fn a_client_is_served_although_its_round_trip_takes_most_of_its_time_limit() {
+    rivven_sim::run(0, |world| async move {
+        StateSimulation::start(&world, 3, Program::First).await;
+        let client: Handle = world.client().await.state(NAME).unwrap();
+        let client = client.with_timeout(secs(1));
+        // Every client has the node id 0.
+        for node in 1..=3 {
+            world.network().link(0, node, link(300));
+            world.network().link(node, 0, link(300));
+        }
+        let mut served = Vec::new();
+        for _ in 0..10 {
+            served.push(client.propose(Command::Add(1)).await.is_ok());
+        }
+        assert!(!served[0] && served.ends_with(&[true; 5]), "{served:?}");
     });
 }
 

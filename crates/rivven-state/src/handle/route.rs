@@ -118,6 +118,7 @@ impl Route {
         // original error of the last attempt, so that the caller gets that error if no retry succeeds.
         let answered = Mutex::new(None);
         let attempt = || async {
+            let must_search = self.chosen.load(Ordering::Relaxed) == 0;
             let attempted = match self.check_types(usage, deadline).await {
                 Ok(Ok(())) => self.attempt::<M>(request, deadline).await,
                 Ok(Err(error)) => Ok(Err(error)),
@@ -153,8 +154,11 @@ impl Route {
                     cause
                 }
             };
-            // The next attempt looks for a node again.
-            self.chosen.store(0, Ordering::Relaxed);
+            // After a failure, the next attempt searches for a node again. The exception is an attempt that has itself
+            // searched, and then ran out of time. On a slow link, the next one would do the same, and so on for ever.
+            if !(must_search && Instant::now() >= deadline) {
+                self.chosen.store(0, Ordering::Relaxed);
+            }
             Err(cause)
         };
         let result = self.requester.retry(&mut retry, attempt).await;
