@@ -46,6 +46,9 @@ pub(crate) struct Operator<S: Site> {
     pub(crate) load: Load,
     /// Right files that were taken from a node, and can be put back.
     pub(crate) shelf: BTreeMap<NodeId, Files<S>>,
+    /// Nodes that went on writing records after their store was taken. The store that such a node uses now has newer
+    /// records than the one on the shelf.
+    pub(crate) wrote_to_new_store: BTreeSet<NodeId>,
     backup: Option<Backup<S::Backup>>,
     pub(crate) site: S,
     pub(crate) random: SplitMix64,
@@ -97,6 +100,7 @@ impl<S: Site> Operator<S> {
         Self {
             load: Load::new(site.runtime(Caller::Modest), S::SCALE),
             shelf: BTreeMap::new(),
+            wrote_to_new_store: BTreeSet::new(),
             backup: None,
             site,
             random: SplitMix64::new(seed, 3),

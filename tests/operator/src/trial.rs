@@ -171,6 +171,7 @@ impl<S: Site> Trial<S> {
         let operator = &mut self.operator;
         operator.mend().await?;
         operator.shelf.clear();
+        operator.wrote_to_new_store.clear();
         // A later loss may include them at their new offsets.
         operator.load.with_ledger(|ledger| ledger.moved.clear());
         // Only a restart shows what is in the files of running nodes that call themselves healthy.

@@ -103,13 +103,17 @@ impl<S: Site> Operator<S> {
         Ok(())
     }
 
-    /// Stops a node, and gives it its files from the shelf.
+    /// Stops a node, and gives it its files from the shelf. If they displace a store with newer records, that store
+    /// goes to the shelf, because it may have the only copy of these records.
     pub(crate) async fn put_back(&mut self, node: NodeId) -> Result<()> {
         let files = self.shelf.remove(&node).context("its files are gone")?;
         self.site.stop(&[node], false).await?;
         for (volume, files) in &files {
-            self.site.take(node, *volume)?;
+            let displaced = self.site.take(node, *volume)?;
             self.site.put(node, *volume, files)?;
+            if *volume == Volume::Store && self.wrote_to_new_store.remove(&node) {
+                self.shelf.insert(node, [(Volume::Store, displaced)].into());
+            }
         }
         Ok(())
     }

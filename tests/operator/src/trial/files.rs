@@ -53,7 +53,13 @@ impl<S: Site> Trial<S> {
         self.let_nodes_notice(wrong, &victims).await?;
         match wrong.original {
             Original::Gone => {}
-            Original::Found => self.operator.shelf = originals,
+            Original::Found => {
+                self.operator.shelf = originals;
+                // A running node continues in an empty or older store. It does not touch the store of another node.
+                if wrong.is_running && matches!(wrong.content, Content::Empty | Content::Older) {
+                    self.operator.wrote_to_new_store = victims.into_iter().collect();
+                }
+            }
             Original::Late => self.find_later(originals).await?,
             Original::Reverted => self.revert(wrong, originals).await?,
         }
