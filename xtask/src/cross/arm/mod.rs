@@ -41,7 +41,8 @@ pub(crate) fn main(root: &Path) -> Result<()> {
     let dir = program::target_directory(root)?.join("arm");
     let tools = Tools::install(root, &dir)?;
     tools.cargo(&["test", "--lib"])?;
-    tools.cargo(&["build", "--bin", "rivven-node"])?;
+    // `--tests` keeps the features of the build above. Without it, tokio and all that uses it would be compiled again.
+    tools.cargo(&["build", "--bin", "rivven-node", "--tests"])?;
     let built = dir.join(TARGET).join("debug/rivven-node");
     let arm = tools.script(
         "rivven-node",
