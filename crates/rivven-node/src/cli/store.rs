@@ -47,8 +47,8 @@ pub(crate) enum StoreCommand {
     /// A node sets records aside if the leader has given their offsets to other records. The node moves them to a file
     /// in the directory `set-aside` of its store.
     Replay {
-        /// File in the directory `set-aside` of a store. With --topic, it can also be the directory of a replica. The
-        /// command does not delete it.
+        /// File in the directory `set-aside` of a store. With --topic, this path can also be the directory of a
+        /// replica. The command deletes nothing at this path.
         path: PathBuf,
         /// Topic to append the records to. Use this if the cluster lacks their original topic, or if they come from
         /// another cluster.
