@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, ErrorKind},
+    num::NonZeroU32,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -11,7 +12,7 @@ use rivven_cluster::disk;
 use super::{
     dir::{MODE, Root},
     log::lock,
-    state::check_version,
+    state::{State, check_version},
 };
 
 /// Text that precedes the version number in the file `format`.
@@ -29,7 +30,8 @@ pub(super) struct Format {
 }
 
 impl Format {
-    /// Reads and checks the format version of a store. If the file `format` is missing or unreadable, writes version 1.
+    /// Reads and checks the format version of a store. If the file `format` is missing, unreadable or damaged, writes
+    /// version 1.
     pub(super) fn open(root: Arc<Root>) -> io::Result<Self> {
         let path = root.path().join("format");
         let version = match disk::read(&path, 64) {
@@ -44,9 +46,11 @@ impl Format {
                 let version = text
                     .trim_end()
                     .strip_prefix(NAME)
-                    .and_then(|rest| rest.parse().ok());
-                let message = || format!("{} is damaged; remove it if this is a log store", path.display());
-                version.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, message()))?
+                    .and_then(|rest| rest.parse::<NonZeroU32>().ok());
+                match version {
+                    Some(version) => version.get(),
+                    None => replace_damaged(&root, &path)?,
+                }
             }
         };
         check_version(&path, version, NEWEST)?;
@@ -66,6 +70,19 @@ impl Format {
         }
         Ok(())
     }
+}
+
+/// Writes the file `format` anew, if other files show that the directory is a store. Otherwise the directory may belong
+/// to another program, whose file must not be overwritten.
+fn replace_damaged(root: &Root, path: &Path) -> io::Result<u32> {
+    let has_state = |replica| State::peek(&root.path_of(replica)).is_some();
+    let is_of_a_node = disk::exists(&root.path().join("owner.json"))?;
+    if !is_of_a_node && !root.replicas()?.into_iter().any(has_state) {
+        let message = format!("{} is damaged; remove it if this is a log store", path.display());
+        return Err(io::Error::new(ErrorKind::InvalidData, message));
+    }
+    tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
+    write(path, 1)
 }
 
 fn write(path: &Path, version: u32) -> io::Result<u32> {

@@ -144,6 +144,71 @@ fn later_or_unknown_format_is_refused_and_kept() {
 }
 
 #[test]
+fn damaged_format_of_a_store_is_replaced() {
+    for text in ["", "rivven-lo", "sivven-log 2\n", "rivven-log 0\n", "\0\0\0\0"] {
+        let disk = SimulatedFiles::mount(0);
+        let path = disk.path().join("format");
+        let mut log = open(disk.path(), 1000).unwrap();
+        fill(&mut *log, 0..3, 100);
+        let before = content(&*log).unwrap();
+        drop(log);
+        disk::replace(&path, text.as_bytes(), 0o600).unwrap();
+        let log = open(disk.path(), 1000).unwrap();
+        assert_eq!(content(&*log).unwrap(), before, "{text:?}");
+        assert!(disk::read(&path, 100).unwrap().starts_with(b"rivven-log "));
+    }
+}
+
+#[test]
+fn damaged_format_in_the_empty_store_of_a_node_is_replaced() {
+    let disk = SimulatedFiles::mount(0);
+    let path = disk.path().join("format");
+    disk::replace(&disk.path().join("owner.json"), b"{}", 0o600).unwrap();
+    disk::replace(&path, b"rivven-lo", 0o600).unwrap();
+    SegmentStore::open(disk.path()).unwrap();
+    assert_eq!(disk::read(&path, 100).unwrap(), b"rivven-log 1\n");
+}
+
+/// A store that does not open stops its node, and so the keys and locks too. Only single replicas may fail.
+#[test]
+fn no_damage_of_one_file_keeps_a_store_from_opening() {
+    let filled = || {
+        let disk = SimulatedFiles::mount(0);
+        let mut log = open(disk.path(), 250).unwrap();
+        fill(&mut *log, 0..3, 100);
+        log.save_checkpoint(b"1").unwrap();
+        log.append_shared(&[sized(3, 100)]).unwrap();
+        log.sync().unwrap();
+        disk::replace(&disk.path().join("owner.json"), b"{}", 0o600).unwrap();
+        drop(log);
+        let mut paths = Vec::new();
+        for dir in ["", "journal", "7-3"].map(|dir| disk.path().join(dir)) {
+            paths.extend(disk::names(&dir).unwrap().iter().map(|name| dir.join(name)));
+        }
+        paths.retain(|path| !disk::is_dir(path));
+        paths.sort();
+        (disk, paths)
+    };
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        Vec::clear,
+        |bytes| bytes.truncate(9),
+        |bytes| bytes.fill(0),
+        |bytes| bytes.iter_mut().take(1).for_each(|byte| *byte ^= 1),
+    ];
+    let count = filled().1.len();
+    assert!(count >= 8, "{count} files");
+    for (number, damage) in (0..count).flat_map(|number| damages.map(|damage| (number, damage))) {
+        let (disk, paths) = filled();
+        let path = &paths[number];
+        let mut bytes = disk::read(path, u64::MAX).unwrap();
+        damage(&mut bytes);
+        disk::replace(path, &bytes, 0o600).unwrap();
+        let listed = SegmentStore::open(disk.path()).and_then(|store| store.list());
+        assert!(listed.is_ok(), "{}: {listed:?}", path.display());
+    }
+}
+
+#[test]
 fn no_write_succeeds_after_a_failed_sync() {
     let disk = SimulatedFiles::mount(0);
     let mut log = open(disk.path(), 1000).unwrap();
