@@ -80,6 +80,15 @@ impl Root {
         self.space().is_some_and(|space| space.free < BALLAST_BYTES) && Ballast::of(&self.path).release(0)
     }
 
+    /// Runs a write without which the store cannot go on. If the disk is full, releases the ballast and runs the write
+    /// again.
+    pub(super) fn write_essential(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        match write() {
+            Err(error) if disk::is_full(&error) && self.release_ballast() => write(),
+            written => written,
+        }
+    }
+
     /// Whether the state file or an open segment of a replica is no longer at its path.
     pub(super) fn has_lost_files(&self, replica: Key) -> bool {
         let path = |name: Name| self.path_of(replica).join(name.to_string());
@@ -128,7 +137,7 @@ impl Root {
             return Ok(());
         }
         tracing::warn!(path = %self.path.display(), "the store was away while it was in use, and may lack later records");
-        set_all_incomplete(&self.path)?;
+        self.write_essential(|| set_all_incomplete(&self.path))?;
         self.lock.set_len(0)?;
         self.lock.sync_data()
     }

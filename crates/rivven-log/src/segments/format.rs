@@ -39,7 +39,7 @@ impl Format {
             // guess is wrong: the state file of each replica has its own version number, which is checked when the
             // replica is opened.
             Err(error) if error.kind() == ErrorKind::NotFound || disk::is_unreadable(&error) => {
-                write(&path, 1)?
+                write(&root, &path, 1)?
             }
             bytes => {
                 let text = String::from_utf8(bytes?).unwrap_or_default();
@@ -63,10 +63,11 @@ impl Format {
         let mut version = lock(&self.version);
         if *version < NEWEST && is_needed() {
             self.root.prepare()?;
-            *version = write(&self.path, NEWEST).map_err(|error| match disk::is_full(&error) {
-                true => io::Error::new(ErrorKind::StorageFull, error),
-                false => error,
-            })?;
+            *version =
+                write(&self.root, &self.path, NEWEST).map_err(|error| match disk::is_full(&error) {
+                    true => io::Error::new(ErrorKind::StorageFull, error),
+                    false => error,
+                })?;
         }
         Ok(())
     }
@@ -82,10 +83,11 @@ fn replace_damaged(root: &Root, path: &Path) -> io::Result<u32> {
         return Err(io::Error::new(ErrorKind::InvalidData, message));
     }
     tracing::warn!(path = %path.display(), "the file is damaged, and is replaced");
-    write(path, 1)
+    write(root, path, 1)
 }
 
-fn write(path: &Path, version: u32) -> io::Result<u32> {
-    disk::replace(path, format!("{NAME}{version}\n").as_bytes(), MODE)?;
+fn write(root: &Root, path: &Path, version: u32) -> io::Result<u32> {
+    let line = format!("{NAME}{version}\n");
+    root.write_essential(|| disk::replace(path, line.as_bytes(), MODE))?;
     Ok(version)
 }

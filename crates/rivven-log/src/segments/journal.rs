@@ -18,8 +18,6 @@ use std::{
     },
 };
 
-use rivven_cluster::disk;
-
 pub(crate) use self::replay::journaled;
 use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
 use super::{
@@ -101,11 +99,11 @@ impl Journal {
             );
             writer.keeps_below = writer.current.number;
         }
-        lost_batches
-            .into_keys()
-            .try_for_each(|key| dir::set_incomplete(root.path(), key, true))?;
+        for key in lost_batches.into_keys() {
+            root.write_essential(|| dir::set_incomplete(root.path(), key, true))?;
+        }
         if has_lost_bytes {
-            dir::set_all_incomplete(root.path())?;
+            root.write_essential(|| dir::set_all_incomplete(root.path()))?;
             writer.write_list()?;
         }
         tails.file = writer.current.number;
@@ -233,10 +231,7 @@ impl Journal {
         if writer.position == 0 {
             self.root.prepare()?;
         }
-        match writer.commit(&entries) {
-            Err(error) if disk::is_full(&error) && self.root.release_ballast() => writer.commit(&entries)?,
-            committed => committed?,
-        }
+        self.root.write_essential(|| writer.commit(&entries))?;
         lock(&self.tails).committed(entries.len());
         if writer.position >= self.file_bytes {
             self.roll(&mut writer);

@@ -15,7 +15,7 @@ use std::{
 
 use rivven_cluster::{
     TopicId,
-    disk::{self, SimulatedFiles},
+    disk::{self, Ballast, SimulatedFiles, SimulatedVolume},
 };
 
 use crate::{
@@ -198,13 +198,21 @@ fn no_damage_of_one_file_keeps_a_store_from_opening() {
     let count = filled().1.len();
     assert!(count >= 8, "{count} files");
     for (number, damage) in (0..count).flat_map(|number| damages.map(|damage| (number, damage))) {
-        let (disk, paths) = filled();
-        let path = &paths[number];
-        let mut bytes = disk::read(path, u64::MAX).unwrap();
-        damage(&mut bytes);
-        disk::replace(path, &bytes, 0o600).unwrap();
-        let listed = SegmentStore::open(disk.path()).and_then(|store| store.list());
-        assert!(listed.is_ok(), "{}: {listed:?}", path.display());
+        for is_full in [false, true] {
+            let (disk, paths) = filled();
+            let volume = SimulatedVolume::of(&[disk.path()]);
+            volume.set_size(1 << 30);
+            Ballast::of(disk.path()).hold(64 << 10).unwrap();
+            let path = &paths[number];
+            let mut bytes = disk::read(path, u64::MAX).unwrap();
+            damage(&mut bytes);
+            disk::replace(path, &bytes, 0o600).unwrap();
+            if is_full {
+                volume.fill(0);
+            }
+            let listed = SegmentStore::open(disk.path()).and_then(|store| store.list());
+            assert!(listed.is_ok(), "{}, full: {is_full}: {listed:?}", path.display());
+        }
     }
 }
 
