@@ -365,6 +365,8 @@ impl OpenFile {
     }
 
     pub(crate) fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        // As on a real disk, a write of no bytes does not extend the file, whatever its offset.
+        let offset = if bytes.is_empty() { 0 } else { offset };
         let start = to_usize(offset)?;
         self.check_growth(offset.saturating_add(bytes.len() as u64))?;
         let mut state = self.step()?;
