@@ -101,7 +101,8 @@ impl Drop for Audited {
 
 /// Name of the thing that the body of a request is about; empty if it names none.
 fn object_in(body: &Value) -> String {
-    if let Some(Value::Object(settings)) = body.get("settings") {
+    // A new topic has settings too, but is known by its name.
+    if let (None, Some(Value::Object(settings))) = (body.get("name"), body.get("settings")) {
         let names: Vec<_> = settings.keys().map(String::as_str).collect();
         return names.join(", ");
     }
@@ -243,6 +244,7 @@ mod tests {
     fn a_new_thing_is_named_by_the_body() {
         let object = |body: &str| object_in(&serde_json::from_str(body).unwrap());
         assert_eq!(object(r#"{"partitions":3,"name":"orders"}"#), "orders");
+        assert_eq!(object(r#"{"name":"orders","settings":{"a":"1"}}"#), "orders");
         assert_eq!(object(r#"{"node":4,"life_s":60}"#), "4");
         assert_eq!(object(r#"{"holder":"client/a","reason":"lost"}"#), "client/a");
         assert_eq!(object(r#"{"settings":{"a":"1","b":null}}"#), "a, b");
