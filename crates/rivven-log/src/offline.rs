@@ -38,8 +38,8 @@ pub struct ReplicaCheck {
     pub may_lack_end: bool,
 }
 
-/// Reads every record of the store in `dir`, and reports the state of each replica. Completes interrupted writes, as a
-/// starting node would, and changes nothing else.
+/// Reads every record of the store in `dir`, and reports the state of each replica. Writes only what a starting node
+/// would: it completes interrupted writes, and notes damage of the journal.
 ///
 /// # Errors
 /// There is no store, the store is in use, or there is an I/O error other than damaged data.

@@ -97,7 +97,7 @@ impl Journal {
             tracing::warn!(
                 "the journal is damaged, or lacks a file; its other files are kept as `*.damaged`"
             );
-            writer.keeps_below = writer.current.number;
+            root.write_essential(|| writer.keep_files())?;
         }
         for key in lost_batches.into_keys() {
             root.write_essential(|| dir::set_incomplete(root.path(), key, true))?;
@@ -148,13 +148,12 @@ impl Journal {
                 );
                 return Err(io::Error::new(ErrorKind::InvalidData, message));
             }
-            // The replica's directory was removed. The journal still has the replica's newest batches, but the records
-            // before them are gone. Discard those batches too, so that the replica starts empty.
+            // The replica's directory was removed, or its very first batch is damaged. The journal still has the
+            // replica's newest batches, but the records before them are gone. Discard those batches too, so that the
+            // replica starts empty.
             self.root.prepare()?;
             dir::set_incomplete(self.root.path(), key, true)?;
-            let mut writer = lock(&self.writer);
-            writer.keeps_below = writer.current.number + 1;
-            drop(writer);
+            lock(&self.writer).keep_files()?;
             self.reset(key)?;
             batches.clear();
         }
@@ -386,7 +385,7 @@ impl Journal {
         // Files must be removed oldest first. A reset entry invalidates the earlier entries of its replica, so it must
         // stay on the disk for as long as they do.
         let oldest = lock(&self.writer).release_oldest()?;
-        oldest.map_or(Ok(()), |(path, is_kept)| writer::remove(&path, is_kept))?;
+        oldest.map_or(Ok(()), |path| writer::remove(&path))?;
         lock(&self.writer).ends.pop_first();
         lock(&self.tails).forget(file);
         self.check_room();

@@ -26,6 +26,8 @@ use super::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
     /// Read all records of a stopped node, and list those that are damaged.
+    ///
+    /// Like a starting node, the command completes interrupted writes, and notes damage of the journal in the store.
     Check {
         /// Directory in which the node stores its records, usually `records` in its data directory.
         dir: PathBuf,

@@ -17,6 +17,9 @@ use crate::segments::dir::MODE;
 /// not change the file's size, so their syncs need not write file metadata.
 const PADDING_BYTES: usize = 256 << 10;
 
+/// Extension of a journal file that is kept after damage.
+const KEPT: &str = "damaged";
+
 #[derive(Debug)]
 pub(super) struct Writer {
     dir: PathBuf,
@@ -30,9 +33,6 @@ pub(super) struct Writer {
     /// padding.
     pub(super) position: u64,
     size: u64,
-    /// Journal files with a number below this are renamed to `*.damaged` instead of being removed. After damage or data
-    /// loss, these files may contain batches that could not be restored to any replica.
-    pub(super) keeps_below: u64,
     /// Files with a number below this are being removed, so they are left out of `journal.list`.
     listed_from: u64,
 }
@@ -48,7 +48,6 @@ impl Writer {
             file: None,
             position: 0,
             size: 0,
-            keeps_below: 0,
             listed_from: 0,
         }
     }
@@ -86,9 +85,24 @@ impl Writer {
         self.current.salt = self.current.salt.wrapping_add(1);
     }
 
-    /// Takes the oldest journal file off `journal.list`. Returns the file's path, and whether the file must be kept as
-    /// `*.damaged`.
-    pub(super) fn release_oldest(&mut self) -> io::Result<Option<(PathBuf, bool)>> {
+    /// Durably marks the present journal files, so that [`remove`] keeps them. After damage or data loss, they may
+    /// contain batches that could not be restored to any replica.
+    ///
+    /// The mark is an empty file with the name that the journal file will get. It must be on the disk, because a later
+    /// start no longer sees the damage.
+    pub(super) fn keep_files(&self) -> io::Result<()> {
+        for name in self.ends.keys() {
+            let path = name.path(&self.dir);
+            let mark = path.with_extension(KEPT);
+            if disk::exists(&path)? && !disk::exists(&mark)? {
+                disk::replace(&mark, b"", MODE)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest journal file off `journal.list`, and returns its path.
+    pub(super) fn release_oldest(&mut self) -> io::Result<Option<PathBuf>> {
         let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
         };
@@ -98,7 +112,7 @@ impl Writer {
         );
         self.listed_from = name.number + 1;
         self.write_list()?;
-        Ok(Some((name.path(&self.dir), name.number < self.keeps_below)))
+        Ok(Some(name.path(&self.dir)))
     }
 
     /// Durably writes the list of the files that recovery must find.
@@ -136,11 +150,12 @@ impl Writer {
     }
 }
 
-/// Durably removes a journal file that is no longer written to. If `is_kept` is set, renames the file to `*.damaged`
-/// instead.
-pub(super) fn remove(path: &Path, is_kept: bool) -> io::Result<()> {
-    match is_kept && disk::exists(path)? {
-        true => disk::rename(path, &path.with_extension("damaged"))?,
+/// Durably removes a journal file that is no longer written to. If [`Writer::keep_files`] has marked the file, renames
+/// it to `*.damaged` instead.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    let mark = path.with_extension(KEPT);
+    match disk::exists(&mark)? && disk::exists(path)? {
+        true => disk::rename(path, &mark)?,
         false => disk::remove(path)?,
     }
     path.parent()

@@ -319,6 +319,22 @@ fn a_file_that_is_cut_short_is_noticed_and_kept() {
     }
 }
 
+/// The first open repairs the damage, so a later open no longer sees it.
+#[test]
+fn a_damaged_file_is_kept_although_the_store_closes_before_its_flush() {
+    // Damage of the first entry's batch, and of its prefix.
+    for at in [100, 0] {
+        let disk = damaged_at(at);
+        let file = journal_files(&disk).remove(0);
+        crate::offline::check(disk.path()).unwrap();
+        let bytes = disk::read(&file, u64::MAX).unwrap();
+        disk.cut_power();
+        flush(&SegmentStore::open(disk.path()).unwrap());
+        let kept = disk::read(&file.with_extension("damaged"), u64::MAX).ok();
+        assert!(kept == Some(bytes), "byte {at}");
+    }
+}
+
 #[test]
 fn a_file_that_is_emptied_under_a_running_store_costs_no_batch() {
     let disk = SimulatedFiles::mount(0);
