@@ -1,9 +1,12 @@
 //! Probes that tell whether the cluster serves at this moment, and what its verdict is.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::select_ok, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, future::select_ok, stream::FuturesUnordered};
 use rivven_cluster::{ClusterHealth, NodeId};
 use rivven_node::{
     client::{AdminClient, ReadLevel},
@@ -20,6 +23,9 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(4);
 
 /// Result of an attempt; the error says what was seen instead.
 pub(super) type Attempt<T = ()> = Result<T, String>;
+
+/// Leader of each partition that has one, by the partition's number.
+type Leaders = BTreeMap<u32, NodeId>;
 
 /// Nodes of a cluster while faults are in place.
 #[derive(Debug)]
@@ -53,22 +59,10 @@ impl Probes<'_> {
     /// The nodes may store no records, so the probe checks what a write needs: the node runs, its disk works, and
     /// after a linearizable read, by which leaders renew their leases, it still finds itself as the leader.
     pub(super) async fn partitions(&self) -> Attempt {
-        let mut answers: FuturesUnordered<_> = self.writable.iter().map(|node| self.led_by(*node)).collect();
-        let mut served = BTreeSet::new();
-        let mut errors = String::new();
-        while let Some(answer) = answers.next().await {
-            match answer {
-                Ok(partitions) => served.extend(partitions),
-                Err(error) => errors.push_str(&format!("; {error}")),
-            }
-            if served.len() == PARTITIONS as usize {
-                return Ok(());
-            }
-        }
-        Err(format!("{} of {PARTITIONS} are served{errors}", served.len()))
+        all_served(&self.writable, |node| self.leaders_known_to(node)).await
     }
 
-    async fn led_by(&self, node: NodeId) -> Attempt<Vec<u32>> {
+    async fn leaders_known_to(&self, node: NodeId) -> Attempt<Leaders> {
         let failed = |error| format!("node {node}: {error}");
         let mut client = self.client(node)?;
         client
@@ -76,16 +70,78 @@ impl Probes<'_> {
             .await
             .map_err(failed)?;
         let partitions = client.assignments().await.map_err(failed)?.partitions;
-        let led = partitions
+        let leaders = partitions
             .iter()
-            .filter(|partition| partition.leader == Some(node));
-        Ok(led.map(|partition| partition.partition).collect())
+            .filter_map(|partition| Some((partition.partition, partition.leader?)));
+        Ok(leaders.collect())
     }
 
     /// Verdict of `rivven-node status` on `node`.
     pub(super) async fn verdict(&self, node: NodeId) -> Attempt<ClusterHealth> {
         let health = self.client(node)?.health().await;
         health.map_err(|error| format!("node {node}: {error}"))
+    }
+}
+
+/// Checks that every partition is led by one of `nodes`, according to that node's own answer to `ask`.
+///
+/// The nodes answer at different times. If a leadership moves in between, the new leader may answer before the move and
+/// the old leader after it. Then neither claims the partition, although it always had a leader. So the nodes are asked
+/// a second time if all have answered, and their answers differ.
+async fn all_served<F: Future<Output = Attempt<Leaders>>>(
+    nodes: &[NodeId],
+    ask: impl Fn(NodeId) -> F,
+) -> Attempt {
+    let mut answers = Answers::collect(nodes, &ask).await;
+    let has_moved = answers.errors.is_empty() && answers.distinct_leaders.len() > 1;
+    if !answers.all_are_served() && has_moved {
+        answers = Answers::collect(nodes, &ask).await;
+    }
+    if answers.all_are_served() {
+        return Ok(());
+    }
+    let served = answers.served.len();
+    Err(format!("{served} of {PARTITIONS} are served{}", answers.errors))
+}
+
+/// What the nodes have said about the leaders of partitions, when each was asked once.
+#[derive(Debug, Default)]
+struct Answers {
+    /// Partitions whose leader has named itself.
+    served: BTreeSet<u32>,
+    distinct_leaders: BTreeSet<Leaders>,
+    /// Errors of the nodes that have not answered, each after a semicolon.
+    errors: String,
+}
+
+impl Answers {
+    /// Asks all `nodes` at once. Does not wait for further answers once all partitions are served.
+    async fn collect<F: Future<Output = Attempt<Leaders>>>(
+        nodes: &[NodeId],
+        ask: impl Fn(NodeId) -> F,
+    ) -> Self {
+        let calls = nodes
+            .iter()
+            .map(|&node| ask(node).map(move |answer| (node, answer)));
+        let mut calls: FuturesUnordered<_> = calls.collect();
+        let mut answers = Self::default();
+        while !answers.all_are_served()
+            && let Some((node, answer)) = calls.next().await
+        {
+            match answer {
+                Ok(leaders) => {
+                    let led = leaders.iter().filter(|(_, leader)| **leader == node);
+                    answers.served.extend(led.map(|(partition, _)| partition));
+                    answers.distinct_leaders.insert(leaders);
+                }
+                Err(error) => answers.errors.push_str(&format!("; {error}")),
+            }
+        }
+        answers
+    }
+
+    fn all_are_served(&self) -> bool {
+        self.served.len() == PARTITIONS as usize
     }
 }
 
@@ -154,6 +210,37 @@ mod tests {
             std::future::pending::<()>().await;
         }
         Ok(())
+    }
+
+    /// Probes nodes 1 and 2. Node 1 is slow: it needs 2 s for an answer, or fails after that time if it `is_down`. It
+    /// leads all partitions for the first second, and node `next_leader` leads them from then on.
+    async fn probe_during_move(next_leader: NodeId, is_down: bool) -> Attempt {
+        let began = Instant::now();
+        let ask = |node| async move {
+            if node == 1 {
+                tokio::time::sleep(Duration::from_secs(2)).await;
+                if is_down {
+                    return Err("node 1: no answer".to_owned());
+                }
+            }
+            let has_moved = began.elapsed() >= Duration::from_secs(1);
+            let leader = if has_moved { next_leader } else { 1 };
+            Ok((0..PARTITIONS).map(|partition| (partition, leader)).collect())
+        };
+        all_served(&[1, 2], ask).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leadership_that_moves_between_two_answers_counts_as_served() {
+        assert_eq!(probe_during_move(2, false).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_not_asked_or_does_not_answer_serves_nothing() {
+        let none_served = format!("0 of {PARTITIONS} are served");
+        assert_eq!(probe_during_move(3, false).await, Err(none_served.clone()));
+        let error = format!("{none_served}; node 1: no answer");
+        assert_eq!(probe_during_move(2, true).await, Err(error));
     }
 
     #[tokio::test(start_paused = true)]
