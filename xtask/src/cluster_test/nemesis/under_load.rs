@@ -32,8 +32,9 @@ const PROMPT_WITHIN: Duration = Duration::from_secs(1);
 const STEADY: usize = 5;
 /// Time within which a sick node must lead nothing, and writes must be served for good.
 const GIVE_WAY_LIMIT: Duration = Duration::from_secs(12);
-/// Time within which a healed node gets partitions back.
-const RETURN_LIMIT: Duration = Duration::from_secs(120);
+/// Time within which a healed node gets partitions back. The controller holds them back for 5 s, and doubles that time
+/// with each failure of the node, up to 320 s. One run can make the same node fail often enough to reach that maximum.
+const RETURN_LIMIT: Duration = Duration::from_secs(340);
 /// Size of the values of the load, and their number per second: 500 kB/s.
 const VALUE_BYTES: usize = 125_000;
 const VALUES_PER_SECOND: u32 = 4;
