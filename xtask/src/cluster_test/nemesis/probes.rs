@@ -104,7 +104,7 @@ async fn all_served<F: Future<Output = Attempt<Leaders>>>(
     Err(format!("{served} of {PARTITIONS} are served{}", answers.errors))
 }
 
-/// What the nodes have said about the leaders of partitions, when each was asked once.
+/// Answers of the nodes to one round of requests for the partition leaders.
 #[derive(Debug, Default)]
 struct Answers {
     /// Partitions whose leader has named itself.
