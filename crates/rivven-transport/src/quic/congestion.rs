@@ -231,11 +231,14 @@ impl Window {
             self.below_target = now;
         }
         // The part that grows more slowly than the window lets connections at one bottleneck approach equal shares.
-        let wanted =
-            (measured * gain + (measured * PACKET).sqrt() / 2.0).clamp(MIN_WINDOW, SEND_WINDOW as f64);
+        let scaled = |window: f64, gain: f64| window * gain + (window * PACKET).sqrt() / 2.0;
+        let wanted = scaled(measured, gain).clamp(MIN_WINDOW, SEND_WINDOW as f64);
         let in_use = round.acked >= measured / 2.0;
         if wanted > self.size && in_use {
-            self.size = wanted.min(self.size + self.step);
+            // A window that has just shrunk grows from its new size. The queue may be short only because it has shrunk,
+            // and a return to the earlier size would make the window swing ever further.
+            let grown = scaled(self.size, gain.max(1.0));
+            self.size = wanted.min(grown).min(self.size + self.step);
             self.step *= RECOVERY;
         } else if now.saturating_duration_since(self.below_target) >= STANDING_AFTER {
             self.size = self.size.min(wanted);

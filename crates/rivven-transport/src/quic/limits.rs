@@ -182,7 +182,10 @@ pub(super) const CROWDED_RTT: Duration = Duration::from_millis(150);
 
 /// Round trips after which a packet counts as lost if a later one was acknowledged. The number of later packets is
 /// ignored, as in RACK (RFC 8985): a path that reorders would otherwise carry many packets twice.
-pub(super) const LOSS_AFTER_ROUND_TRIPS: f32 = 1.5;
+///
+/// Two round trips are the longest that RACK waits. QUIC measures the round trip with the newest acknowledged packet,
+/// which is often one that has overtaken others. So on a path that reorders, the measured round trip is too short.
+pub(super) const LOSS_AFTER_ROUND_TRIPS: f32 = 2.0;
 
 /// Maximum number of concurrent incoming handshakes.
 pub(super) const MAX_HANDSHAKES: usize = 256;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rivven_types::internal::SplitMix64;
 
 use super::*;
+use crate::quic::limits::LOSS_AFTER_ROUND_TRIPS;
 
 const RUN: Duration = Duration::from_secs(30);
 
@@ -80,9 +81,13 @@ fn run(path: Path) -> Outcome {
                 let queue = busy.saturating_duration_since(now);
                 let dropped = queue > ms(path.buffer_ms);
                 busy = busy.max(now) + per_packet * u32::from(!dropped);
-                let lost = chance.happens(path.loss) || dropped;
-                let known = busy + round_trip + chance.up_to(ms(path.jitter_ms));
-                let known = known + round_trip / 2 * u32::from(lost);
+                let is_gone = chance.happens(path.loss) || dropped;
+                let jitter = chance.up_to(ms(path.jitter_ms));
+                // QUIC also gives up a packet that is only late, once later packets have overtaken it by enough.
+                let allowed_delay = sender.round_trip.mul_f32(LOSS_AFTER_ROUND_TRIPS - 1.0);
+                let lost = is_gone || jitter > ms(path.jitter_ms) / 2 + allowed_delay;
+                let known = busy + round_trip + jitter;
+                let known = known + round_trip.mul_f32(LOSS_AFTER_ROUND_TRIPS - 1.0) * u32::from(is_gone);
                 flight.insert((known, packets), (index, now, lost));
                 (sender.in_flight, packets) = (sender.in_flight + PACKET, packets + 1);
                 outcome.dropped += f64::from(u8::from(dropped));
@@ -135,6 +140,15 @@ fn the_link_is_used_and_its_queue_stays_short() {
         ),
         (
             Path {
+                round_trip_ms: [4, 4],
+                jitter_ms: 32,
+                ..PLAIN
+            },
+            0.85,
+            150,
+        ),
+        (
+            Path {
                 buffer_ms: 5,
                 ..PLAIN
             },
@@ -155,7 +169,7 @@ fn the_link_is_used_and_its_queue_stays_short() {
         println!("{path:?}: {outcome:?}");
         outcome.used < used || outcome.longest_queue.as_millis() > queue_ms || outcome.dropped > 0.05
     };
-    assert_eq!(cases.map(is_wrong), [false; 9]);
+    assert_eq!(cases.map(is_wrong), [false; 10]);
 }
 
 #[test]
