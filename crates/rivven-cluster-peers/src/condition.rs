@@ -28,8 +28,8 @@ pub struct Condition {
     /// Mean delay with which the timers of the process have fired. A long delay means that the process gets too little
     /// CPU time.
     ///
-    /// If stalls of the process have slowed down its measurement of `bandwidth`, and the longest stall exceeds that
-    /// mean, this field holds the longest stall instead.
+    /// If stalls of the process have made its `bandwidth` much lower than that of the other voters, and the longest
+    /// stall exceeds that mean, this field holds the longest stall instead.
     pub late: Duration,
     /// Last measurement of the link. Set only while the link is full, or much slower than the links of the other
     /// voters.
@@ -67,6 +67,17 @@ pub(crate) struct MeasuredLink {
     /// Longest time for which the process was stalled while it measured the link. Zero if all stalls together took less
     /// than half of the measurement, because they then do not explain a low rate.
     pub(crate) stall: Duration,
+}
+
+impl MeasuredLink {
+    /// Returns `None` if the measurement says nothing about the link or the process.
+    ///
+    /// That is so if the process has stalled, but the rate is not much lower than that of the other voters. The link
+    /// then only seems full, and a single stall is no reason to move leaders: any busy machine has some.
+    pub(crate) fn new(bandwidth: Bandwidth, stall: Duration) -> Option<Self> {
+        let is_slow = bandwidth.of_others.is_some();
+        (is_slow || stall.is_zero()).then_some(Self { bandwidth, stall })
+    }
 }
 
 /// Delays of this node at one moment.
@@ -179,6 +190,17 @@ mod tests {
         assert_eq!(slow(&[&mixed]), None);
         assert_eq!(slow(&[&[600; 12], &mixed]), Some(400));
         assert_eq!(slow(&[&[600; 12], &[1; 12]]), None);
+    }
+
+    #[test]
+    fn a_stall_is_reported_only_if_it_makes_the_link_slower_than_the_others() {
+        let reported = |of_others, stall_ms| {
+            let bandwidth = Bandwidth { own: 1, of_others };
+            MeasuredLink::new(bandwidth, Duration::from_millis(stall_ms)).map(|link| link.stall.as_millis())
+        };
+        assert_eq!(reported(Some(10), 90), Some(90));
+        assert_eq!(reported(None, 90), None);
+        assert_eq!(reported(None, 0), Some(0), "the link is really full");
     }
 
     #[test]

@@ -6,7 +6,7 @@ mod own;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -43,6 +43,8 @@ pub struct Peers {
     pub(crate) bandwidth: Mutex<Option<MeasuredLink>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
+    /// Bytes that this node has sent and received for measurements of its own link, and of the links of other nodes.
+    pub(crate) echo_bytes: AtomicU64,
     /// Last time at which the controller reported that writes are slow, and that this node may be the cause.
     pub(crate) writes_were_slow: Mutex<Option<Instant>>,
     /// Last time at which this node, as the controller, found that its own link keeps failing and returning.
@@ -72,6 +74,7 @@ impl Peers {
             samples: Mutex::default(),
             bandwidth: Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
+            echo_bytes: AtomicU64::default(),
             writes_were_slow: Mutex::default(),
             flapped: Mutex::default(),
             conclusions: watch::Sender::default(),

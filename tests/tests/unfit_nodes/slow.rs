@@ -386,3 +386,32 @@ fn a_member_hands_over_before_it_is_removed() {
         );
     });
 }
+
+/// Longer round trips look like a queue, so every node measures its link. If a node counted the echoes of the others as
+/// its traffic, it would find its link full, and ask the others to measure again.
+#[test]
+fn measurements_of_links_do_not_cause_further_measurements() {
+    rivven_sim::run(0, |world| async move {
+        let sim = FitnessSimulation::start(world, 5).await;
+        let roles = sim.roles();
+        let network = sim.world.network();
+        let failed = AtomicU32::new(0);
+        let frames_in_10_s = async || {
+            let before = network.stats().sent;
+            sleep(ms(10_000)).await;
+            network.stats().sent - before
+        };
+        let check = async {
+            let before = frames_in_10_s().await;
+            network.default_link(LinkProfile {
+                bandwidth: Some(300_000),
+                ..link(20)
+            });
+            // By then, the pause between two measurements of a node has reached its maximum.
+            sleep(ms(20_000)).await;
+            let later = frames_in_10_s().await;
+            assert!(later <= before, "{later} frames, and {before} before");
+        };
+        during(load(&sim, &roles, (10_000, 250), &failed), check).await;
+    });
+}

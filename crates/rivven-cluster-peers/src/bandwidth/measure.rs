@@ -1,7 +1,10 @@
 //! Measures the bandwidth of this node's link by sending echo calls to the voters, whenever [`LinkWatch`] asks for a
 //! measurement.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
@@ -49,8 +52,15 @@ methods! {
 }
 
 pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
-    router.register::<Echo, _, _>(|_caller, bytes| async { Ok(bytes) });
     let peers = Arc::downgrade(peers);
+    let echoing = peers.clone();
+    router.register::<Echo, _, _>(move |_caller, bytes| {
+        if let Some(peers) = echoing.upgrade() {
+            // The bytes have arrived, and are about to leave again.
+            peers.echo_bytes.fetch_add(2 * bytes.len() as u64, Relaxed);
+        }
+        async { Ok(bytes) }
+    });
     router.register::<AskBandwidth, _, _>(move |caller, ()| {
         let peers = peers.upgrade();
         async move {
@@ -67,24 +77,13 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
     loop {
-        // The traffic is the number of bytes that this node sends and receives while it sleeps for `INTERVAL` below.
-        // The node measures its bandwidth only after that sleep, so the echo calls of its own measurement are not
-        // counted.
-        let begun = Instant::now();
-        let before = context.transport.traffic();
-        context.pause(INTERVAL).await;
-        let bytes = context.transport.traffic().saturating_sub(before);
+        let traffic = observe_traffic(peers).await;
         let distance = distance::to_quorum(context, node);
         let round_trip = distance.map(|distance| Duration::from_millis(distance.round_trip_ms));
         shortest = round_trip.map_or(shortest, |now| now.min(shortest.saturating_add(DRIFT)));
         let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
         let is_late = peers.are_writes_slow() || peers.is_lease_late();
-        if watch.observe(
-            Instant::now(),
-            per_second(bytes, begun.elapsed()),
-            has_queue,
-            is_late,
-        ) {
+        if watch.observe(Instant::now(), traffic, has_queue, is_late) {
             let node_id = context.local.node;
             let begun = Instant::now();
             let measurement = rate(peers, node_id, watch.sufficient_rate(), shortest);
@@ -109,8 +108,23 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         }
         *lock(&peers.bandwidth) = watch
             .bandwidth()
-            .map(|bandwidth| MeasuredLink { bandwidth, stall });
+            .and_then(|bandwidth| MeasuredLink::new(bandwidth, stall));
     }
+}
+
+/// Waits for [`INTERVAL`], and returns the bytes per second that this node has sent and received meanwhile.
+///
+/// Echo calls do not count. A burst of them is sized to fill a link, so the node would otherwise find its link full
+/// whenever another node measures. It would then ask the other voters to measure, which would fill their links in turn.
+async fn observe_traffic(peers: &Peers) -> u64 {
+    let context = &peers.context;
+    let begun = Instant::now();
+    let bytes_before = context.transport.traffic();
+    let echo_bytes_before = peers.echo_bytes.load(Relaxed);
+    context.pause(INTERVAL).await;
+    let bytes = context.transport.traffic().saturating_sub(bytes_before);
+    let echo_bytes = peers.echo_bytes.load(Relaxed).saturating_sub(echo_bytes_before);
+    per_second(bytes.saturating_sub(echo_bytes), begun.elapsed())
 }
 
 /// Asks the other voters to measure the bandwidth of their own links, and returns the rate that a majority of the
@@ -157,7 +171,7 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
         voters.filter(|voter| ![context.local.node, skipped].contains(voter) && !peers.is_gone(*voter));
-    let rates = others.map(|voter| rate_to(&context.transport, voter, enough, shortest));
+    let rates = others.map(|voter| rate_to(peers, voter, enough, shortest));
     let mut rates = rates.collect::<FuturesUnordered<_>>();
     let mut sum = None;
     while sum < Some(sufficient)
@@ -174,16 +188,13 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
 ///
 /// Returns `None` if the node does not answer. Also returns `None` if the node is so far away that the duration of a
 /// burst would reflect the latency instead of the bandwidth.
-async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
+async fn rate_to(peers: &Peers, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
         let begun = Instant::now();
         let piece = Bytes::from(vec![0; bytes / pieces]);
-        let echo = |_| transport.call::<Echo>(node, &piece, CallCtx::until(deadline));
-        (
-            try_join_all((0..pieces).map(echo)).await.map(drop),
-            begun.elapsed(),
-        )
+        let echoes = (0..pieces).map(|_| echo(peers, node, &piece, deadline));
+        (try_join_all(echoes).await.map(drop), begun.elapsed())
     };
     let mut round_trip = Duration::MAX;
     for _ in 0..2 {
@@ -218,6 +229,17 @@ async fn rate_to(transport: &Transport, node: NodeId, enough: Duration, shortest
             .min(bytes * 4)
             .min(needed.try_into().unwrap_or(usize::MAX));
     }
+}
+
+/// Sends `piece` to `node` and waits for its return. Counts the bytes of both directions as echo bytes.
+async fn echo(peers: &Peers, node: NodeId, piece: &Bytes, deadline: Instant) -> Result<(), CallError> {
+    let transport = &peers.context.transport;
+    peers.echo_bytes.fetch_add(piece.len() as u64, Relaxed);
+    let returned = transport
+        .call::<Echo>(node, piece, CallCtx::until(deadline))
+        .await?;
+    peers.echo_bytes.fetch_add(returned.len() as u64, Relaxed);
+    Ok(())
 }
 
 fn per_second(bytes: u64, time: Duration) -> u64 {
