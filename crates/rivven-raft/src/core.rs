@@ -21,6 +21,7 @@ pub(crate) mod snapshot_install;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod supervise;
+mod sync_time;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;

@@ -415,3 +415,21 @@ fn measurements_of_links_do_not_cause_further_measurements() {
         during(load(&sim, &roles, (10_000, 250), &failed), check).await;
     });
 }
+
+/// A write waits for the sync in progress and for its own. It takes longer if the leader gives up its append requests.
+#[test]
+fn a_write_takes_at_most_two_syncs_if_all_syncs_take_over_a_second() {
+    rivven_sim::run(0, |world| async move {
+        let sim = FitnessSimulation::start(world, 5).await;
+        let roles = sim.roles();
+        sim.ids().for_each(|node| sim.host(node).slow_disk(ms(1_200)));
+        let write = async |(number, node): (u64, &NodeId)| {
+            sleep(ms(number * 250)).await;
+            let begun = Instant::now();
+            sim.node(*node).kv().put("small", "v").await.unwrap();
+            begun.elapsed()
+        };
+        let times = join_all((0..40).zip(roles.iter().cycle()).map(write)).await;
+        assert!(times.iter().all(|time| *time < ms(2_600)), "{times:?}");
+    });
+}

@@ -234,6 +234,7 @@ impl CoreFactory {
             silence: Arc::clone(&silence),
             metrics: Arc::clone(&metrics),
             vote_lease: self.vote_lease.clone(),
+            write_metrics: Arc::clone(&self.write_metrics),
         };
         if let Some(vote_lease) = &self.vote_lease {
             vote_lease.restart();

@@ -37,7 +37,11 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    core::{give_way::Silence, vote_lease::VoteLease, write_metrics::replicate_seconds},
+    core::{
+        give_way::Silence,
+        vote_lease::VoteLease,
+        write_metrics::{WriteMetrics, replicate_seconds},
+    },
     runtime::{NodeRuntime, scope::VOTE_TIMEOUT},
     snapshots::rate::SnapshotRate,
     state::{sender_check::SenderCheck, snapshot::SnapshotData},
@@ -70,6 +74,7 @@ pub(crate) struct PeerFactory {
     pub(crate) metrics: Arc<OnceLock<Metrics>>,
     /// `None` while lease reads are off.
     pub(crate) vote_lease: Option<Arc<VoteLease>>,
+    pub(crate) write_metrics: Arc<WriteMetrics>,
 }
 
 /// Client of the core for one peer and one kind of calls.
@@ -83,6 +88,7 @@ pub(crate) struct Peer {
     /// Time of sending of the last heartbeat that was answered.
     answered: Mutex<Option<Instant>>,
     vote_lease: Option<Arc<VoteLease>>,
+    write_metrics: Arc<WriteMetrics>,
     to: NodeId,
     stream: CallStream,
     replicated: Histogram,
@@ -111,6 +117,7 @@ impl PeerFactory {
             metrics: Arc::clone(&self.metrics),
             answered: Mutex::default(),
             vote_lease: self.vote_lease.clone(),
+            write_metrics: Arc::clone(&self.write_metrics),
             to,
             stream,
             replicated: replicate_seconds(to),
@@ -224,7 +231,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     {
         let peer = &*self;
         let send = move |request| peer.send_append(request, option.clone()).boxed();
-        pipeline::stream_append(requests, send, || peer.link())
+        let follower = || link::Follower {
+            link: peer.link(),
+            wait_for_disk: peer.write_metrics.wait_for_disk(),
+        };
+        pipeline::stream_append(requests, send, follower)
     }
 
     /// Requests a vote, with a longer timeout than the core's: see `elections`.

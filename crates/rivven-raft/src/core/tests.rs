@@ -127,6 +127,7 @@ async fn a_commit_index_of_a_later_term_is_not_sent() {
         silence: Arc::default(),
         metrics: Arc::default(),
         vote_lease: None,
+        write_metrics: Arc::default(),
     };
     let mut peer = peers.new_client(2, &Member::unbound(fabric_addr(2))).await;
     for (term, is_sent) in [(8, true), (9, true), (10, false)] {

@@ -14,6 +14,7 @@ use rivven_transport_rpc::internal::{Ticks, lock};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
+use super::sync_time::SyncTime;
 use crate::{
     metrics::{
         FOLLOWER_LAG_ENTRIES, REPLICATE_SECONDS, WRITE_APPLY_SECONDS, WRITE_COMMIT_SECONDS,
@@ -33,6 +34,7 @@ pub(crate) struct WriteMetrics {
     marks: Mutex<Marks>,
     /// Writes of the newest core's log.
     log: Mutex<LogActivity>,
+    sync_time: Mutex<SyncTime>,
     queue: Histogram,
     commit: Histogram,
     apply: Histogram,
@@ -51,6 +53,7 @@ impl Default for WriteMetrics {
         Self {
             marks: Mutex::default(),
             log: Mutex::default(),
+            sync_time: Mutex::default(),
             queue: histogram!(WRITE_QUEUE_SECONDS),
             commit: histogram!(WRITE_COMMIT_SECONDS),
             apply: histogram!(WRITE_APPLY_SECONDS),
@@ -91,6 +94,14 @@ impl WriteMetrics {
     pub(crate) fn log(&self) -> MutexGuard<'_, LogActivity> {
         // The value is replaced as a whole.
         lock(&self.log)
+    }
+
+    /// Time that an entry may have to wait for a disk that is as slow as this node's.
+    pub(crate) fn wait_for_disk(&self) -> Duration {
+        let log = self.log();
+        // The write in progress counts too, because it is the first sign that a disk has become slow.
+        let latest = log.latency().max(log.writing_for()).unwrap_or_default();
+        lock(&self.sync_time).wait_for_disk(Instant::now(), latest)
     }
 
     fn marks(&self) -> MutexGuard<'_, Marks> {

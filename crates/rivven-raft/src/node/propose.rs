@@ -33,9 +33,6 @@ use crate::{
 /// turn of a task.
 const CORE_END_GRACE: Duration = Duration::from_secs(1);
 
-/// Longest sync that lets more bulk proposals be in flight. Their size may be the reason why it is slow.
-const MAX_SYNC: Duration = Duration::from_secs(1);
-
 /// Reason why a proposed command has no response. The core may have written its entry, so the outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NoResponse {
@@ -207,13 +204,11 @@ impl Inner {
         responses
     }
 
-    /// Time that an entry may need without a queue. Disks with slow syncs still store large batches, and an entry waits
-    /// for the sync in progress and for its own.
+    /// Time that an entry may need without a queue. Disks with slow syncs still store large batches.
     fn write_latency(&self, raft: &CoreHandle) -> Duration {
         let followers = raft.pacing.followers().into_iter();
         let round_trips = followers.filter_map(|node| Some(self.transport.link(node)?.round_trip));
-        let sync = self.write_metrics.log().latency().unwrap_or_default();
-        round_trips.max().unwrap_or_default() * 2 + sync.min(MAX_SYNC) * 3
+        round_trips.max().unwrap_or_default() * 2 + self.write_metrics.wait_for_disk()
     }
 
     /// Passes the commands of `proposals` to the core. Returns the responses, and the index of the last applied entry.

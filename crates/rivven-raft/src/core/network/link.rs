@@ -32,11 +32,25 @@ pub(super) fn append_bytes(link: Option<LinkEstimate>) -> usize {
     })
 }
 
+/// Estimates of how fast a follower receives and stores entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Follower {
+    pub(super) link: Option<LinkEstimate>,
+    /// Time that an entry may have to wait for the follower's disk.
+    pub(super) wait_for_disk: Duration,
+}
+
 /// Time limit for the answer to a request of `bytes`, from the answer to the request before it.
-pub(super) fn append_timeout(link: Option<LinkEstimate>, bytes: usize) -> Duration {
-    let Some(link) = link else { return APPEND_TIMEOUT };
+///
+/// The limit allows for slow disks. After a timeout the core backs off and sends the entries again, which would delay
+/// every write further if all disks are slow.
+pub(super) fn append_timeout(follower: Follower, bytes: usize) -> Duration {
+    let to_store = APPEND_TIMEOUT + follower.wait_for_disk;
+    let Some(link) = follower.link else {
+        return to_store;
+    };
     let seconds = |rate: u64| RATE_MARGIN * bytes as f64 / rate.max(1) as f64;
-    link.answer_timeout(APPEND_TIMEOUT) + Duration::from_secs_f64(link.bytes_per_second.map_or(0.0, seconds))
+    link.answer_timeout(to_store) + Duration::from_secs_f64(link.bytes_per_second.map_or(0.0, seconds))
 }
 
 /// Time limit for the answer to a heartbeat, of which the follower may take `base`.
@@ -68,7 +82,11 @@ mod tests {
             (link(300, Some(3_000_000)), (450_000, 2_900, 800)),
         ] {
             let heartbeat = heartbeat_timeout(link, Duration::from_millis(75), Duration::from_millis(400));
-            let append = append_timeout(link, 1_000_000);
+            let follower = Follower {
+                link,
+                ..Follower::default()
+            };
+            let append = append_timeout(follower, 1_000_000);
             assert_eq!(
                 (append_bytes(link), append.as_millis(), heartbeat.as_millis()),
                 expected

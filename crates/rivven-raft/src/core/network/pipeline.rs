@@ -24,12 +24,12 @@ use openraft::{
     errors::{NetworkError, RPCError},
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError},
 };
-use rivven_transport_rpc::LinkEstimate;
+
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     append::{Append, Appended, bytes_of, fitting},
-    link::{APPEND_TIMEOUT, SMALL_APPEND_BYTES, append_bytes, append_timeout},
+    link::{APPEND_TIMEOUT, Follower, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
 use crate::{runtime::clock::NodeInstant, types::TypeConfig};
@@ -43,12 +43,12 @@ const DEPTH: usize = 8;
 /// commit index itself.
 const COMMIT_HOLD: Duration = Duration::from_millis(2);
 
-/// Sends requests as they arrive and returns their results in the same order, up to the first failure. `link`
-/// returns the present estimate of the link.
+/// Sends requests as they arrive and returns their results in the same order, up to the first failure. `follower`
+/// returns the present estimates of the follower's link and disk.
 pub(super) fn stream_append<'s, S, F>(
     mut requests: S,
     send: F,
-    link: impl Fn() -> Option<LinkEstimate> + Send + Sync + 's,
+    follower: impl Fn() -> Follower + Send + Sync + 's,
 ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
 where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
@@ -68,13 +68,13 @@ where
             return Ok(stream::empty().boxed());
         };
         let ask = |request| {
-            let answer = timeout(append_timeout(link(), 0), send(request));
+            let answer = timeout(append_timeout(follower(), 0), send(request));
             answer.map(|answer| answer.unwrap_or_else(|_| unanswered()))
         };
         Ok(match trim(first, ask).await {
             Ok(first) => {
                 let requests = stream::iter([first]).chain(requests);
-                AppendPipeline::new(requests, send, link).results().boxed()
+                AppendPipeline::new(requests, send, follower).results().boxed()
             }
             Err(failed) => stream::iter([failed]).boxed(),
         })
@@ -83,14 +83,17 @@ where
 }
 
 fn unanswered() -> Appended {
-    Err(NetworkError::from_string("the follower did not answer in the time that its link needs").into())
+    Err(
+        NetworkError::from_string("the follower did not answer in the time that its link and disk need")
+            .into(),
+    )
 }
 
 /// Requests in flight to one follower, and their results.
 struct AppendPipeline<'s, R, F, L> {
     requests: Fuse<R>,
     send: F,
-    link: L,
+    follower: L,
     /// Requests to send as soon as the pipeline has capacity.
     ready: VecDeque<Append>,
     /// Commit notice, and the time until which it waits for entries.
@@ -114,13 +117,13 @@ impl<'s, R, F, L> AppendPipeline<'s, R, F, L>
 where
     R: Stream<Item = Append> + Unpin,
     F: FnMut(Append) -> BoxFuture<'s, Appended>,
-    L: Fn() -> Option<LinkEstimate>,
+    L: Fn() -> Follower,
 {
-    fn new(requests: R, send: F, link: L) -> Self {
+    fn new(requests: R, send: F, follower: L) -> Self {
         Self {
             requests: requests.fuse(),
             send,
-            link,
+            follower,
             ready: VecDeque::new(),
             held: None,
             in_flight: FuturesOrdered::new(),
@@ -183,7 +186,7 @@ where
             && let Some(mut request) = self.ready.pop_front()
         {
             if bytes_of(&request.entries) > SMALL_APPEND_BYTES
-                && let Some(rest) = split(&mut request, append_bytes((self.link)()))
+                && let Some(rest) = split(&mut request, append_bytes((self.follower)().link))
             {
                 self.ready.push_front(rest);
             }
@@ -195,11 +198,11 @@ where
         }
     }
 
-    /// Gives the oldest request the time that the link needs for it, as measured by now. `false` if that has passed.
+    /// Gives the oldest request the time that link and disk need for it, as measured by now. `false` if that has passed.
     fn extend_time_limit(&mut self) -> bool {
         let bytes = self.sizes.front().copied().unwrap_or(0);
         let (since, limit) = &mut self.awaited;
-        *limit = append_timeout((self.link)(), bytes);
+        *limit = append_timeout((self.follower)(), bytes);
         since.elapsed() < *limit
     }
 

@@ -104,7 +104,7 @@ async fn run(steps: Vec<Step>) -> Trace {
     // The stream stays open, like that of the core.
     let requests =
         requests.chain(stream::once(sleep(Duration::from_secs(1))).filter_map(|()| async { None }));
-    let results = AppendPipeline::new(Box::pin(requests), send, || None)
+    let results = AppendPipeline::new(Box::pin(requests), send, Follower::default)
         .results()
         .map(|result| (now(), kind(&result)))
         .collect();
