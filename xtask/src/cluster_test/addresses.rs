@@ -6,8 +6,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use rivven_cluster::NodeId;
-use rivven_node::harness::{STOP_GRACE, until};
+use rivven_node::harness::STOP_GRACE;
 
 use super::{
     client::Shell,
@@ -100,27 +99,11 @@ pub(super) async fn new_address(context: &mut Context<'_>) -> anyhow::Result<()>
     context.network()?.readdress(&*context.host(moving)?)?;
     context.harness.node_mut(moving)?.start()?;
     context.harness.wait_ready(&[moving], STEP_LIMIT).await?;
-    lead(context, moving).await?;
+    context.make_leader(moving).await?;
     let shell = Shell::new(context)?;
     shell.kv(&["put", "moved", "found"], staying)?;
     writes_go_on(&load).await?;
     context.finish(load).await
-}
-
-/// Requests a transfer of leadership to `node` until it is the leader.
-async fn lead(context: &Context<'_>, node: NodeId) -> anyhow::Result<()> {
-    let harness = &context.harness;
-    let what = format!("node {node} leads");
-    until(&what, STEP_LIMIT, || async {
-        let leader = harness.wait_leader(STEP_LIMIT).await.map_err(|e| e.to_string())?;
-        if leader == node {
-            return Ok(());
-        }
-        let mut client = harness.client(leader).map_err(|e| e.to_string())?;
-        let asked = client.transfer_leader(node).await;
-        Err(asked.map_or_else(|e| e.to_string(), |_| format!("node {leader} was asked")))
-    })
-    .await
 }
 
 /// Two nodes restart, each with the previous address of the other.
@@ -141,7 +124,7 @@ pub(super) async fn swapped(context: &mut Context<'_>) -> anyhow::Result<()> {
     context.harness.wait_ready(&ids, STEP_LIMIT).await?;
     let shell = Shell::new(context)?;
     for id in pair {
-        lead(context, id).await?;
+        context.make_leader(id).await?;
         shell.kv(&["put", "swapped", "found"], other)?;
     }
     writes_go_on(&load).await?;

@@ -131,6 +131,22 @@ impl<'a> Context<'a> {
         self.harness.wait_leader(STEP_LIMIT).await
     }
 
+    /// Requests a transfer of the Raft leadership to `node` until it is the leader.
+    pub(super) async fn make_leader(&self, node: NodeId) -> anyhow::Result<()> {
+        let harness = &self.harness;
+        let what = format!("node {node} leads");
+        until(&what, STEP_LIMIT, || async {
+            let leader = harness.wait_leader(STEP_LIMIT).await.map_err(|e| e.to_string())?;
+            if leader == node {
+                return Ok(());
+            }
+            let mut client = harness.client(leader).map_err(|e| e.to_string())?;
+            let asked = client.transfer_leader(node).await;
+            Err(asked.map_or_else(|e| e.to_string(), |_| format!("node {leader} was asked")))
+        })
+        .await
+    }
+
     /// Creates the topic of the scenario and waits until each partition has a leader.
     pub(super) async fn create_topic(&mut self) -> anyhow::Result<()> {
         let asked = self.harness.wait_leader(STEP_LIMIT).await?;

@@ -1,6 +1,6 @@
 //! Scenario that measures for how long partitions have no leader after a node is lost.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use rivven_admin::{CreateTopicBody, NodeBody};
 use rivven_cluster::NodeId;
@@ -70,16 +70,7 @@ async fn fail_over(
     is_raft_leader: bool,
 ) -> anyhow::Result<()> {
     settled(context, partitions).await?;
-    let leader = context.harness.wait_leader(STEP_LIMIT).await?;
-    let lost = if is_raft_leader {
-        leader
-    } else {
-        let nodes = context.harness.client(leader)?.nodes().await?.nodes;
-        let others = nodes.iter().filter(|node| node.node_id != leader);
-        others
-            .max_by_key(|node| node.leaders)
-            .map_or(leader, |node| node.node_id)
-    };
+    let lost = prepare_loss(context, partitions, is_raft_leader).await?;
     let began = match fault {
         Fault::Killed => context.harness.node_mut(lost)?.kill()?,
         Fault::Vanished => {
@@ -101,6 +92,37 @@ async fn fail_over(
     }
     let ids = context.harness.ids();
     context.harness.wait_ready(&ids, STEP_LIMIT).await
+}
+
+/// Chooses the node that leads the most partitions, and gives the Raft leadership to that node or to another one.
+///
+/// The controller holds partitions back from a node that has failed recently. So a node that is chosen by its role in
+/// Raft often leads no partition, and its loss would measure nothing.
+async fn prepare_loss(
+    context: &Context<'_>,
+    partitions: u32,
+    is_raft_leader: bool,
+) -> anyhow::Result<NodeId> {
+    let leader = context.harness.wait_leader(STEP_LIMIT).await?;
+    let mut client = context.harness.client(leader)?;
+    let mut nodes = client.nodes().await?.nodes;
+    nodes.sort_by_key(|node| Reverse(node.leaders));
+    let [busiest, other, ..] = &nodes[..] else {
+        anyhow::bail!("the scenario needs at least three nodes");
+    };
+    let lost = busiest.node_id;
+    if is_raft_leader != (leader == lost) {
+        let next_leader = if is_raft_leader { lost } else { other.node_id };
+        context.make_leader(next_leader).await?;
+        settled(context, partitions).await?;
+    }
+    let nodes = client.nodes().await?.nodes;
+    let has_partitions = nodes.iter().any(|node| node.node_id == lost && node.leaders > 0);
+    anyhow::ensure!(
+        has_partitions,
+        "node {lost} no longer leads a partition: {nodes:?}"
+    );
+    Ok(lost)
 }
 
 /// Waits until node `asked` knows a leader of each partition, and none of them is `lost`.
