@@ -1,7 +1,9 @@
 //! [`LinkWatch`]: decides when a node measures the bandwidth of its network link, and interprets the result. Does no
 //! I/O.
 
+mod bursts;
 pub(crate) mod measure;
+pub(crate) mod shared_rate;
 mod stalls;
 
 use std::time::Duration;

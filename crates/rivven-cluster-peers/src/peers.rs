@@ -19,6 +19,7 @@ use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
+    bandwidth::shared_rate::SharedRate,
     condition::{MeasuredLink, Samples},
     contacts::Contacts,
     fitness::{disk::DiskWatch, judge::Fitnesses, ranking::Rank, renewals::Renewals},
@@ -43,6 +44,7 @@ pub struct Peers {
     pub(crate) bandwidth: Mutex<Option<MeasuredLink>>,
     /// Held while this node measures its link.
     pub(crate) measuring: tokio::sync::Mutex<()>,
+    pub(crate) rate_for_learners: SharedRate,
     /// Bytes that this node has sent and received for measurements of its own link, and of the links of other nodes.
     pub(crate) echo_bytes: AtomicU64,
     /// Last time at which the controller reported that writes are slow, and that this node may be the cause.
@@ -74,6 +76,7 @@ impl Peers {
             samples: Mutex::default(),
             bandwidth: Mutex::default(),
             measuring: tokio::sync::Mutex::default(),
+            rate_for_learners: SharedRate::default(),
             echo_bytes: AtomicU64::default(),
             writes_were_slow: Mutex::default(),
             flapped: Mutex::default(),

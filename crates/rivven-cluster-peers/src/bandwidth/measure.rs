@@ -15,7 +15,7 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{LinkWatch, stalls};
+use super::{LinkWatch, bursts::Bursts, stalls};
 use crate::{condition::MeasuredLink, distance, peers::Peers};
 
 /// Interval at which the node observes its traffic and its delays, to decide whether to measure its link.
@@ -29,11 +29,6 @@ const QUEUE: Duration = Duration::from_millis(10);
 /// that the node has seen. It must be able to rise, because otherwise it would stay too low forever after a change to a
 /// longer network route.
 const DRIFT: Duration = Duration::from_micros(50);
-
-/// A bandwidth measurement sends ever larger bursts of echo calls. `MIN_BURST` is the size of the first burst, and
-/// `MAX_BURST` is the size limit of a burst, both in bytes.
-const MIN_BURST: usize = 4 << 10;
-const MAX_BURST: usize = 1 << 20;
 
 /// Number of concurrent calls into which a burst of echoes is split, so that both directions of the link are busy at
 /// once.
@@ -65,9 +60,23 @@ pub(crate) fn serve(router: &Router, peers: &Arc<Peers>) {
         let peers = peers.upgrade();
         async move {
             let Some(peers) = peers else { return Ok(None) };
-            Ok::<_, Rejection>(rate(&peers, caller.peer.node, u64::MAX, Duration::MAX).await)
+            Ok::<_, Rejection>(rate_for(&peers, caller.peer.node).await)
         }
     });
+}
+
+/// Rate of this node's link, which `caller` compares with its own.
+///
+/// A voter gets a measurement of its own, because that measurement must leave out the link to the voter. Learners share
+/// one measurement.
+async fn rate_for(peers: &Peers, caller: NodeId) -> Option<u64> {
+    let is_voter = peers.raft.get()?.status().voters.contains(&caller);
+    let measure = rate(peers, caller, u64::MAX, Duration::MAX);
+    if is_voter {
+        measure.await
+    } else {
+        peers.rate_for_learners.get_or_measure(measure).await
+    }
 }
 
 /// Measures this node's bandwidth when necessary, and stores the result for the node's reports. Never returns.
@@ -171,7 +180,7 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     let voters = peers.raft.get()?.status().voters.into_iter();
     let others =
         voters.filter(|voter| ![context.local.node, skipped].contains(voter) && !peers.is_gone(*voter));
-    let rates = others.map(|voter| rate_to(peers, voter, enough, shortest));
+    let rates = others.map(|voter| rate_to(peers, voter, enough, shortest, sufficient));
     let mut rates = rates.collect::<FuturesUnordered<_>>();
     let mut sum = None;
     while sum < Some(sufficient)
@@ -182,13 +191,18 @@ async fn rate(peers: &Peers, skipped: NodeId, sufficient: u64, shortest: Duratio
     sum
 }
 
-/// Measures the bandwidth to `node` in bytes per second, by sending ever larger bursts of echo calls. `enough` is the
-/// target duration of a burst, not counting the round-trip time. The first burst that lasts about that long gives the
-/// result.
+/// Measures the bandwidth to `node` in bytes per second, by sending [`Bursts`] of echo calls. `enough` is the target
+/// duration of a burst, not counting the round-trip time. `shortest` and `sufficient` are those of [`rate`].
 ///
 /// Returns `None` if the node does not answer. Also returns `None` if the node is so far away that the duration of a
 /// burst would reflect the latency instead of the bandwidth.
-async fn rate_to(peers: &Peers, node: NodeId, enough: Duration, shortest: Duration) -> Option<u64> {
+async fn rate_to(
+    peers: &Peers,
+    node: NodeId,
+    enough: Duration,
+    shortest: Duration,
+    sufficient: u64,
+) -> Option<u64> {
     let deadline = Instant::now() + TIME_LIMIT;
     let burst = async |bytes: usize, pieces: usize| {
         let begun = Instant::now();
@@ -210,24 +224,17 @@ async fn rate_to(peers: &Peers, node: NodeId, enough: Duration, shortest: Durati
     // Make the target duration of a burst at least three round trips. While a connection is still ramping up its
     // sending rate, even a small burst takes a few round trips. A shorter burst would measure that ramp-up instead of
     // the link.
-    let enough = enough.max(path * 3);
-    let mut bytes = MIN_BURST;
+    let mut bursts = Bursts::new(enough.max(path * 3), sufficient);
     loop {
-        let (answered, took) = burst(bytes, PIECES).await;
+        let (answered, took) = burst(bursts.bytes(), PIECES).await;
         let took = took.saturating_sub(round_trip);
-        let is_enough = took >= enough * 2 / 3;
-        match answered {
-            Ok(()) if !is_enough && bytes < MAX_BURST => {}
-            Ok(()) => return Some(per_second(bytes as u64, took)),
-            Err(CallError::Deadline) if is_enough => return Some(per_second(bytes as u64, took)),
-            Err(_) => return None,
+        let rate = per_second(bursts.bytes() as u64, took);
+        match (answered, bursts.after(took)) {
+            (Ok(()), Some(next)) => bursts = next,
+            (Ok(()), None) => return Some(rate),
+            (Err(CallError::Deadline), _) if bursts.is_long_enough(took) => return Some(rate),
+            (Err(_), _) => return None,
         }
-        // Grow the bursts quickly, so that few are needed, because each burst delays Raft log entries. But cap the next
-        // burst at the bytes that the link can carry in the time `enough`, judging by the last burst.
-        let needed = bytes as u128 * enough.as_micros() / took.as_micros().max(1);
-        bytes = MAX_BURST
-            .min(bytes * 4)
-            .min(needed.try_into().unwrap_or(usize::MAX));
     }
 }
 
