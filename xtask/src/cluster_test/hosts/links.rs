@@ -95,12 +95,19 @@ impl Network {
 
     /// Limits the direction to `host`, with a queue of two packets.
     pub(crate) fn police(&self, host: &Host, kbit: u32) -> anyhow::Result<()> {
-        // A network card splits a batch of packets, which this queue would drop as a whole.
+        // This queue would drop a batch of packets as a whole.
+        self.split_batches()?;
+        let limit = format!("tbf rate {kbit}kbit burst 32k limit 3200");
+        self.shape(host, &limit, "pfifo limit 1000")
+    }
+
+    /// Makes all hosts send single packets from now on, as a network card does. A virtual link passes a batch of
+    /// packets in one piece.
+    fn split_batches(&self) -> anyhow::Result<()> {
         for sender in self.hosts() {
             sender.run("ip link set eth0 gso_max_segs 1")?;
         }
-        let limit = format!("tbf rate {kbit}kbit burst 32k limit 3200");
-        self.shape(host, &limit, "pfifo limit 1000")
+        Ok(())
     }
 
     fn shape(&self, host: &Host, inbound: &str, outbound: &str) -> anyhow::Result<()> {
@@ -124,6 +131,8 @@ impl Network {
 
     /// Sets the MTU of `host` and of the routes to it, as a tunnel does, or restores them.
     pub(crate) fn set_mtu(&self, host: &Host, mtu: Option<u32>) -> anyhow::Result<()> {
+        // A batch of packets would pass a link whatever its MTU.
+        self.split_batches()?;
         host.run(&format!("ip link set eth0 mtu {}", mtu.unwrap_or(1_500)))?;
         let addresses = host.addresses();
         for other in self.hosts().iter().filter(|other| other.port() != host.port()) {
