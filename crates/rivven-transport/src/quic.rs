@@ -7,10 +7,10 @@
 //! | Modules | Task |
 //! |---|---|
 //! | `network`, `peer`, `route`, `outbound` | choose the connection for a call, and replace it |
-//! | `dial`, `reach`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
-//! | `admission`, `source_pace`, `accept`, `greet`, `hello` | admit handshakes, and exchange hellos or refuse |
+//! | `dial`, `connect`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
+//! | `admission`, `source_pace`, `accept`, `hello_exchange`, `hello` | admit handshakes, and exchange hellos or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
-//! | `congestion`, `jumbo`, `mtu_probe` | the rate and the size of packets |
+//! | `congestion`, `jumbo`, `black_hole`, `mtu_probe` | the rate and the size of packets |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
@@ -22,6 +22,7 @@
 mod accept;
 mod addresses;
 mod admission;
+mod black_hole;
 mod buffers;
 mod call_stream;
 mod callers_runtime;

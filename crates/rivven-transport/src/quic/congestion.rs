@@ -19,8 +19,9 @@ use std::{
 
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
+use tokio_util::sync::CancellationToken;
 
-use super::limits::SEND_WINDOW;
+use super::{black_hole::BlackHole, limits::SEND_WINDOW};
 
 /// Size of a packet in bytes, for the windows below.
 const PACKET: f64 = 1_452.0;
@@ -86,6 +87,18 @@ impl ControllerFactory for ShortQueue {
     }
 }
 
+/// Returns a token that is cancelled once the path of `connection` turns out to be a [`BlackHole`].
+///
+/// QUIC tells only the congestion controller which packets have arrived, so the detector lives there.
+pub(super) fn black_hole_signal(connection: &quinn::Connection) -> Option<CancellationToken> {
+    let window = connection
+        .congestion_state()
+        .into_any()
+        .downcast::<Window>()
+        .ok()?;
+    Some(window.black_hole_found)
+}
+
 /// Congestion window of a connection. Sizes are in bytes.
 #[derive(Clone, Debug)]
 struct Window {
@@ -113,6 +126,8 @@ struct Window {
     drain: Option<Drain>,
     /// Size of a packet, once QUIC has found one.
     mtu: u16,
+    black_hole: BlackHole,
+    black_hole_found: CancellationToken,
 }
 
 /// Drain in progress.
@@ -162,6 +177,8 @@ impl Window {
             next_drain: next_drain(epoch, now),
             drain: None,
             mtu: 0,
+            black_hole: BlackHole::default(),
+            black_hole_found: CancellationToken::new(),
         }
     }
 
@@ -284,10 +301,14 @@ fn next_drain(epoch: Instant, now: Instant) -> Instant {
 impl Controller for Window {
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.acked(now, sent, bytes as f64, !app_limited, rtt.get());
+        self.black_hole.acked(bytes);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
         self.lost(now, sent, lost_bytes as f64);
+        if self.black_hole.lost(now, lost_bytes) {
+            self.black_hole_found.cancel();
+        }
         if is_persistent {
             // After an outage nothing is known of the path (RFC 9002, section 7.6).
             (self.size, self.previous, self.step) = (MIN_WINDOW, MIN_WINDOW, f64::INFINITY);
@@ -296,6 +317,7 @@ impl Controller for Window {
 
     fn on_mtu_update(&mut self, mtu: u16) {
         self.mtu = mtu;
+        self.black_hole.set_packet_size(mtu);
     }
 
     fn window(&self) -> u64 {

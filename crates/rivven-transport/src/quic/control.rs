@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 
 use super::{
     carrier::{Connection, RecvStream, SendStream},
+    congestion::black_hole_signal,
     control_message::{GoAway, LEN, Message},
     crowd::queue_of,
     frame::FrameError,
@@ -32,13 +33,17 @@ use crate::identity::NodeIdentity;
 /// Maximum number of unsent pongs; further pings are not answered.
 const MAX_QUEUED_PONGS: usize = 4;
 
+/// Cause with which a connection is closed if its path is a [black hole](super::black_hole::BlackHole).
+const DROPS_FULL_PACKETS: &str = "the path passes small packets, but drops those of 1,200 bytes";
+
 /// Control stream, both directions.
 pub(super) type Streams = (SendStream, RecvStream);
 
 /// Handles the control stream of an outbound connection until the connection ends.
 ///
-/// Closes the connection if the peer answers no pings, or when it is unused or replaced and
-/// its last call has ended. Runs on the transport's own thread, so pings do not depend on the caller's runtime.
+/// Closes the connection if the peer answers no pings, if the path drops all full packets, or when the connection is
+/// unused or replaced and its last call has ended. Runs on the transport's own thread, so pings do not depend on the
+/// caller's runtime.
 pub(super) async fn control_outbound(
     shared: &Shared,
     outbound: &Arc<Outbound>,
@@ -78,6 +83,10 @@ pub(super) async fn control_outbound(
         written = send_pings(shared, outbound, (peer, route), &mut send) => if let Err(error) = written {
             violated(connection, peer, &error.to_string());
         },
+        () = drops_full_packets(connection) => {
+            outbound.fail(DROPS_FULL_PACKETS);
+            close_for_dropped_packets(connection, peer);
+        }
         () = replaced_too_long => {
             debug!(peer, "closing connection: calls on the replaced connection take too long");
             connection.close(VarInt::from_u32(super::close::DONE), b"replaced for too long");
@@ -213,6 +222,7 @@ pub(super) async fn control_inbound(
         _ = connection.closed() => {}
         error = receive_messages(recv, receive) => violated(&connection, peer, &error),
         error = writing => violated(&connection, peer, &error.to_string()),
+        () = drops_full_packets(&connection) => close_for_dropped_packets(&connection, peer),
     }
     shared.crowd.count(shared.inbound.len());
 }
@@ -238,6 +248,23 @@ async fn receive_messages(
             return error.to_string();
         }
     }
+}
+
+/// Waits until none of this node's full packets reach the peer. Never returns for a connection over TCP.
+async fn drops_full_packets(connection: &Connection) {
+    match connection.as_quic().and_then(black_hole_signal) {
+        Some(signal) => signal.cancelled().await,
+        None => pending().await,
+    }
+}
+
+fn close_for_dropped_packets(connection: &Connection, peer: NodeId) {
+    warn!(peer, "closing connection: {DROPS_FULL_PACKETS}");
+    // A new code would not do, because earlier releases take an unknown code for a refusal.
+    connection.close(
+        VarInt::from_u32(super::close::DONE),
+        DROPS_FULL_PACKETS.as_bytes(),
+    );
 }
 
 /// Closes a connection whose control stream ended before it.

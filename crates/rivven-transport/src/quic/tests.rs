@@ -93,7 +93,7 @@ fn pair() -> (Transport, Transport) {
     on_loopback([(); 2].map(|()| router(&Events::default()))).into()
 }
 
-/// Returns a port that passes packets on to `to`, and a limit in bytes above which it silently drops them.
+/// Returns a port that passes packets on to `to` and back, and a limit in bytes above which it silently drops them.
 async fn path_to(to: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = tokio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
         .await
@@ -112,7 +112,12 @@ async fn path_to(to: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
                 onward.connect(to).unwrap();
                 onward.set_nonblocking(true).unwrap();
                 let onward = Arc::new(tokio::net::UdpSocket::from_std(onward).unwrap());
-                let back = pass_back(Arc::clone(&onward), Arc::clone(&socket), from);
+                let back = pass_back(
+                    Arc::clone(&onward),
+                    Arc::clone(&socket),
+                    from,
+                    Arc::clone(&max_bytes),
+                );
                 TaskGroup::current().spawn(back);
                 onward
             });
@@ -124,9 +129,16 @@ async fn path_to(to: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
     (addr, limit)
 }
 
-async fn pass_back(from: Arc<tokio::net::UdpSocket>, through: Arc<tokio::net::UdpSocket>, to: SocketAddr) {
+async fn pass_back(
+    from: Arc<tokio::net::UdpSocket>,
+    through: Arc<tokio::net::UdpSocket>,
+    to: SocketAddr,
+    max_bytes: Arc<AtomicUsize>,
+) {
     let mut packet = vec![0; 64 << 10];
     while let Ok(len) = from.recv(&mut packet).await {
-        through.send_to(&packet[..len], to).await.unwrap();
+        if len <= max_bytes.load(Ordering::Relaxed) {
+            through.send_to(&packet[..len], to).await.unwrap();
+        }
     }
 }
