@@ -3,7 +3,6 @@
 
 mod bursts;
 pub(crate) mod measure;
-pub(crate) mod shared_rate;
 mod stalls;
 
 use std::time::Duration;

@@ -14,3 +14,4 @@ pub mod observe;
 pub mod peers;
 mod reach;
 pub mod report;
+mod shared_rate;

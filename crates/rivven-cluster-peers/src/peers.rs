@@ -19,12 +19,12 @@ use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    bandwidth::shared_rate::SharedRate,
     condition::{MeasuredLink, Samples},
     contacts::Contacts,
     fitness::{disk::DiskWatch, judge::Fitnesses, ranking::Rank, renewals::Renewals},
     reach::Reach,
     report::{Judged, PeerReport, PeerSummary},
+    shared_rate::SharedRate,
 };
 
 /// Observations of this node about the others and about itself. The tasks in `observe` keep them current.

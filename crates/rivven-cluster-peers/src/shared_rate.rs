@@ -23,7 +23,7 @@ struct Measurement {
 
 impl SharedRate {
     /// Returns the result of a recent or running measurement. Runs `measure` only if there is none.
-    pub(super) async fn get_or_measure(&self, measure: impl Future<Output = Option<u64>>) -> Option<u64> {
+    pub(crate) async fn get_or_measure(&self, measure: impl Future<Output = Option<u64>>) -> Option<u64> {
         let mut latest = self.0.lock().await;
         if let Some(recent) = latest.filter(|latest| latest.ended.elapsed() < SHARED_FOR) {
             return recent.bytes_per_second;
