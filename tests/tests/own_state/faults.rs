@@ -111,6 +111,26 @@ fn commands_go_on_soon_after_the_leader_has_lost_power() {
     });
 }
 
+/// The other running node lacks a command, so only the former leader can win an election.
+#[test]
+fn commands_go_on_soon_after_a_restart_of_the_only_node_that_can_lead() {
+    rivven_sim::run(seeds(0), |world| async move {
+        let sim = StateSimulation::start(&world, 3, Program::of(&world)).await;
+        let [leader, other, behind] = sim.roles();
+        sim.host(behind).kill().await;
+        sim.add(leader, 1).await;
+        sim.host(other).kill().await;
+        sim.host(leader).kill().await;
+        sim.host(leader).boot().await;
+        sim.host(behind).boot().await;
+
+        let began = Instant::now();
+        let handle = sim.handle(leader).with_timeout(secs(90));
+        assert_eq!(handle.propose(Command::Add(1)).await.unwrap().answer, 2);
+        assert!(began.elapsed() < secs(5), "{:?}", began.elapsed());
+    });
+}
+
 /// The time limit is enough for a command, but not for a search for a node and a command.
 #[test]
 fn a_client_is_served_although_its_round_trip_takes_most_of_its_time_limit() {

@@ -189,13 +189,27 @@ async fn others_that_are_refused(node: &Inner, exited: ExitedLeader) -> Vec<(u64
     join_all(others.map(ask)).await.into_iter().flatten().collect()
 }
 
-/// Starts an election that overrides the leases of the other voters.
+/// Starts an election that overrides the leases of the other voters, by a transfer of the leadership to this node.
+///
+/// A node that led before its restart cannot do so at first. openraft accepts a transfer only if it names both the vote
+/// on disk and the vote in memory, and that node's vote is committed on disk but not in memory. It therefore starts an
+/// ordinary election. If leases make it lose, its two votes are equal again, and the next call overrides the leases.
 pub(crate) async fn stand(node: &Inner) {
-    let vote = node.current_vote();
-    // No log position is required: voters with a longer log refuse their vote anyway.
-    let request = TransferLeaderRequest::new(vote, node.node_id, None);
+    let node_id = node.node_id;
+    let on_disk = node.current_vote();
     let Ok(raft) = node.raft() else { return };
-    let stood = raft.call(|raft| async move { raft.handle_transfer_leader(request).await });
+    let stood = raft.call(move |raft| async move {
+        if on_disk.committed && on_disk.leader_id.voted_for == node_id {
+            let in_memory = raft.with_raft_state(|state| *state.vote_ref()).await?;
+            if in_memory.leader_id == on_disk.leader_id && !in_memory.committed {
+                let with_pre_vote = false;
+                return raft.trigger().elect(with_pre_vote).await.map(Ok);
+            }
+        }
+        // No log position is required: voters with a longer log refuse their vote anyway.
+        let request = TransferLeaderRequest::new(on_disk, node_id, None);
+        raft.handle_transfer_leader(request).await
+    });
     match stood.await {
         Ok(Ok(())) => {}
         Ok(Err(refused)) => tracing::debug!(%refused, "could not stand for election"),
