@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Config, Raft, RaftLogReader, SnapshotPolicy, storage::RaftLogStorage};
+use openraft::{
+    Config, Raft, RaftLogReader, SnapshotPolicy, async_runtime::watch::WatchReceiver as _,
+    storage::RaftLogStorage,
+};
 use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
 use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::{Transport, internal::TransportParts as _};
@@ -249,6 +252,10 @@ impl CoreFactory {
         let started = scope.run(starting).await;
         let raft = started.map_err(|fatal| not_started(monitor.as_ref(), &fatal))?;
         metrics.get_or_init(|| raft.metrics());
+        // Until the core's task has run, its metrics show term 0 and an empty log. Wait for its first report, because
+        // the pacing of elections and the guard of committed entries rely on the metrics. If the core has ended
+        // instead, its supervisor reports why.
+        let _ = raft.metrics().changed().await;
         let giving_way = give_way(raft.metrics(), self.transport.clone(), self.timing, silence);
         drop(scope.group().spawn(giving_way));
         Ok(Core {

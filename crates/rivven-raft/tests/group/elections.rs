@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rivven_raft::{Fabric, KvCommand, Outcome, ProposeOptions, Role};
+use futures_util::future::try_join_all;
+use rivven_raft::{Fabric, KvCommand, KvStore, Outcome, ProposeOptions, RaftConfig, RaftNode, Role};
 use tokio::time::{Instant, sleep};
 
 use crate::common::*;
@@ -193,6 +194,30 @@ async fn a_single_node_remains_leader() {
     node.wait_for_leader(WAIT).await.unwrap();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(node.status().role, Role::Leader);
+}
+
+/// Runs on real threads, on which the task of a core may run later than the tasks that read its metrics.
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn the_terms_before_a_restart_do_not_delay_the_next_election() {
+    let restart_often = || async {
+        let root = tempfile::tempdir().unwrap();
+        for restarts in 0..rounds(20, 60) {
+            // A single voter elects itself at once, unless it pauses for a part of the election timeout.
+            let config = RaftConfig {
+                election_timeout_ms: 150_000..300_000,
+                ..config(1, 1)
+            };
+            let builder = RaftNode::builder(config).fabric(&Fabric::new());
+            let builder = builder.data_dir(open(root.path(), 1));
+            let node = builder.state_machine(KvStore::new()).start().await.unwrap();
+            assert!(node.status().term >= restarts, "{:?}", node.status());
+            node.wait_for_leader(WAIT).await.unwrap();
+            node.shutdown().await;
+        }
+    };
+    try_join_all((0..8).map(|_| tokio::spawn(restart_often())))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
