@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use rivven_raft::{Fabric, KvCommand, KvStore, Outcome, ProposeOptions, RaftConfig, RaftNode, Role};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
 use crate::common::*;
 
@@ -215,9 +217,8 @@ async fn the_terms_before_a_restart_do_not_delay_the_next_election() {
             node.shutdown().await;
         }
     };
-    try_join_all((0..8).map(|_| tokio::spawn(restart_often())))
-        .await
-        .unwrap();
+    let nodes: JoinSet<()> = (0..8).map(|_| restart_often()).collect();
+    nodes.join_all().await;
 }
 
 #[tokio::test(start_paused = true)]
