@@ -151,6 +151,8 @@ fn a_simulated_disk_answers_as_a_real_one() {
         let dir = root.join("a/b");
         create_dir(&dir).unwrap();
         create_dir(&dir).unwrap();
+        assert!(is_writable(&dir));
+        assert!(!is_writable(&dir.join("none")));
         let file = dir.join("file");
         let new = File::create_new(&file, 0o600).unwrap();
         (&new).write_all(b"0123456789").unwrap();
@@ -238,6 +240,15 @@ fn a_large_file_is_synced_in_steps() {
         writer.write_all(&[7; 256 << 10]).is_err(),
         "a failed sync must not be ignored"
     );
+}
+
+#[test]
+fn only_synced_pages_are_on_the_disk() {
+    let mut file = Pages::synced(b"old".to_vec());
+    file.write(0, b"new");
+    assert_eq!(file.on_disk(), b"old");
+    file.sync();
+    assert_eq!(file.on_disk(), b"new");
 }
 
 #[test]

@@ -409,6 +409,21 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_that_is_sent_again_is_not_queued_again() {
+        let queue = Arc::new(Queue::new(Admission::default(), 1));
+        let ctx = ApplyCtx::new(1, 1);
+        let entry = || Entry::Commands {
+            batch: batch(0, 1, 0),
+            lowest: 0,
+        };
+        let mut sequencer = Sequencer::new(queue.feed(1));
+        assert_eq!(sequencer.apply(&ctx, entry()), At(1));
+        assert_eq!(sequencer.apply(&ctx, entry()), At(1));
+        assert_eq!(sequencer.last(), 2);
+        assert_eq!(queue.waiting(0), 2);
+    }
+
+    #[test]
     fn the_encoding_of_level_8_is_pinned() {
         let bytes = [&b"\x02\x01\x01c\x01\x01\x01"[..], &[7; 16], b"\x01a\x00\x09"].concat();
         assert_eq!(encode(&keyed(&[7], 9)).unwrap(), bytes);

@@ -9,6 +9,8 @@ use rivven_cluster::{
 use rivven_state::prelude::*;
 
 use crate::{
+    alarms,
+    migrations::counts,
     state_simulation::{Program, StateSimulation, secs},
     states::{Command, Query},
 };
@@ -36,6 +38,32 @@ fn a_replica_is_refilled_by_a_node_that_tells_neither_its_types_nor_its_origin()
         sim.verdict(|_| sim.status(3).condition == StateCondition::Serving)
             .await;
         assert_eq!(sim.handle(3).query(Linearizable, Query::Total).await, Ok(5));
+    });
+}
+
+/// A node that tells no origin is left out of the comparison before an upgrade. A replica that has converted the image of
+/// such a node has data of its own, and must not be left out too.
+#[test]
+fn a_replica_that_has_converted_the_image_of_such_a_node_is_compared_before_an_upgrade() {
+    rivven_sim::run(0, |world| async move {
+        let sim = StateSimulation::start(&world, 3, Program::Alarms).await;
+        let hide_origin = |node| sim.node(node).router().unregister::<AskOrigin>();
+        hide_origin(2);
+        hide_origin(3);
+        sim.alarms(1).propose(alarms::Command::Note).await.unwrap();
+        sim.host(1).stop().await;
+        sim.remove(1, "data").await;
+        sim.deploy(1, Program::AlarmsCountingInUpgrade).await;
+        sim.node(1).wait_ready(secs(20)).await.unwrap();
+
+        for node in [2, 3] {
+            sim.alarms(node).propose(alarms::Command::Note).await.unwrap();
+            sim.deploy(node, Program::AlarmsCountingInUpgrade).await;
+            hide_origin(node);
+            sim.node(node).wait_ready(secs(20)).await.unwrap();
+        }
+        sim.await_version(2).await;
+        assert_eq!(counts(&sim).await, [[1], [1], [1]]);
     });
 }
 

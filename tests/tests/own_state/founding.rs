@@ -1,6 +1,9 @@
 //! One node creates the first data of a state, and the other nodes copy it.
 
-use rivven_cluster::{Cluster, monitoring::StateCondition};
+use rivven_cluster::{
+    Cluster,
+    monitoring::{HealthFinding, StateCondition},
+};
 use rivven_sim::{Image, Node, Volume};
 use rivven_state::prelude::*;
 use tokio::time::sleep;
@@ -70,6 +73,28 @@ fn after_a_restore_the_voters_wait_for_the_node_that_has_the_backup() {
             }
         }
         sim.deploy(3, Program::First).await;
+        sim.assert_all_have(7).await;
+    });
+}
+
+#[test]
+fn a_backup_of_a_later_version_waits_for_a_program_of_that_version() {
+    rivven_sim::run(0, |world| async move {
+        let sim = StateSimulation::start(&world, 3, Program::Second).await;
+        sim.add(1, 7).await;
+        let backup = sim.backup(1).await;
+        sim.crash_into(Program::First).await;
+        for host in world.hosts::<Cluster>() {
+            host.kill().await;
+            host.replace(Volume::DataDir, &Image::default()).await;
+        }
+        sim.restore(3, backup).await;
+        let cause = "its backup needs version 2, and this program has 1";
+        let names_cause = |finding: &HealthFinding| finding.message.contains(cause);
+        sim.verdict(|health| health.findings.iter().any(names_cause))
+            .await;
+
+        sim.crash_into(Program::Second).await;
         sim.assert_all_have(7).await;
     });
 }

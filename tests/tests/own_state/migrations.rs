@@ -32,7 +32,7 @@ async fn upgrade(sim: &StateSimulation, program: Program) -> Vec<Vec<usize>> {
     counts(sim).await
 }
 
-async fn counts(sim: &StateSimulation) -> Vec<Vec<usize>> {
+pub(crate) async fn counts(sim: &StateSimulation) -> Vec<Vec<usize>> {
     let mut counts = Vec::new();
     for node in 1..=3 {
         counts.push(

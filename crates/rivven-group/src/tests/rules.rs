@@ -6,8 +6,8 @@ use rivven_cluster::{KvCommand, KvResponse, KvStore, TopicId};
 use tokio::time::Instant;
 
 use crate::{
-    coordinator::Coordinator,
-    record::{Head, Record, active_key, member_key},
+    coordinator::{Coordinator, Room},
+    record::{Head, Record, active_key, member_key, quota_bytes},
     types::{MemberId, PartitionId, Subscription},
     wire::{Answer, Request, Step},
     worker::state::{Standing, WorkerState},
@@ -370,6 +370,20 @@ fn the_largest_group_is_stored_in_valid_transactions_and_admits_no_more() {
     assert_eq!(rig.record("19999").assigned.len(), 5);
     // Three of the 128 operations of a transaction are for the head, `active` and `idle`.
     assert_eq!(rig.store.revision(), 20_000_u64.div_ceil(125));
+    // A member that repeats its join needs no further place.
+    rig.sees("0", join(None));
+}
+
+#[test]
+fn a_member_may_take_the_last_byte_of_a_quota_but_no_more() {
+    let rig = Rig::new(1);
+    let mut request = Request::new("g", &member("a"), join(None));
+    request.client = Some("ann".into());
+    let needed = quota_bytes(request.sources().unwrap());
+    let check = |client, total| rig.core.check_room(&request, Room { client, total });
+    assert_eq!(check(needed, needed), Ok(()));
+    assert!(matches!(check(needed - 1, needed), Err(Answer::Full(text)) if text.contains("`client-bytes`")));
+    assert!(matches!(check(needed, needed - 1), Err(Answer::Full(text)) if text.contains("`total-bytes`")));
 }
 
 #[test]

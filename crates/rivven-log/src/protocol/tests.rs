@@ -1,6 +1,7 @@
 //! The known traps of log replication, each as one case.
 
 mod expiry;
+mod guards;
 mod restore;
 
 use std::{io, time::Duration};

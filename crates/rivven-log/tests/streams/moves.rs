@@ -152,6 +152,28 @@ async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_failed_on_a_full_disk_returns_if_there_is_room_before_its_rebuild() {
+    let rig = LogNodes::start(4).await;
+    rig.wait_for_level(7).await;
+    let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some("600000".into()))]);
+    rig.any().partitions().configure(hold).await.unwrap();
+    let log = rig.create(&[]).await;
+    append(&log, 0..10).await;
+    let [_, full, _] = rig.whole(10).await;
+    rig.stores[&full].disk.is_full.store(true, SeqCst);
+    append(&log, 10..20).await;
+    until("the full replica has failed", || {
+        let map = rig.any().partitions().assignments();
+        map.partition("log", 0)?.failed().find(|node| *node == full)
+    })
+    .await;
+
+    rig.stores[&full].disk.is_full.store(false, SeqCst);
+    assert!(rig.whole(20).await.contains(&full));
+    check(&log, 0..20).await;
+}
+
 /// Provokes and resolves `retention-ignored`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_was_ignored_is_named_and_deletes_nothing_until_a_checked_one_replaces_it() {

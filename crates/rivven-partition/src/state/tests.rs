@@ -365,6 +365,14 @@ fn a_state_comes_back_from_its_bytes() {
 }
 
 #[test]
+fn a_state_that_would_give_out_the_id_of_a_topic_again_is_refused() {
+    let mut damaged = one_partition();
+    damaged.next_topic = 0;
+    let bytes = postcard::to_allocvec(&damaged).unwrap();
+    assert!(postcard::from_bytes::<PartitionState>(&bytes).is_err());
+}
+
+#[test]
 fn a_damaged_state_is_refused() {
     let state = one_partition();
     let damage = |edit: fn(&mut Cell)| {

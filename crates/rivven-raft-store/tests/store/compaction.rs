@@ -25,6 +25,7 @@ async fn a_purged_log_returns_its_space_beside_appends_and_reads() {
             .unwrap();
     }
     assert!(size() > 32 << 20);
+    assert!(store.monitor().file_bytes() > 32 << 20);
     store.purge(log_id(1, 47)).await.unwrap();
     let mut next = 48;
     while size() > 1 << 20 || next < 100 {

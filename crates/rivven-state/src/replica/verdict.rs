@@ -197,6 +197,18 @@ mod tests {
     }
 
     #[test]
+    fn during_an_upgrade_the_hash_of_a_replica_that_copies_counts_but_not_that_of_a_stopped_one() {
+        let copies = Report::default();
+        let stopped = Report {
+            is_stopped: true,
+            ..Report::default()
+        };
+        assert!(is_comparable(&copies, 0, 0, true));
+        assert!(!is_comparable(&copies, 0, 0, false));
+        assert!(!is_comparable(&stopped, 0, 0, true));
+    }
+
+    #[test]
     fn copies_of_one_source_are_one_witness_until_another_agrees() {
         for sources in [&[(3, 2)][..], &[(2, 4), (3, 4)]] {
             let (poll, own) = poll(&[(8, 0), (7, 0), (7, 0)], sources);

@@ -172,6 +172,16 @@ mod tests {
     }
 
     #[test]
+    fn expired_keys_no_longer_count_against_their_caller() {
+        let mut keys = Keys::default();
+        for number in 1..=3 {
+            keys.place(None, [number; 16], b"a", number.into(), number.into());
+        }
+        keys.expire(300_003);
+        assert_eq!(Vec::from_iter(keys.counts.into_values()), [1]);
+    }
+
+    #[test]
     fn a_greedy_caller_is_refused_at_half_of_the_table_and_forgets_nothing() {
         let mut keys = Keys::default();
         let mut place = |caller, number: usize| {

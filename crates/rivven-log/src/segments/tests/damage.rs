@@ -178,6 +178,17 @@ fn a_page_that_the_disk_cannot_read_is_a_hole() {
     }
 }
 
+/// A hole is overwritten with another replica's batches, so only damage may count as one.
+#[test]
+fn a_read_that_fails_for_another_reason_is_no_hole() {
+    let disk = SimulatedFiles::mount(0);
+    let mut log = open(disk.path(), u64::MAX).unwrap();
+    fill(&mut *log, 0..4, 100);
+    disk.close_files();
+    assert_ne!(log.read(0, 0).unwrap_err().kind(), ErrorKind::InvalidData);
+    assert!(log.damage_at(0).is_err());
+}
+
 #[test]
 fn retention_removes_a_hole_with_the_next_intact_batch() {
     let disk = disk_with(&sample()[1..]);

@@ -319,6 +319,31 @@ fn a_file_that_is_cut_short_is_noticed_and_kept() {
     }
 }
 
+#[test]
+fn a_file_that_is_deleted_before_it_can_be_kept_leaves_no_empty_copy() {
+    let disk = SimulatedFiles::mount(0);
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let mut logs = open_all(&store, 1);
+    write_rounds(&mut logs, 0..3);
+    logs[0].save_checkpoint(b"").unwrap();
+    flush(&store);
+    write_rounds(&mut logs, 3..6);
+    drop((logs, store));
+    let replica_dir = disk.path().join("7-0");
+    for name in disk::names(&replica_dir).unwrap() {
+        disk::remove(&replica_dir.join(name)).unwrap();
+    }
+    disk::remove_dir(&replica_dir).unwrap();
+
+    let store = SegmentStore::open(disk.path()).unwrap();
+    let file = journal_files(&disk).remove(0);
+    disk::remove(&file).unwrap();
+    // The replica lacks its first batches, so the store wants to keep the journal's files.
+    open_all(&store, 1);
+    assert!(is_incomplete(&disk, 0));
+    assert!(!disk::exists(&file.with_extension("damaged")).unwrap());
+}
+
 /// The first open repairs the damage, so a later open no longer sees it.
 #[test]
 fn a_damaged_file_is_kept_although_the_store_closes_before_its_flush() {
@@ -416,4 +441,21 @@ fn a_store_keeps_version_1_until_it_has_a_journal() {
     assert_eq!(format(), b"rivven-log 1\n");
     log.append_shared(&batches(3..4)).unwrap();
     assert_eq!(format(), b"rivven-log 2\n");
+}
+
+#[test]
+fn deleted_files_count_as_lost_but_files_that_no_flush_has_created_do_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = SegmentStore::open(dir.path()).unwrap();
+    let mut logs = [store.open(REPLICA).unwrap()];
+    write_rounds(&mut logs, 0..3);
+    assert!(!store.has_lost_files(REPLICA));
+
+    // The checkpoint makes the replica's directory.
+    logs[0].save_checkpoint(b"").unwrap();
+    flush(&store);
+    assert!(!store.has_lost_files(REPLICA));
+
+    std::fs::remove_dir_all(dir.path().join("7-3")).unwrap();
+    assert!(store.has_lost_files(REPLICA));
 }

@@ -162,6 +162,29 @@ async fn unread_answers_stop_only_the_services_of_their_client() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_unread_answers_of_the_core_are_limited_too() {
+    let node = Node::new();
+    let (unread, _) = node.stall::<Renew>("a").await;
+    assert!((1..16).contains(&unread.len()), "{} answers", unread.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_inside_a_call_uses_the_memory_of_the_outer_one() {
+    let node = Node::new();
+    let admission = node.router.admission();
+    let cost = Cost::READ.building(MIB);
+    let deadline = Instant::now() + Duration::from_secs(10);
+    let measure = || async { Ok::<_, Rejection>((admission.memory_used(), Bytes::new())) };
+    let single = || admission.serve(cost, 0, deadline, measure);
+    let nested = admission.serve(cost, 0, deadline, single);
+
+    let (used_by_single, _) = principal("a").scope(single()).await.unwrap();
+    let (used_by_nested, _) = principal("a").scope(nested).await.unwrap();
+    assert!(used_by_single >= MIB);
+    assert_eq!(used_by_nested, used_by_single);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_waits_for_memory_and_a_write_never_runs_twice() {
     let node = Node::new();
     let (unread, _) = node.stall::<Fetch>("a").await;
