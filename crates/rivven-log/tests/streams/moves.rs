@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst, time::Duration};
 
-use rivven_cluster::{MemberChange, MemberOptions, TopicChange};
+use rivven_cluster::{MemberChange, MemberOptions, NodeId, TopicChange};
+use rivven_log::PartitionLog;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::nodes::{LogNodes, TIMEOUT, append, check, until};
@@ -129,18 +130,24 @@ async fn retention_shortens_every_replica_and_a_returning_one_skips_what_is_gone
     check(&log, 300..300).await;
 }
 
-/// Provokes and resolves `store-nearly-full`.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
-    let rig = LogNodes::start(4).await;
+/// Appends 20 records, of which one follower has room for only 10. Returns the log and that follower.
+async fn fill_the_disk_of_a_follower(rig: &LogNodes, rebuild_hold_ms: &str) -> (PartitionLog, NodeId) {
     rig.wait_for_level(7).await;
-    let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some("1000".into()))]);
+    let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some(rebuild_hold_ms.into()))]);
     rig.any().partitions().configure(hold).await.unwrap();
     let log = rig.create(&[]).await;
     append(&log, 0..10).await;
     let [_, full, _] = rig.whole(10).await;
     rig.stores[&full].disk.is_full.store(true, SeqCst);
     append(&log, 10..20).await;
+    (log, full)
+}
+
+/// Provokes and resolves `store-nearly-full`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
+    let rig = LogNodes::start(4).await;
+    let (log, full) = fill_the_disk_of_a_follower(&rig, "1000").await;
     until("the status warns", || rig.problem("store-nearly-full")).await;
     assert!(!rig.whole(20).await.contains(&full));
     check(&log, 0..20).await;
@@ -155,14 +162,7 @@ async fn a_replica_on_a_full_disk_is_rebuilt_on_another_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_failed_on_a_full_disk_returns_if_there_is_room_before_its_rebuild() {
     let rig = LogNodes::start(4).await;
-    rig.wait_for_level(7).await;
-    let hold = BTreeMap::from([("rebuild-hold-ms".into(), Some("600000".into()))]);
-    rig.any().partitions().configure(hold).await.unwrap();
-    let log = rig.create(&[]).await;
-    append(&log, 0..10).await;
-    let [_, full, _] = rig.whole(10).await;
-    rig.stores[&full].disk.is_full.store(true, SeqCst);
-    append(&log, 10..20).await;
+    let (log, full) = fill_the_disk_of_a_follower(&rig, "600000").await;
     until("the full replica has failed", || {
         let map = rig.any().partitions().assignments();
         map.partition("log", 0)?.failed().find(|node| *node == full)
