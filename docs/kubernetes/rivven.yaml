@@ -80,7 +80,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: rivven
-          image: rivven-node:0.1.4
+          image: rivven-node:0.1.5
           args: [run, --config, /etc/rivven/rivven.yaml]
           envFrom:
             - configMapRef: { name: rivven-founded, optional: true } # create it once the cluster exists
