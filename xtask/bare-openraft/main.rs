@@ -144,7 +144,9 @@ async fn rounds(raft: Raft, mut waiting: mpsc::Receiver<Puts>, is_merged: bool) 
             )],
             false => puts.into_iter().flatten().map(Command).collect(),
         };
-        let mut results = raft.client_write_many(commands).await?;
+        let mut results = raft
+            .client_write_many(commands, openraft::raft::WriteOption::default())
+            .await?;
         while let Some(result) = results.next().await {
             ensure!(result?.is_ok(), "this node no longer leads");
         }

@@ -9,7 +9,7 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     impls::EmptyNode,
     network::RPCOption,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
     type_config::alias::{LeaderIdOf, LogIdOf, SnapshotOf, VoteOf},
     vote::RaftLeaderId as _,
 };
@@ -122,9 +122,9 @@ pub(super) async fn serve_leader(stream: TcpStream, raft: Raft) -> Result<()> {
                     leader_commit: commit.map(from_wire),
                 };
                 match raft.append_entries(request).await? {
-                    AppendEntriesResponse::Success => true,
-                    AppendEntriesResponse::Conflict => false,
-                    other => bail!("only one node leads, but the answer is {other}"),
+                    Ok(_) => true,
+                    Err(AppendError::Conflict { .. }) => false,
+                    Err(other) => bail!("only one node leads, but the answer is {other}"),
                 }
             }
         };
@@ -172,7 +172,9 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let entries = request.entries.into_iter().map(|entry| {
             let payload = match entry.payload {
                 EntryPayload::Blank => Payload::Blank,
@@ -187,9 +189,10 @@ impl RaftNetworkV2<Types> for Peer {
             commit: request.leader_commit.map(to_wire),
             entries: entries.collect(),
         };
-        Ok(match self.call(&call).await? {
-            true => AppendEntriesResponse::Success,
-            false => AppendEntriesResponse::Conflict,
+        Ok(match (self.call(&call).await?, prev) {
+            (false, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            // A request at the start of the log cannot conflict.
+            (true, _) | (false, None) => Ok(last),
         })
     }
 

@@ -14,6 +14,7 @@ mod fuzz;
 mod http_api;
 mod install;
 mod manifests;
+mod openraft;
 mod program;
 mod providers;
 mod python;
@@ -44,6 +45,10 @@ enum Command {
     /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
     /// has.
     Cross,
+    /// Run cargo with the alpha of openraft, which programs of the released `rivven-raft-store` keep.
+    Alpha(openraft::alpha::Args),
+    /// Check which version of openraft each kind of program gets.
+    Resolutions,
     /// Build for 64-bit Arm, and run the tests of the cryptography and a cluster with x86-64 nodes under QEMU. Needs
     /// Debian and micromamba.
     Arm,
@@ -141,6 +146,8 @@ fn main() -> ExitCode {
         Command::Fix => ci::fix(root).map(|()| true),
         Command::Tidy => tidy::report(root),
         Command::Cross => cross::main(root).map(|()| true),
+        Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
+        Command::Resolutions => openraft::resolutions::main(root).map(|()| true),
         Command::Arm => cross::arm::main(root).map(|()| true),
         Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),

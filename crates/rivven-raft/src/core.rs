@@ -7,6 +7,7 @@ pub(crate) mod elections;
 pub(crate) mod factory;
 pub(crate) mod give_way;
 pub(crate) mod hand_over;
+mod heartbeats;
 pub(crate) mod later_commit;
 pub(crate) mod leader_lease;
 mod log_clock;
@@ -17,7 +18,6 @@ pub(crate) mod node_log;
 pub(crate) mod pacing;
 pub(crate) mod refill;
 mod rounds;
-pub(crate) mod snapshot_install;
 pub(crate) mod snapshot_repair;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod supervise;
@@ -25,7 +25,7 @@ mod sync_time;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
-pub(crate) mod timer;
+pub(crate) mod version;
 pub(crate) mod vote_lease;
 pub(crate) mod write_metrics;
 
@@ -36,9 +36,12 @@ use std::{
 };
 
 use openraft::{
-    Raft, async_runtime::watch::WatchReceiver, errors::Fatal, type_config::alias::WatchReceiverOf,
+    Raft,
+    async_runtime::watch::WatchReceiver,
+    errors::{Fatal, RaftError},
+    type_config::alias::WatchReceiverOf,
 };
-use rivven_raft_store::LogMonitor;
+use rivven_raft_store_impl::LogMonitor;
 use rivven_transport_rpc::TaskGroup;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -48,9 +51,11 @@ use crate::{
         pacing::Pacing,
         refill::{LogEnd, Refill},
         rounds::Rounds,
+        version::SnapshotInstaller,
     },
     runtime::scope::NodeScope,
-    types::{LogId, RaftMetrics, RaftServerMetrics, TypeConfig},
+    state::snapshot::SnapshotData,
+    types::{LogId, RaftMetrics, ServerWatch, Snapshot, TypeConfig, Vote},
 };
 
 /// Time limit for a core to finish its work when it is stopped.
@@ -72,8 +77,8 @@ pub(crate) struct CoreHandle {
     refill: Arc<Refill>,
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) rounds: Rounds,
-    /// Held while the core installs a snapshot.
-    installing: Arc<tokio::sync::Mutex<()>>,
+    servers: ServerWatch,
+    installer: SnapshotInstaller,
 }
 
 impl CoreHandle {
@@ -84,11 +89,12 @@ impl CoreHandle {
         Self {
             pacing: Pacing::new(raft.metrics(), scope.group().clone()),
             rounds: Rounds::start(raft.clone(), &scope),
+            servers: version::watch_servers(&raft, scope.group()),
             raft,
             scope,
             calls,
             refill,
-            installing: Arc::default(),
+            installer: SnapshotInstaller::default(),
         }
     }
 
@@ -128,8 +134,19 @@ impl CoreHandle {
     }
 
     /// Watch of the leader and the members only.
-    pub(crate) fn server_metrics(&self) -> WatchReceiverOf<TypeConfig, RaftServerMetrics> {
-        self.raft.server_metrics()
+    pub(crate) fn server_metrics(&self) -> ServerWatch {
+        self.servers.clone()
+    }
+
+    /// Brings this node up to a snapshot from the leader with `vote`. Returns the vote of this node.
+    pub(crate) async fn install_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot<SnapshotData>,
+    ) -> Result<Vote, RaftError<TypeConfig>> {
+        let turn = self.installer.turn().await;
+        // The call owns the turn, because the installation continues if its sender gives up.
+        self.call(move |raft| turn.install(raft, vote, snapshot)).await
     }
 
     /// Enables or disables elections that the core starts when it hears of no leader. During a refill they stay off.

@@ -71,7 +71,7 @@ pub use rivven_raft_proto::{
         MembershipEventKind, MembershipPlan, MembershipView, QuorumState, Replace, StepBlocker,
     },
 };
-pub use rivven_raft_store::{
+pub use rivven_raft_store_impl::{
     DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, METRICS as LOG_METRICS, NodeDir, NodeDirError,
     PartialDir, SimulatedDisk, SnapshotError, StoreError,
 };

@@ -19,6 +19,7 @@ mod read_index;
 pub(crate) mod read_request;
 mod sessions;
 pub(crate) mod transfer;
+mod unsynced_appends;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +36,7 @@ use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
     limits::ProposalLimits, system::Levels,
 };
-use rivven_raft_store::NodeDir;
+use rivven_raft_store_impl::NodeDir;
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};
@@ -49,6 +50,7 @@ use self::{
     membership::Driver,
     outcomes::{Outcomes, Recorder},
     read_index::ReadIndexBatchers,
+    unsynced_appends::UnsyncedAppends,
 };
 use crate::{
     Fabric, NoLeader, RaftStatus, RaftWatch,
@@ -129,6 +131,7 @@ pub(crate) struct Inner {
     pub(crate) source: Arc<StatusSource>,
     pub(crate) receive_slot: ReceiveSlot,
     pub(crate) append_order: AppendOrder,
+    pub(crate) unsynced_appends: UnsyncedAppends,
     pub(crate) timing: Timing,
     pub(crate) leader_signs: LeaderSigns,
     pub(crate) driver: Arc<Driver>,
@@ -368,6 +371,7 @@ impl Inner {
             source: Arc::clone(&source),
             receive_slot: ReceiveSlot::default(),
             append_order: AppendOrder::default(),
+            unsynced_appends: UnsyncedAppends::default(),
             timing: factory.timing,
             leader_signs: LeaderSigns::default(),
             driver: Driver::start(&factory, &slot, &source),
@@ -479,8 +483,8 @@ impl Inner {
                         founders,
                     }
                 }
-                RaftError::Fatal(fatal) => InitializeError::Stopped {
-                    cause: fatal.to_string(),
+                other => InitializeError::Stopped {
+                    cause: other.to_string(),
                 },
             })
         }

@@ -150,7 +150,7 @@ mod tests {
     use rand::Rng;
     use rivven_transport_rpc::TaskGroup;
 
-    use super::{scope::VOTE_TIMEOUT, *};
+    use super::*;
 
     #[test]
     fn the_runtime_conforms() {
@@ -181,28 +181,5 @@ mod tests {
         scope
             .run(async { [(); 4].map(|()| NodeRuntime::thread_rng().next_u64()) })
             .await
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn votes_and_heartbeats_are_waited_for_longer_than_the_core_means_to() {
-        let ttl = Duration::from_millis(60);
-        let scope = NodeScope::new(TaskGroup::current(), 7).with_call_ttls([ttl, ttl / 3]);
-        let waits = async |timeout| {
-            let begun = tokio::time::Instant::now();
-            let never = std::future::pending::<()>();
-            let child = scope.child();
-            let waited = child.run(async { NodeRuntime::timeout(timeout, never).await });
-            waited.await.unwrap_err();
-            begun.elapsed()
-        };
-        for (timeout, waited) in [
-            (ttl, VOTE_TIMEOUT),
-            (ttl / 3, VOTE_TIMEOUT),
-            (ttl / 2, ttl / 2),
-            (ttl * 2, ttl * 2),
-        ] {
-            let over = waits(timeout).await.checked_sub(waited).unwrap();
-            assert!(over <= Duration::from_millis(2), "{timeout:?}: {over:?} too long");
-        }
     }
 }

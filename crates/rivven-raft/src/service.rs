@@ -20,9 +20,7 @@ use std::{
 use futures_util::poll;
 use openraft::{
     async_runtime::watch::WatchReceiver,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-    },
+    raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest},
 };
 use rivven_raft_proto::{
     MemberError,
@@ -35,7 +33,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    core::{commit_floor::AskCommitted, refill::AskLogEnd},
+    core::{commit_floor::AskCommitted, refill::AskLogEnd, version},
     node::{
         Inner, leader_exit,
         read_request::{self, ControlReadIndex},
@@ -156,21 +154,26 @@ fn may_vote(node: &Inner) -> Result<(), Rejection> {
 async fn vote(
     node: Arc<Inner>,
     caller: Caller,
-    mut request: WireVoteRequest,
+    request: WireVoteRequest,
     pre_vote: bool,
 ) -> Result<WireVoteResponse, Rejection> {
     own_vote(&caller, request.vote)?;
     may_vote(&node)?;
     // A granted lease ends early only at the word of the leader itself: the candidate may run without lease reads and
     // act on a refused probe.
-    request.leadership_transfer &= node.vote_lease.is_none() || node.leader() == Ok(Some(node.node_id));
+    let may_override = node.vote_lease.is_none() || node.leader() == Ok(Some(node.node_id));
+    let overrides_lease = request.leadership_transfer && may_override;
     let raft = node.raft().map_err(stopped)?;
-    let request = VoteRequest::from(request);
+    let mut request = VoteRequest::from(request);
     if !raft.refill().admits(caller.peer.node, request.last_log_id) {
         let message = "the node lacks committed entries, and the candidate may lack them too";
         return Err(Rejection::new("log-refilling", message));
     }
     let asked = raft.call(move |raft| async move {
+        if overrides_lease {
+            let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
+            version::override_lease(&mut request, own_vote);
+        }
         match pre_vote {
             true => raft.pre_vote(request).await,
             false => raft.vote(request).await,
@@ -200,7 +203,9 @@ async fn append_entries(
         node.append_order.wait_for_previous(leader, prev, log_end).await;
     }
     let passing = Arc::clone(&node);
+    let earlier = node.unsynced_appends.so_far();
     let asked = raft.call(|raft| async move {
+        let _unsynced = end.map(|_| passing.unsynced_appends.begin());
         let mut appending = pin!(raft.append_entries(request));
         // The first poll puts the request into the core's queue.
         let first = poll!(appending.as_mut());
@@ -212,11 +217,14 @@ async fn append_entries(
             Poll::Pending => appending.await,
         }
     });
-    let response = asked.await.map_err(stopped)?;
-    if let Some(committed) = committed.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_))) {
+    let response = WireAppendResponse::from(asked.await.map_err(stopped)?);
+    if let Some(committed) = committed.filter(|_| !matches!(response, WireAppendResponse::HigherVote(_))) {
         node.source.heard_commit(committed);
     }
-    Ok(response.into())
+    if end.is_none() && matches!(response, WireAppendResponse::Success) {
+        node.unsynced_appends.synced(earlier).await;
+    }
+    Ok(response)
 }
 
 /// Answers a heartbeat, and names the lease that this node grants with it.
@@ -272,6 +280,11 @@ async fn membership(
         let is_new = !node.source.has_member(request.node);
         if let Some(refusal) = node.abandoned.explained().filter(|_| is_new) {
             return Err(Rejection::new(refusal.code, refusal.message));
+        }
+        // The leader is not told the levels of the joiner, so this node must know of every finalised level.
+        let time_left = caller.deadline - Instant::now();
+        if is_new && node.catch_up(Freshness::Round, time_left).await.is_err() {
+            return Ok(WireAnswer::NotLeader { leader: None });
         }
         let fit = node.shared.read_system(|system| joiner.check(&system.features));
         if let Err(refusal) = fit.await {

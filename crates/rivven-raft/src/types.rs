@@ -3,7 +3,7 @@
 pub(super) mod codec;
 
 use bytes::Bytes;
-use openraft::{impls::leader_id_std, vote::RaftVote};
+use openraft::{base::BoxStream, errors::Fatal, impls::leader_id_std, raft::WriteResult, vote::RaftVote};
 use rivven_raft_proto::command::LogCommand;
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 
@@ -34,6 +34,10 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 pub(crate) type Snapshot<D> = openraft::type_config::alias::SnapshotOf<TypeConfig, D>;
 pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 pub(crate) type RaftServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
+/// Watch of the vote, the role, the leader and the members.
+pub(crate) type ServerWatch = openraft::type_config::alias::WatchReceiverOf<TypeConfig, RaftServerMetrics>;
+/// Results of the commands of one batch, in their order.
+pub(crate) type WriteResults = BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>;
 
 /// Entry of a node in the Raft membership: its address and its data directory.
 ///
@@ -79,4 +83,11 @@ pub(crate) fn vote(term: u64, node: NodeId, committed: bool) -> Vote {
 pub(crate) fn is_quorum(membership: &Membership, counts: impl Fn(NodeId) -> bool) -> bool {
     let mut sets = membership.get_joint_config().iter();
     sets.all(|voters| voters.iter().filter(|voter| counts(**voter)).count() > voters.len() / 2)
+}
+
+/// Members that are in no set of voters.
+pub(crate) fn learners(membership: &Membership) -> impl Iterator<Item = NodeId> {
+    let sets = membership.get_joint_config();
+    let members = membership.nodes().map(|(node, _)| *node);
+    members.filter(|node| !sets.iter().any(|voters| voters.contains(node)))
 }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::{
     EntryPayload,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, VoteRequest, VoteResponse},
 };
 use rivven_raft_proto::{Digest, command::LogCommand, wire::MAX_SMALL_BYTES};
 use rivven_transport_rpc::{Transfer, methods};
@@ -113,21 +113,20 @@ pub(crate) struct WireVoteRequest {
     pub(crate) leadership_transfer: bool,
 }
 
-impl From<VoteRequest<TypeConfig>> for WireVoteRequest {
-    fn from(request: VoteRequest<TypeConfig>) -> Self {
+impl WireVoteRequest {
+    pub(crate) fn new(request: &VoteRequest<TypeConfig>, leadership_transfer: bool) -> Self {
         Self {
             vote: request.vote.into(),
             last_log_id: request.last_log_id.map(Into::into),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer,
         }
     }
 }
 
+/// The request overrides no lease. Its receiver decides whether to follow `leadership_transfer`.
 impl From<WireVoteRequest> for VoteRequest<TypeConfig> {
     fn from(wire: WireVoteRequest) -> Self {
-        let mut request = Self::new(wire.vote.into(), wire.last_log_id.map(Into::into));
-        request.leadership_transfer = wire.leadership_transfer;
-        request
+        Self::new(wire.vote.into(), wire.last_log_id.map(Into::into))
     }
 }
 
@@ -284,27 +283,6 @@ pub(crate) enum WireAppendResponse {
     Success,
     Conflict,
     HigherVote(WireVote),
-}
-
-impl From<AppendEntriesResponse<TypeConfig>> for WireAppendResponse {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            // A receiver accepts all entries or none; only the sender splits requests.
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Self::Success,
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
-    }
-}
-
-impl From<WireAppendResponse> for AppendEntriesResponse<TypeConfig> {
-    fn from(wire: WireAppendResponse) -> Self {
-        match wire {
-            WireAppendResponse::Success => Self::Success,
-            WireAppendResponse::Conflict => Self::Conflict,
-            WireAppendResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

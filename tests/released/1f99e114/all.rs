@@ -17,7 +17,6 @@ include!("rivven_partition.rs");
 include!("rivven_raft.rs");
 include!("rivven_raft_client.rs");
 include!("rivven_raft_proto.rs");
-include!("rivven_raft_store.rs");
 include!("rivven_sim.rs");
 include!("rivven_swim.rs");
 include!("rivven_transport.rs");

@@ -8,7 +8,6 @@ include!("rivven_kv.rs");
 include!("rivven_node.rs");
 include!("rivven_partition.rs");
 include!("rivven_raft.rs");
-include!("rivven_raft_store.rs");
 include!("rivven_sim.rs");
 include!("rivven_swim.rs");
 include!("rivven_transport.rs");

@@ -4,6 +4,5 @@ include!("rivven_cluster.rs");
 include!("rivven_node.rs");
 include!("rivven_partition.rs");
 include!("rivven_raft.rs");
-include!("rivven_raft_store.rs");
 include!("rivven_transport.rs");
 include!("rivven_types.rs");

@@ -28,6 +28,7 @@ const EVERY_CHANGE: &[(Queue, Part)] = &[
     (Drills, ("hosts", Plain, Some("programs"), &[DRILLS])),
     (Background, ("lints", Lint, None, &[LINTS])),
     (Background, ("build", Plain, None, &[PACKAGES])),
+    (Background, ("alpha", Plain, None, &[ALPHA])),
     (Background, ("simulations", Plain, Some("build"), &[SIMULATED_TESTS, SIMULATIONS])),
 ];
 
@@ -47,6 +48,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
     (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
     (Foreground, ("benchmarks", Bench, Some("optimised"), &[BENCHMARKS])),
+    (Foreground, ("tests-on-alpha", Plain, None, &[TESTS_ON_ALPHA])),
     (Foreground, ("arm", Plain, None, &[&[ARM]])),
     (Foreground, ("installs", Plain, None, &[INSTALLS])),
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
@@ -94,6 +96,20 @@ const LINTS: &[Row] = &[
     ("hiqlite-format", "fmt --manifest-path xtask/hiqlite/Cargo.toml --check"),
     ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),
     ("porcupine-clippy", "clippy --manifest-path xtask/porcupine/Cargo.toml -- --deny warnings"),
+];
+
+/// The alpha of openraft, which programs of the released `rivven-raft-store` keep.
+#[rustfmt::skip]
+const ALPHA: &[Row] = &[
+    ("resolutions", "xtask resolutions"),
+    ("alpha-clippy", "xtask alpha clippy -p rivven-raft-store -p rivven-raft -- --deny warnings"),
+    ("alpha-store", "xtask alpha test -p rivven-raft-store --test released"),
+];
+
+#[rustfmt::skip]
+const TESTS_ON_ALPHA: &[Row] = &[
+    ("alpha-test-raft", "xtask alpha test -p rivven-raft -p rivven-raft-store-impl --lib --test *"),
+    ("alpha-hello", "xtask alpha run -p rivven-cluster --example hello"),
 ];
 
 const FIRST_TIER: &[Row] = &[("test", "test --workspace")];
@@ -195,6 +211,7 @@ const SICK_SEEDS: &[Row] = &[
 #[rustfmt::skip]
 const UPGRADES: &[Row] = &[
     ("upgrade", "xtask cluster-test --require-hosts upgrade"),
+    ("mixed-nemesis", "xtask cluster-test --require-hosts mixed-nemesis --nodes 5 --duration 180"),
     ("upgrade-records", "xtask cluster-test --require-hosts upgrade-records"),
     ("upgrade-from-wire1", "xtask cluster-test --require-hosts upgrade-from-wire1"),
     ("upgrade-from-wire0", "xtask cluster-test --require-hosts upgrade-from-wire0"),

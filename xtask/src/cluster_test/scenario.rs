@@ -104,6 +104,8 @@ pub(super) enum Scenario {
     Upgrade,
     /// the same with nodes of commit 210dbfa
     UpgradeFromWire1,
+    /// `nemesis`, while every second node runs the previous release
+    MixedNemesis,
     /// like `upgrade` from commit 1f99e114, while clients of both releases produce and consume: no record is lost, doubled or held up
     UpgradeRecords,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
@@ -150,6 +152,7 @@ impl Scenario {
         match matches!(
             self,
             Self::Nemesis
+                | Self::MixedNemesis
                 | Self::States
                 | Self::Records
                 | Self::ExactlyOnce
@@ -167,7 +170,7 @@ impl Scenario {
     /// Commit of the release with which the scenario starts.
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
-            Self::Upgrade => Some(upgrade::PREVIOUS_RELEASE),
+            Self::Upgrade | Self::MixedNemesis => Some(upgrade::PREVIOUS_RELEASE),
             Self::UpgradeRecords => Some(upgrade::FIRST_WITH_RECORDS),
             Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
             Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
@@ -187,6 +190,7 @@ impl Scenario {
                 | FailedDisk
                 | Pods
                 | Self::Nemesis
+                | Self::MixedNemesis
                 | Self::States
                 | Self::Records
                 | Self::ExactlyOnce
@@ -261,6 +265,7 @@ impl Scenario {
             Self::FourthNode => fourth_node::run(context).await,
             Self::Monitoring => monitoring::run(context).await,
             Self::Upgrade | Self::UpgradeFromWire1 => upgrade::rolling(context).await,
+            Self::MixedNemesis => upgrade::mixed_nemesis(context).await,
             Self::UpgradeRecords => upgrade::records::run(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
         }

@@ -6,6 +6,7 @@ use rivven_node::harness::{STOP_GRACE, until};
 
 use super::{
     context::{Context, PARTITIONS, STEP_LIMIT},
+    nemesis::{self, Extra},
     restart,
 };
 
@@ -36,6 +37,15 @@ pub(super) async fn rolling(context: &mut Context<'_>) -> anyhow::Result<()> {
         }
     }
     restart::finish_without_failures(context, load).await
+}
+
+/// Runs the nemesis on a cluster that is halfway through an upgrade.
+pub(super) async fn mixed_nemesis(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let this = context.binary.clone();
+    for id in context.harness.ids().into_iter().step_by(2) {
+        context.harness.node_mut(id)?.set_binary(&this);
+    }
+    nemesis::random::run(context, Extra::Nothing).await
 }
 
 /// Follows the release notes: stops all nodes, and starts them with this release. Before that, a node of this release

@@ -65,12 +65,18 @@ const COMPATIBLE: [(&str, &str); 4] = [
 fn each_release_is_compiled_and_keeps_its_features() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let test = fs::read_to_string(root.join("tests/tests/released.rs")).unwrap();
+    let store_test = fs::read_to_string(root.join(STORE_TEST)).unwrap();
     let features = release::features(root).unwrap();
     for folder in fs::read_dir(root.join(DIRECTORY)).unwrap().flatten() {
         let commit = folder.file_name().into_string().unwrap();
         assert!(
             test.contains(&format!("/{commit}/all.rs")),
             "released.rs does not include {commit}"
+        );
+        let store = format!("{commit}/{STORE}.rs");
+        assert!(
+            store_test.contains(&store) || !root.join(DIRECTORY).join(&store).exists(),
+            "{STORE_TEST} does not include {store}"
         );
         for feature in fs::read_to_string(folder.path().join(FEATURES)).unwrap().lines() {
             assert!(

@@ -13,7 +13,7 @@ use rivven_raft_proto::{
     config::{Timing, voters},
     system::membership::{Policy, Replace},
 };
-use rivven_raft_store::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
+use rivven_raft_store_impl::{LogOptions, MemLogStore, NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LocalIdentity, Router, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::sync::watch;
@@ -23,6 +23,7 @@ use crate::{
     core::{
         factory::{CoreConfig, CoreFactory, Disk},
         log_disk::LogDisk,
+        version,
         vote_lease::VoteLease,
     },
     fabric::fabric_addr,
@@ -141,7 +142,7 @@ impl Settings {
             let tasks = self.tasks.unwrap_or_else(TaskGroup::current);
             let scope = NodeScope::new(tasks, self.seed.unwrap_or_else(entropy))
                 .with_clock_speed(self.clock_speed)
-                .with_call_ttls(timing.call_ttls())
+                .with_timeouts(version::core_timeouts(timing))
                 .with_subscriber(log_filter::subscriber());
             let config = CoreConfig {
                 cluster_name: self.cluster_name,

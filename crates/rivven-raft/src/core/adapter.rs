@@ -17,6 +17,7 @@ use rivven_transport_rpc::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
+    core::{node_log::NodeLogReader, version::ApplyReader},
     runtime::scope::NodeScope,
     snapshots::{AppliedBytes, LogGrowth, SnapshotState},
     state::{
@@ -71,6 +72,7 @@ impl AppliedPosition {
 /// State machine as the consensus core sees it.
 pub(crate) struct StateMachineAdapter {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) log: ApplyReader<NodeLogReader>,
     pub(crate) snapshots: Snapshots,
     pub(crate) snapshot_state: watch::Sender<SnapshotState>,
     pub(crate) scope: NodeScope,
@@ -155,8 +157,9 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
         while let Some(first) = entries.next().await {
             // `ready_chunks` would allocate a whole batch for each entry.
             let ready = iter::from_fn(|| entries.next().now_or_never()?);
-            let batch: Vec<_> = iter::once(first).chain(ready).take(APPLY_BATCH).collect();
-            for (entry, _) in batch.iter().flatten() {
+            let mut batch: Vec<_> = iter::once(first).chain(ready).take(APPLY_BATCH).collect();
+            for (entry, _) in batch.iter_mut().flatten() {
+                self.log.complete(entry).await?;
                 self.at.advance(entry);
             }
             for (responder, reply) in self.shared.apply(batch).await? {

@@ -14,7 +14,7 @@ use openraft::{
     storage::RaftLogStorage,
 };
 use rivven_raft_proto::{StartError, config::Timing, system::membership::Policy};
-use rivven_raft_store::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
+use rivven_raft_store_impl::{LogMonitor, MemLogStore, SnapshotStore, StoreError};
 use rivven_transport_rpc::{Transport, internal::TransportParts as _};
 use rivven_types::NodeId;
 use tokio::{sync::watch, time::Instant};
@@ -25,6 +25,7 @@ use crate::{
         adapter::{AppliedPosition, FaultCell, StateMachineAdapter, VERIFICATION_INTERVAL},
         elections::pace_elections,
         give_way::{Silence, give_way},
+        heartbeats::Heartbeats,
         log_disk::LogDisk,
         log_upkeep::LogUpkeep,
         network::PeerFactory,
@@ -32,7 +33,7 @@ use crate::{
         refill::Refill,
         snapshot_schedule::maintain_snapshots,
         tick::propose_ticks,
-        timer::CoreTimer,
+        version,
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, report_lag},
     },
@@ -72,7 +73,7 @@ impl CoreConfig {
             // `maintain_snapshots` decides.
             SnapshotRule::Growth { .. } => (SnapshotPolicy::Never, MAX_SENT_ENTRIES),
         };
-        let config = Config {
+        let mut config = Config {
             cluster_name: self.cluster_name,
             heartbeat_interval: self.timing.heartbeat_ms,
             election_timeout_min: self.timing.election_min_ms,
@@ -90,9 +91,9 @@ impl CoreConfig {
             enable_elect: !self.lease_reads,
             // A node without a disk restarts empty, and a damaged log is refilled: both receive entries again.
             allow_log_reversion: Some(true),
-            backoff: BACKOFF.into(),
             ..Config::default()
         };
+        version::configure(&mut config, BACKOFF);
         config.validate().map(Arc::new).map_err(|error| StartError::Core {
             cause: error.to_string(),
         })
@@ -218,7 +219,9 @@ impl CoreFactory {
         scope: &NodeScope,
     ) -> Result<Core, StartError> {
         let fault = FaultCell::default();
+        let mut log = NodeLog::new(log, Arc::clone(&self.write_metrics));
         let machine = StateMachineAdapter {
+            log: version::ApplyReader::new(log.get_log_reader().await),
             shared: Arc::clone(&self.shared),
             snapshots: self.snapshots.clone(),
             snapshot_state: self.snapshot_state.clone(),
@@ -242,7 +245,6 @@ impl CoreFactory {
         if let Some(vote_lease) = &self.vote_lease {
             vote_lease.restart();
         }
-        let mut log = NodeLog::new(log, Arc::clone(&self.write_metrics));
         let vote = log.get_log_reader().await.read_vote().await.map_err(storage)?;
         let is_incomplete = monitor.as_ref().is_some_and(LogMonitor::is_incomplete);
         let refill = Refill::new(is_incomplete.then(|| vote.map_or(0, |vote| vote.leader_id.term)));
@@ -250,7 +252,7 @@ impl CoreFactory {
         config.enable_elect &= !is_incomplete;
         let starting = Raft::new(self.node_id, Arc::new(config), peers, log, machine);
         let started = scope.run(starting).await;
-        let raft = started.map_err(|fatal| not_started(monitor.as_ref(), &fatal))?;
+        let raft = started.map_err(|error| not_started(monitor.as_ref(), error.to_string()))?;
         metrics.get_or_init(|| raft.metrics());
         // Until the core's task has run, its metrics show term 0 and an empty log. Wait for its first report, because
         // the pacing of elections and the guard of committed entries rely on the metrics. If the core has ended
@@ -308,14 +310,14 @@ impl CoreFactory {
                 senders,
             )));
         }
-        let timer = CoreTimer {
-            node_id: self.node_id,
+        version::start_election_timer(core, self.node_id, self.timing, ticks);
+        let heartbeats = Heartbeats {
             core: raft.clone(),
             source: Arc::clone(source),
             timing: self.timing,
             ticks,
         };
-        drop(core.group.spawn(timer.run()));
+        drop(core.group.spawn(heartbeats.run()));
         let log_time = propose_ticks(
             self.node_id,
             raft,
@@ -356,14 +358,9 @@ fn store_error(error: &StartError) -> Option<&StoreError> {
 }
 
 /// Error of a failed start. The error of the log is more precise than that of the core.
-fn not_started(
-    monitor: Option<&LogMonitor<TypeConfig>>,
-    fatal: &openraft::errors::Fatal<TypeConfig>,
-) -> StartError {
+fn not_started(monitor: Option<&LogMonitor<TypeConfig>>, cause: String) -> StartError {
     match monitor.and_then(LogMonitor::failure) {
         Some(cause) => of_store(StoreError::Poisoned { cause }),
-        None => StartError::Core {
-            cause: fatal.to_string(),
-        },
+        None => StartError::Core { cause },
     }
 }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::RaftError, raft::VoteRequest};
+use openraft::{async_runtime::watch::WatchReceiver, errors::RaftError};
 use rivven_raft_proto::system::membership::Policy;
 use rivven_types::NodeId;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    core::CoreHandle,
+    core::{CoreHandle, version},
     runtime::clock::NodeInstant,
-    types::{TypeConfig, log_id, vote},
+    types::TypeConfig,
 };
 
 /// Time that the leader waits for a moment in which the next leader lacks no entries. A node that lacks entries has
@@ -23,10 +23,6 @@ const BACKLOG_WAIT: Duration = Duration::from_secs(1);
 
 /// Longest interval between two checks of the followers' progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Time after which a leader gives up a hand-over, in leases. Usually the target or another voter is elected long
-/// before.
-const GIVE_UP_LEASES: u32 = 8;
 
 /// Transfers leadership from `from`, the node of this core, to `to` once it has caught up. Returns `false` if it
 /// has not by the deadline; then nothing was changed. Bulk proposals wait meanwhile, or `to` might never catch up.
@@ -43,7 +39,7 @@ pub(crate) async fn hand_over(
     }
     let begun = <NodeInstant as openraft::Instant>::now();
     let content = Instant::now() + FULL_CATCH_UP_WAIT;
-    // Only an answer to this heartbeat proves that `to` is reachable now.
+    // Only an answer to this heartbeat proves that `to` is reachable now, and that its disk works.
     let beat = raft.call(|raft| async move { raft.trigger().heartbeat().await });
     beat.await.map_err(|fatal| fatal.to_string())?;
     let mut metrics = raft.metrics();
@@ -86,51 +82,12 @@ pub(crate) async fn hand_over(
         }
     }
     let core = raft.clone();
-    let group = raft.scope.group().clone();
     let triggered = raft.call(move |raft| async move {
         raft.trigger().transfer_leader(to).await?;
-        drop(group.spawn(step_down_if_not_replaced(core, to)));
+        version::limit_hand_over(core, to);
         Ok::<_, RaftError<TypeConfig>>(())
     });
     triggered.await.map(|()| true).map_err(|fatal| fatal.to_string())
-}
-
-/// Ends the term of a leader whose hand-over to `to` has started no election.
-///
-/// The core refuses proposals until its term ends, and never stands for election while it leads. If no other voter
-/// can win, the group would stay without a leader. The core has no call to step down, so it is given the vote request
-/// that `to` would have sent. That vote elects no node by itself: a real request of `to` is still checked against the
-/// log.
-async fn step_down_if_not_replaced(core: CoreHandle, to: NodeId) -> Result<(), RaftError<TypeConfig>> {
-    let read = core.call(|raft| async move { raft.with_raft_state(|state| *state.vote_ref()).await });
-    let handing_over = read.await?;
-    let mut servers = core.server_metrics();
-    let replaced = async {
-        loop {
-            let leads = {
-                let server = servers.borrow_and_update();
-                server.state == ServerState::Leader && server.vote == handing_over
-            };
-            if !leads || servers.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    let lease = Duration::from_millis(core.raft.config().election_timeout_max);
-    if timeout(lease * GIVE_UP_LEASES, replaced).await.is_ok() {
-        return Ok(());
-    }
-    let node_id = handing_over.leader_id.voted_for;
-    let term = handing_over.leader_id.term;
-    tracing::warn!(node_id, term, to, "no node has taken over; stepping down");
-    let mut request = VoteRequest::new(
-        vote(term.saturating_add(1), to, false),
-        Some(log_id(term, u64::MAX)),
-    );
-    request.leadership_transfer = true;
-    core.call(|raft| async move { raft.vote(request).await })
-        .await
-        .map(drop)
 }
 
 /// Returns whether a follower whose log matches up to `matched` lacks at most `most` entries of a log up to `last`.

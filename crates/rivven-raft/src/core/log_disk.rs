@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use rivven_raft_store::{
+use rivven_raft_store_impl::{
     LogOptions, NodeDir, RedbLogStore, SimulatedDisk, StoreError, is_refillable, salvage,
 };
 use rivven_transport_rpc::TaskGroup;

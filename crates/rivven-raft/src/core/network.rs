@@ -1,6 +1,6 @@
 //! Connection of the consensus core to its peers through the transport.
 
-mod append;
+pub(crate) mod append;
 pub(crate) mod heartbeat;
 mod link;
 mod overlap;
@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::{
-    FutureExt, Stream,
+    FutureExt, Stream, TryFutureExt as _,
     future::{BoxFuture, Either, select},
 };
 use metrics::Histogram;
@@ -24,8 +24,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use openraft_rt::AsyncRuntime;
@@ -36,9 +36,12 @@ use rivven_transport_rpc::{
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
+use self::append::Appended;
 use crate::{
     core::{
         give_way::Silence,
+        refill::AskLogEnd,
+        version,
         vote_lease::VoteLease,
         write_metrics::{WriteMetrics, replicate_seconds},
     },
@@ -50,7 +53,7 @@ use crate::{
     wire::{
         AppendEntries, InstallSnapshot, MAX_APPEND_BYTES, RequestPreVote, RequestVote, SNAPSHOT_PIECE_BYTES,
         TransferLeader, WireAppendResponse, WireSnapshotOffer, WireSnapshotReceipt, WireTransfer,
-        WireTransferResponse,
+        WireTransferResponse, WireVoteRequest,
     },
 };
 
@@ -206,26 +209,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcResult<version::AppendResponse> {
         let fitting = append::fitting(&request.entries, MAX_APPEND_BYTES);
-        let cut: Option<LogId> = (fitting < request.entries.len())
-            .then(|| {
-                request.entries.truncate(fitting);
-                request.entries.last().map(|entry| entry.log_id)
-            })
-            .flatten();
-        let response = self.send_append(request, option).await?;
-        Ok(match (response, cut) {
-            (AppendEntriesResponse::Success, Some(last)) => AppendEntriesResponse::PartialSuccess(Some(last)),
-            (response, _) => response,
-        })
+        request.entries.truncate(fitting);
+        self.send_append(request, option)
+            .await
+            .map(version::append_response)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<version::StreamResponse>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -235,7 +231,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             link: peer.link(),
             wait_for_disk: peer.write_metrics.wait_for_disk(),
         };
-        pipeline::stream_append(requests, send, follower)
+        let results = pipeline::stream_append(requests, send, follower);
+        let for_core = move |results| version::stream_responses(results, move || peer.log_end().boxed());
+        results.map_ok(for_core).boxed()
     }
 
     /// Requests a vote, with a longer timeout than the core's: see `elections`.
@@ -245,7 +243,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let response = self
-            .call::<RequestVote>(&request.into(), VOTE_TIMEOUT, RPCTypes::Vote)
+            .call::<RequestVote>(&wire_vote(&request), VOTE_TIMEOUT, RPCTypes::Vote)
             .await?;
         Ok(response.into())
     }
@@ -261,7 +259,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             .transport
             .answer_timeout(self.to, option.hard_ttl().max(self.timing.lease()));
         let response = self
-            .call::<RequestPreVote>(&request.into(), timeout, RPCTypes::Vote)
+            .call::<RequestPreVote>(&wire_vote(&request), timeout, RPCTypes::Vote)
             .await?;
         Ok(response.into())
     }
@@ -312,16 +310,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
 impl Peer {
     /// Sends entries that fit into one frame.
-    async fn send_append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    async fn send_append(&self, request: AppendEntriesRequest<TypeConfig>, option: RPCOption) -> Appended {
         if self.silence.applies_to(&request.vote) {
             return Err(Unreachable::from_string("this leader reaches no quorum and gives way").into());
         }
-        let request = super::later_commit::remove(request);
-        let starts_the_log = request.prev_log_id.is_none();
+        let request = version::checked_request(request);
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let response = if matches!(self.stream, CallStream::Heartbeat) && request.entries.is_empty() {
             self.heartbeat(&request.into(), option.soft_ttl()).await?
         } else {
@@ -336,12 +331,27 @@ impl Peer {
             }
             response
         };
-        // An append at the start of the log has no predecessor that could conflict; the core relies on it.
-        if starts_the_log && matches!(response, WireAppendResponse::Conflict) {
-            let cause = "the peer reported a conflict before the first log entry";
-            return Err(NetworkError::from_string(cause).into());
+        match (response, prev) {
+            (WireAppendResponse::Success, _) => Ok(Ok(last)),
+            (WireAppendResponse::HigherVote(vote), _) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
+            (WireAppendResponse::Conflict, Some(prev)) => Ok(Err(StreamAppendError::Conflict(prev))),
+            // An append at the start of the log has no predecessor that could conflict; the core relies on it.
+            (WireAppendResponse::Conflict, None) => {
+                let cause = "the peer reported a conflict before the first log entry";
+                Err(NetworkError::from_string(cause).into())
+            }
         }
-        Ok(response.into())
+    }
+
+    /// Asks for the last entry of the follower, after a conflict in the stream of its entries. `None` if the follower
+    /// does not tell.
+    async fn log_end(&self) -> Option<LogId> {
+        if !matches!(self.stream, CallStream::Replication) {
+            return None;
+        }
+        let timeout = self.transport.answer_timeout(self.to, self.timing.lease());
+        let end = self.exchange::<AskLogEnd>(&(), Instant::now() + timeout).await;
+        Some(end.ok()??.last())
     }
 
     /// Sends the part of a snapshot that the peer lacks, and waits until it is installed. Chunks are small enough
@@ -392,6 +402,10 @@ impl Peer {
             }
         }
     }
+}
+
+fn wire_vote(request: &VoteRequest<TypeConfig>) -> WireVoteRequest {
+    WireVoteRequest::new(request, version::overrides_lease(request))
 }
 
 /// Error that makes the core back off and offer the snapshot again.

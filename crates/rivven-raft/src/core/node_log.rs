@@ -7,10 +7,10 @@ use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
-use rivven_raft_store::{MemLogStore, RedbLogReader, RedbLogStore};
+use rivven_raft_store_impl::{MemLogStore, RedbLogReader, RedbLogStore};
 
 use crate::{
-    core::write_metrics::WriteMetrics,
+    core::{version, write_metrics::WriteMetrics},
     types::{LogEntry, LogId, TypeConfig, Vote, codec::LogCodec},
 };
 
@@ -57,13 +57,8 @@ impl RaftLogReader<TypeConfig> for NodeLogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        let mut entries = either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)?;
-        // The core may purge entries that a closed replication stream is about to read. The stream would send the
-        // rest as if it began at `start`. It copes with an empty result.
-        if entries.first().is_some_and(|first| first.log_id.index != start) {
-            entries.clear();
-        }
-        Ok(entries)
+        let entries = either!(NodeLogReader, self, log => log.limited_get_log_entries(start, end).await)?;
+        Ok(version::checked_read(entries, start))
     }
 
     async fn entries_stream<RB>(
@@ -73,10 +68,11 @@ impl RaftLogReader<TypeConfig> for NodeLogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        match self {
+        // The core calls this only for entries that it is about to apply.
+        version::entries_to_apply(match self {
             Self::Memory(log) => Either::Left(log.entries_stream(range).await),
             Self::File(log) => Either::Right(log.entries_stream(range).await),
-        }
+        })
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

@@ -7,20 +7,18 @@
 use std::{pin::pin, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use openraft::{
-    Raft,
-    base::BoxStream,
-    errors::{ClientWriteError, Fatal},
-    raft::WriteResult,
-};
+use openraft::{Raft, errors::ClientWriteError};
 use rivven_raft_proto::{command::LogCommand, wire::ProposeResponse};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
 
-use super::adapter::StateMachineAdapter;
-use crate::{runtime::scope::NodeScope, types::TypeConfig};
+use super::{adapter::StateMachineAdapter, version};
+use crate::{
+    runtime::scope::NodeScope,
+    types::{TypeConfig, WriteResults},
+};
 
 /// Longest time for which proposals are held back to form a batch, measured from the start of the previous batch.
 ///
@@ -122,7 +120,7 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
         }
         began = Instant::now();
         if !callers.is_empty()
-            && let Ok(results) = raft.client_write_many(commands).await
+            && let Ok(results) = version::write_many(&raft, commands).await
         {
             unanswered += callers.len();
             rounds.push(answer(results, callers));
@@ -132,10 +130,7 @@ async fn run(raft: Raft<TypeConfig, StateMachineAdapter>, mut waiting: mpsc::Rec
 
 /// Distributes `results` to `callers` in order. Each caller gets as many results as it has sent commands. Returns the
 /// number of callers.
-async fn answer(
-    mut results: BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>,
-    callers: Vec<(usize, oneshot::Sender<Written>)>,
-) -> usize {
+async fn answer(mut results: WriteResults, callers: Vec<(usize, oneshot::Sender<Written>)>) -> usize {
     let all = callers.len();
     for (count, caller) in callers {
         let mut responses = Vec::with_capacity(count);

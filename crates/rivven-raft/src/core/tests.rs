@@ -1,37 +1,36 @@
-//! Tests of the guards against faults of openraft, which `docs/design/openraft.md` lists.
+//! Tests of the faults that `docs/design/openraft.md` lists. The stable openraft passes them by itself, and the alpha
+//! with our guards.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use openraft::{
-    EntryPayload, RaftLogReader, RaftNetworkFactory, RaftNetworkV2,
-    network::RPCOption,
+    EntryPayload,
     raft::{AppendEntriesRequest, VoteRequest},
-    storage::{RaftLogStorage, RaftLogStorageExt},
 };
 use rivven_raft_proto::{RaftConfig, config::voters, system::System};
-use rivven_raft_store::{MemLogStore, NodeDir, SimulatedDisk};
+use rivven_raft_store_impl::{NodeDir, SimulatedDisk};
 use rivven_transport_rpc::{LinkProfile, Router, Transport};
 use rivven_types::{ClusterId, NodeId};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use super::{network::PeerFactory, node_log::NodeLogReader, *};
+use super::*;
 use crate::{
     Fabric, KvCommand, KvStore, RaftNode, StateMachine as _,
     fabric::fabric_addr,
     service::tests::{call, node_and_peer},
     state::snapshot::{SnapshotData, Snapshots},
     types::{LogEntry, Member, Membership, Snapshot, SnapshotMeta, StoredMembership, log_id, vote},
-    wire::{AppendEntries, RequestVote, WireAppendResponse},
+    wire::{AppendEntries, Heartbeat, RequestVote, WireAppendResponse, WireVoteRequest},
 };
 
-type Append = AppendEntriesRequest<TypeConfig>;
+pub(super) type Append = AppendEntriesRequest<TypeConfig>;
 
-const fn ms(millis: u64) -> Duration {
+pub(super) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn config(node_id: NodeId, voters: u64) -> RaftConfig {
+pub(super) fn config(node_id: NodeId, voters: u64) -> RaftConfig {
     RaftConfig {
         node_id,
         peers: (1..=voters).filter(|peer| *peer != node_id).collect(),
@@ -46,7 +45,7 @@ fn membership() -> Membership {
 }
 
 /// Entries of term 9, behind the first membership.
-fn entries(indexes: RangeInclusive<u64>) -> Vec<LogEntry> {
+pub(super) fn entries(indexes: RangeInclusive<u64>) -> Vec<LogEntry> {
     let entry = |index| match index {
         0 => LogEntry {
             log_id: log_id(0, 0),
@@ -61,7 +60,7 @@ fn entries(indexes: RangeInclusive<u64>) -> Vec<LogEntry> {
 }
 
 /// Request of node 2 as the leader of `term`, with entries of term 9.
-fn append(term: u64, prev: Option<u64>, entries: Vec<LogEntry>, commit: Option<LogId>) -> Append {
+pub(super) fn append(term: u64, prev: Option<u64>, entries: Vec<LogEntry>, commit: Option<LogId>) -> Append {
     Append {
         vote: vote(term, 2, true),
         prev_log_id: prev.map(|index| log_id(9, index)),
@@ -104,43 +103,6 @@ async fn a_commit_index_of_a_later_term_is_not_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_index_of_a_later_term_is_not_sent() {
-    let fabric = Fabric::new();
-    let router = Router::new();
-    let (record, mut commits) = tokio::sync::mpsc::unbounded_channel();
-    router.register::<AppendEntries, _, _>(move |_, request| {
-        record
-            .send(Append::try_from(request).unwrap().leader_commit)
-            .unwrap();
-        async { Ok(WireAppendResponse::Success) }
-    });
-    let builder = RaftNode::builder(config(1, 2)).fabric(&fabric);
-    let node = builder.state_machine(KvStore::new()).start().await.unwrap();
-    let voters = voters(&config(1, 2)).unwrap();
-    let _follower = fabric.join((2, "test"), None, Some(&voters), router).unwrap();
-    let inner = node.inner();
-    let mut peers = PeerFactory {
-        transport: inner.transport.clone(),
-        sender_check: Arc::clone(inner.shared.sender_check()),
-        snapshot_rate: Arc::clone(&inner.snapshot_rate),
-        timing: inner.timing,
-        silence: Arc::default(),
-        metrics: Arc::default(),
-        vote_lease: None,
-        write_metrics: Arc::default(),
-    };
-    let mut peer = peers.new_client(2, &Member::unbound(fabric_addr(2))).await;
-    for (term, is_sent) in [(8, true), (9, true), (10, false)] {
-        let commit = Some(log_id(term, 5));
-        let request = append(9, Some(5), Vec::new(), commit);
-        peer.append_entries(request, RPCOption::new(ms(50)))
-            .await
-            .unwrap();
-        assert_eq!(commits.recv().await.unwrap(), commit.filter(|_| is_sent));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_late_hand_over_does_not_end_the_lease_of_the_next_leader() {
     let fabric = Fabric::new();
     let builder = RaftNode::builder(config(1, 3)).fabric(&fabric);
@@ -152,9 +114,9 @@ async fn a_late_hand_over_does_not_end_the_lease_of_the_next_leader() {
     });
     // The leader of term 8 has handed over to node 3, but node 2 has won term 9.
     send(&leader, append(9, None, Vec::new(), None)).await;
-    let mut request = VoteRequest::new(vote(9, 3, false), Some(log_id(8, 100)));
-    request.leadership_transfer = true;
-    let answer = call::<RequestVote>(&target, &request.into()).await.unwrap();
+    let request = VoteRequest::new(vote(9, 3, false), Some(log_id(8, 100)));
+    let request = WireVoteRequest::new(&request, true);
+    let answer = call::<RequestVote>(&target, &request).await.unwrap();
     assert!(!openraft::raft::VoteResponse::from(answer).vote_granted);
     assert_eq!(node.inner().current_vote(), vote(9, 2, true));
 }
@@ -193,18 +155,6 @@ async fn a_leader_that_no_other_voter_can_replace_leads_again_after_a_lost_hand_
     });
     assert_eq!(started, Ok(true));
     node.propose(KvCommand::put("a", "2")).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_read_for_a_follower_returns_nothing_if_its_first_entry_was_purged() {
-    let mut log = MemLogStore::<TypeConfig>::new();
-    log.blocking_append(entries(0..=9)).await.unwrap();
-    log.purge(log_id(9, 4)).await.unwrap();
-    let mut reader = NodeLogReader::Memory(log);
-    for (start, expected) in [(3, 0), (4, 0), (5, 5)] {
-        let read = reader.limited_get_log_entries(start, 10).await.unwrap();
-        assert_eq!(read.len(), expected, "from {start}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -269,6 +219,47 @@ async fn a_core_continues_after_its_disk_hung_for_longer_than_its_queue_of_timer
         disk.unhang();
     });
     assert!(voted.unwrap().unwrap().vote_granted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_is_answered_only_after_the_entries_before_it_are_synced() {
+    let root = TempDir::new().unwrap();
+    let disk = SimulatedDisk::new(1);
+    let dir = NodeDir::open(root.path().join("1"), ClusterId::from_bytes([7; 16]), 1, [1; 16]).unwrap();
+    let fabric = Fabric::new();
+    let builder = RaftNode::builder(config(1, 2)).fabric(&fabric);
+    let builder = builder.data_dir(dir).simulated_disk(&disk);
+    let _node = builder.state_machine(KvStore::new()).start().await.unwrap();
+    let voters = voters(&config(1, 2)).unwrap();
+    let leader = fabric
+        .join((2, "test"), None, Some(&voters), Router::new())
+        .unwrap();
+    send(&leader, append(9, None, entries(0..=5), None)).await;
+    let heartbeat = append(9, Some(5), Vec::new(), None).into();
+    disk.hang();
+    // A heartbeat needs no disk by itself.
+    call::<Heartbeat>(&leader, &heartbeat).await.unwrap();
+    let later = async {
+        sleep(ms(10)).await;
+        let mut answer = std::pin::pin!(call::<Heartbeat>(&leader, &heartbeat));
+        assert!(timeout(ms(100), &mut answer).await.is_err());
+        disk.unhang();
+        assert!(matches!(answer.await, Ok(WireAppendResponse::Success)));
+    };
+    tokio::join!(send(&leader, append(9, Some(5), entries(6..=6), None)), later);
+}
+
+#[tokio::test(start_paused = true)]
+async fn appends_do_not_wake_the_tasks_that_wait_for_another_leader() {
+    let (node, peer) = node_and_peer().await;
+    send(&peer, append(9, None, entries(0..=5), Some(log_id(9, 5)))).await;
+    sleep(ms(10)).await;
+    let mut servers = node.inner().raft().unwrap().server_metrics();
+    assert_eq!(servers.borrow_and_update().current_leader, Some(2));
+    send(&peer, append(9, Some(5), entries(6..=6), None)).await;
+    assert!(timeout(ms(10), servers.changed()).await.is_err());
+    send(&peer, append(10, Some(6), Vec::new(), None)).await;
+    timeout(ms(10), servers.changed()).await.unwrap().unwrap();
 }
 
 /// Log of a node whose core is asked for its state until it has ended, by a shutdown of the node or by itself.

@@ -9,7 +9,7 @@ use std::{
 use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
-use rivven_raft_store::LogActivity;
+use rivven_raft_store_impl::LogActivity;
 use rivven_transport_rpc::internal::{Ticks, lock};
 use rivven_types::NodeId;
 use tokio::time::Instant;

@@ -86,8 +86,7 @@ impl Inner {
     fn await_fresh(&self, how: Freshness, within: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
         async move {
             let request = self.reads.begin(self.source.term());
-            let ask = move |leader, deadline| self.read_index(leader, how, deadline);
-            let fresh = self.await_index(within, ask).await;
+            let fresh = self.catch_up(how, within).await;
             request.end(if fresh.is_ok() {
                 End::Answered
             } else {
@@ -96,6 +95,13 @@ impl Inner {
             fresh
         }
         .boxed()
+    }
+
+    /// Like [`Self::await_fresh`], but does not count as a read of a user.
+    pub(crate) fn catch_up(&self, how: Freshness, within: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
+        self.await_index(within, move |leader, deadline| {
+            self.read_index(leader, how, deadline)
+        })
     }
 
     /// Waits until this node has applied the index that `ask` gets from the leader by a deadline.

@@ -4,7 +4,6 @@
 //! only changes how long the time between two instants is.
 
 use std::{
-    cell::Cell,
     ops::{Add, AddAssign, Sub, SubAssign},
     time::Duration,
 };
@@ -18,28 +17,13 @@ use super::scope::current_clock_speed;
 pub(crate) struct NodeInstant(Instant);
 
 impl NodeInstant {
+    pub(crate) const fn from_tokio(instant: Instant) -> Self {
+        Self(instant)
+    }
+
     /// The instant for tokio's timers.
     pub(crate) const fn to_tokio(self) -> Instant {
         self.0
-    }
-
-    /// Runs `work`, in which [`Self::now`](openraft_rt::Instant::now) returns `now`, if given.
-    pub(crate) fn with_now<T>(now: Option<Instant>, work: impl FnOnce() -> T) -> T {
-        let before = NOW.replace(now);
-        let done = work();
-        NOW.set(before);
-        done
-    }
-}
-
-thread_local! {
-    /// Set while [`NodeInstant::with_now`] runs.
-    static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
-}
-
-impl openraft_rt::Instant for NodeInstant {
-    fn now() -> Self {
-        Self(NOW.get().unwrap_or_else(Instant::now))
     }
 }
 

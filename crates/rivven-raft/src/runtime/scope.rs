@@ -20,6 +20,9 @@ use super::log_filter;
 /// until the next term starts.
 pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Returns the time limit to use when the core asks for one.
+pub(crate) type CoreTimeouts = Arc<dyn Fn(Duration) -> Duration + Send + Sync>;
+
 tokio::task_local! {
     /// Node that the running task belongs to.
     pub(crate) static NODE: NodeScope;
@@ -31,9 +34,7 @@ pub(crate) struct NodeScope {
     group: TaskGroup,
     random: Arc<Mutex<Pcg64>>,
     clock_speed: ClockSpeed,
-    /// The core's time limits for votes and for heartbeats. They are recognised by their durations, which no other
-    /// timeout has.
-    call_ttls: Option<[Duration; 2]>,
+    timeouts: Option<CoreTimeouts>,
     subscribers: Arc<Subscribers>,
 }
 
@@ -57,7 +58,7 @@ impl NodeScope {
             group,
             random: Arc::new(Mutex::new(Pcg64::seed_from_u64(seed))),
             clock_speed: ClockSpeed::TRUE,
-            call_ttls: None,
+            timeouts: None,
             subscribers: Arc::default(),
         }
     }
@@ -68,10 +69,9 @@ impl NodeScope {
         self
     }
 
-    /// Sets the core's time limits for votes and for heartbeats, which are lifted: they suit neither a stalled disk nor
-    /// a long link. The calls have limits of their own.
-    pub(crate) const fn with_call_ttls(mut self, ttls: [Duration; 2]) -> Self {
-        self.call_ttls = Some(ttls);
+    /// Sets the time limits of the core.
+    pub(crate) fn with_timeouts(mut self, timeouts: Option<CoreTimeouts>) -> Self {
+        self.timeouts = timeouts;
         self
     }
 
@@ -93,11 +93,7 @@ impl NodeScope {
 
     /// Timeout to use instead of the core's `timeout`.
     pub(crate) fn timeout_for(&self, timeout: Duration) -> Duration {
-        if self.call_ttls.is_some_and(|ttls| ttls.contains(&timeout)) {
-            VOTE_TIMEOUT.max(timeout)
-        } else {
-            timeout
-        }
+        self.timeouts.as_ref().map_or(timeout, |replace| replace(timeout))
     }
 
     pub(crate) const fn clock_speed(&self) -> ClockSpeed {
@@ -114,7 +110,7 @@ impl NodeScope {
             group: self.group.child(),
             random: Arc::clone(&self.random),
             clock_speed: self.clock_speed,
-            call_ttls: self.call_ttls,
+            timeouts: self.timeouts.clone(),
             subscribers: Arc::clone(&self.subscribers),
         }
     }

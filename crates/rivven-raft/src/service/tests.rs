@@ -51,7 +51,7 @@ async fn vote_requests_in_the_name_of_another_node_are_refused() {
     let (_node, peer) = node_and_peer().await;
     let request = |node| {
         let request = VoteRequest::new(vote(5, node, false), None);
-        WireVoteRequest::from(request)
+        WireVoteRequest::new(&request, false)
     };
     for claimed in [1, 3] {
         let refused = call::<RequestVote>(&peer, &request(claimed)).await.unwrap_err();

@@ -17,7 +17,11 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use super::{Leadership, RaftStatus, Role, quorum::LastQuorum};
-use crate::{snapshots::SnapshotState, state::sender_check::Exclusion, types::RaftMetrics};
+use crate::{
+    snapshots::SnapshotState,
+    state::sender_check::Exclusion,
+    types::{RaftMetrics, learners},
+};
 
 /// Cause and remedy in the status of a node during a refill.
 const REFILLING: &str = "its log was damaged and may lack acknowledged entries, so it takes no part in \
@@ -366,7 +370,7 @@ impl StatusSource {
             last_log_index: metrics.last_log_index,
             snapshot_index: metrics.snapshot.map(|id| id.index),
             voters: membership.voter_ids().collect(),
-            learners: membership.membership().learner_ids().collect(),
+            learners: learners(membership.membership()).collect(),
             initialized,
             removed: self.removed.get().is_some(),
             suspended,

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use openraft::EntryPayload;
 use rivven_raft_proto::command::LogCommand;
-use rivven_raft_store::{CodecError, EntryCodec, FieldReader, get_membership, put_membership, put_u64};
+use rivven_raft_store_impl::{CodecError, EntryCodec, FieldReader, get_membership, put_membership, put_u64};
 use rivven_types::{InstanceId, PeerAddr};
 
 use crate::types::{LogEntry, LogId, Member, StoredMembership, TypeConfig, Vote, log_id, term_of, vote};
@@ -155,7 +155,7 @@ mod tests {
         Membership::new(configs, nodes).unwrap()
     }
 
-    fn payloads() -> Vec<EntryPayload<LogCommand, u64, Member>> {
+    fn payloads() -> Vec<openraft::type_config::alias::EntryPayloadOf<TypeConfig>> {
         let command = LogCommand {
             namespace: 1,
             body: Bytes::from_static(b"body"),

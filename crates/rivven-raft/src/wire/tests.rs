@@ -16,7 +16,7 @@ fn the_messages_are_those_of_version_0() {
     };
     let request = VoteRequest::new(vote(3, 2, false), Some(log_id(2, 7)));
     check(
-        postcard::to_allocvec(&WireVoteRequest::from(request)),
+        postcard::to_allocvec(&WireVoteRequest::new(&request, false)),
         &[3, 2, 0, 1, 2, 7, 0],
     );
     let append = AppendEntriesRequest {

@@ -264,6 +264,11 @@ async fn what_a_member_cannot_understand_is_refused_until_every_member_can() {
         "levels only rise"
     );
     assert_eq!(nodes[2].propose(5).await.unwrap(), 6, "refusals changed nothing");
+    // The answer came from the leader, and the levels are read from the node's own replica.
+    nodes[2]
+        .read(rivven_raft::Consistency::Linearizable, |_| ())
+        .await
+        .unwrap();
     assert_eq!(nodes[2].finalized_features().await.get("adds"), Some(&2));
     let seen = nodes[2].features().await;
     assert_eq!(

@@ -13,7 +13,7 @@ use crate::{
 
 pub(super) type Append = AppendEntriesRequest<TypeConfig>;
 
-pub(super) type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Number of `entries` that fit into a request of `limit` bytes; at least one, since no entry is larger than a frame.
 pub(super) fn fitting(entries: &[LogEntry], limit: usize) -> usize {

@@ -4,14 +4,8 @@
 //! Requests are sent in order on one stream of the connection. A request that is still processed before its
 //! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
 //! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
-//!
-//! The core matches answers by log index: an answer up to an index counts for all requests up to that index. A
-//! commit notice (a request without entries) has the same index as the request before it, so the core takes the answer
-//! to that request as an answer to the notice too. It must not conclude that the follower confirmed its leadership when
-//! the notice was sent, and answer reads on that basis. So the core reads an earlier time when it records the notice:
-//! see [`AppendPipeline::next_request`].
 
-use std::{collections::VecDeque, future::poll_fn, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use futures_util::{
     FutureExt, Stream, StreamExt,
@@ -22,7 +16,7 @@ use openraft::{
     OptionalSend,
     base::BoxStream,
     errors::{NetworkError, RPCError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError},
+    raft::{AppendEntriesRequest, StreamAppendError},
 };
 
 use tokio::time::{Instant, sleep_until, timeout};
@@ -32,7 +26,10 @@ use super::{
     link::{APPEND_TIMEOUT, Follower, SMALL_APPEND_BYTES, append_bytes, append_timeout},
     overlap::trim,
 };
-use crate::{runtime::clock::NodeInstant, types::TypeConfig};
+use crate::{
+    core::version::{SendTimes, ends_at_first_answer},
+    types::TypeConfig,
+};
 
 /// Maximum number of requests in flight to one follower. Each contains everything appended since the previous one, so a
 /// few are enough even if the follower's disk is slow.
@@ -52,17 +49,8 @@ pub(super) fn stream_append<'s, S, F>(
 ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
 where
     S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
-    F: Fn(Append) -> BoxFuture<'s, Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>>
-        + Send
-        + Sync
-        + 's,
+    F: Fn(Append) -> BoxFuture<'s, Appended> + Send + Sync + 's,
 {
-    let send = move |request: Append| {
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let response = send(request);
-        async move { Ok(response.await?.into_stream_result(prev, last)) }.boxed()
-    };
     async move {
         let Some(first) = requests.next().await else {
             return Ok(stream::empty().boxed());
@@ -72,7 +60,12 @@ where
             answer.map(|answer| answer.unwrap_or_else(|_| unanswered()))
         };
         Ok(match trim(first, ask).await {
-            Ok(first) => {
+            Ok(mut first) => {
+                let mut requests = requests.peekable();
+                if ends_at_first_answer(&mut requests) {
+                    // The core sends the rest in its next stream.
+                    drop(split(&mut first, append_bytes(follower().link)));
+                }
                 let requests = stream::iter([first]).chain(requests);
                 AppendPipeline::new(requests, send, follower).results().boxed()
             }
@@ -103,8 +96,7 @@ struct AppendPipeline<'s, R, F, L> {
     sizes: VecDeque<usize>,
     /// Time since which the oldest request in flight is the next to be answered, and its time limit.
     awaited: (Instant, Duration),
-    /// Arrival of the oldest unanswered request up to the newest index.
-    since: Instant,
+    send_times: SendTimes,
     /// True once the first request has arrived.
     begun: bool,
     /// True once an earlier answer has confirmed the entries before the next one.
@@ -129,7 +121,7 @@ where
             in_flight: FuturesOrdered::new(),
             sizes: VecDeque::new(),
             awaited: (Instant::now(), APPEND_TIMEOUT),
-            since: Instant::now(),
+            send_times: SendTimes::default(),
             begun: false,
             matched: false,
             failed: false,
@@ -149,7 +141,8 @@ where
             self.send_ready();
             let room = self.in_flight.len() < DEPTH;
             let due = self.held.as_ref().map(|(_, until)| *until);
-            let seen = self.is_unanswered().then_some(self.since);
+            let is_unanswered = self.is_unanswered();
+            let takes_request = room && !self.requests.is_done();
             tokio::select! {
                 biased;
                 Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => {
@@ -162,7 +155,7 @@ where
                     self.awaited = (Instant::now(), APPEND_TIMEOUT);
                     return Some(answer);
                 }
-                request = Self::next_request(&mut self.requests, seen), if room && !self.requests.is_done() => {
+                request = self.send_times.next_request(&mut self.requests, is_unanswered), if takes_request => {
                     if let Some(request) = request {
                         self.enqueue(request);
                     }
@@ -220,13 +213,6 @@ where
         }
     }
 
-    /// Takes the next request from the core, which records it as sent at `seen` (default: now). While a request is
-    /// unanswered, that is the arrival of the oldest one up to the newest index, so that the answer to that one is not
-    /// taken as a later sign of the follower.
-    async fn next_request(requests: &mut Fuse<R>, seen: Option<Instant>) -> Option<Append> {
-        poll_fn(|cx| NodeInstant::with_now(seen, || requests.poll_next_unpin(cx))).await
-    }
-
     fn is_unanswered(&self) -> bool {
         self.held.is_some() || !self.ready.is_empty() || !self.in_flight.is_empty()
     }
@@ -235,9 +221,6 @@ where
     /// match.
     fn enqueue(&mut self, request: Append) {
         let notice = request.entries.is_empty();
-        if !notice || !self.is_unanswered() {
-            self.since = Instant::now();
-        }
         let held = self.held.take();
         if notice && self.begun {
             let until = held.map_or_else(|| Instant::now() + COMMIT_HOLD, |(_, until)| until);

@@ -125,7 +125,9 @@ async fn a_leader_of_an_older_term_cannot_send_snapshots() {
     // By its candidacy the node raises its own term above 0.
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     let request = openraft::raft::VoteRequest::new(vote(50, 2, false), Some(log_id(40, 100)));
-    call::<RequestVote>(&peer, &request.into()).await.unwrap();
+    call::<RequestVote>(&peer, &crate::wire::WireVoteRequest::new(&request, false))
+        .await
+        .unwrap();
     assert_eq!(node.status().term, 50);
     let (offer, bytes) = snapshot(1);
     let (refused, first) = send(&peer, &offer, &bytes, bytes.len()).await;

@@ -11,6 +11,7 @@ use openraft::{
 use crate::{
     codec::{CodecError, EntryCodec, FieldReader, put_bytes, put_u64},
     membership::{get_membership, put_membership},
+    version::DefaultMembership,
 };
 
 /// Format version. Version 0 is unstable: rejected as soon as there is a version 1.
@@ -71,6 +72,7 @@ where
             Vote = Vote<PlainLeaderId>,
             Entry = Entry<<PlainLeaderId as RaftLeaderId>::Committed, EntryPayloadOf<C>>,
         >,
+    C: DefaultMembership,
     C::D: CommandCodec,
 {
     fn encode_entry(entry: &C::Entry, out: &mut Vec<u8>) -> Result<(), CodecError> {

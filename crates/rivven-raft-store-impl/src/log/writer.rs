@@ -19,6 +19,9 @@ use super::{
 };
 use crate::error::StoreError;
 
+/// Log target, under the name of the crate that users depend on.
+const LOG_TARGET: &str = "rivven_raft_store::log::writer";
+
 pub(super) struct Writer<C: RaftTypeConfig> {
     pub(super) shared: Arc<Shared<C>>,
     /// Newest committed id that is not written yet; the inner `None` erases it.
@@ -188,7 +191,9 @@ impl<C: RaftTypeConfig> Writer<C> {
             Ok(()) if is_replaced => {}
             Ok(()) => self.shared.remove_journal(),
             // Everything acknowledged is durable, and the next open repairs the file.
-            Err(error) => tracing::warn!(path = %path.display(), %error, "the log was not closed cleanly"),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the log was not closed cleanly")
+            }
         }
     }
 

@@ -67,6 +67,9 @@ pub use self::{
 };
 pub(crate) use self::{journal::max_journal_bytes, paths::journal_path, progress::progress_path};
 
+/// Log target, under the name of the crate that users depend on.
+const LOG_TARGET: &str = "rivven_raft_store::log";
+
 /// Raft log in one redb file.
 ///
 /// All changes pass through one ordered, bounded queue to one writer thread. The writer takes all queued operations,
@@ -371,7 +374,7 @@ impl<C: RaftTypeConfig, K: EntryCodec<C>> Drop for RedbLogStore<C, K> {
             Driver::Thread { queue, thread, .. } => {
                 drop(queue.take());
                 if thread.take().is_some_and(|thread| thread.join().is_err()) {
-                    tracing::error!(path = %self.shared.path.display(), "the writer thread of the log panicked");
+                    tracing::error!(target: LOG_TARGET, path = %self.shared.path.display(), "the writer thread of the log panicked");
                 }
             }
             Driver::Inline(writer) => {

@@ -1,10 +1,10 @@
-//! Runs the core's timer only when an election may be due, and sends the leader's heartbeats without it.
+//! Runs the core's timer only when an election may be due.
 //!
 //! That timer fires about five times per heartbeat interval on every node, which would be a large part of the CPU time
 //! of an idle one. It also writes to a queue of 65,536 notifications. The core is its only reader, but writes to it too
 //! after it has saved a vote, so with a full queue it would wait for itself forever.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use openraft::{RaftState, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal};
 use rivven_raft_proto::config::Timing;
@@ -13,17 +13,13 @@ use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
-    core::{CoreHandle, leader_lease::renewal_in},
-    status::StatusSource,
+    core::{Core, CoreHandle},
     types::TypeConfig,
 };
 
 /// Time after which the timer of a core that does not answer is paused, for example because its disk hangs. Meanwhile a
 /// timer with a period of 1 ms fills less than a sixth of the queue.
 const BLOCKED_AFTER: Duration = Duration::from_secs(10);
-
-/// Heartbeats per interval while the last confirmation is old. Each replaces the one that waits.
-const RENEWALS: u32 = 5;
 
 /// State of a core, as far as it concerns the timer.
 #[derive(Clone, Copy, Debug)]
@@ -47,79 +43,66 @@ impl Role {
     }
 }
 
+pub(crate) fn start_election_timer(core: &Core, node_id: NodeId, timing: Timing, ticks: Ticks) {
+    let timer = CoreTimer {
+        node_id,
+        core: core.raft.clone(),
+        timing,
+        ticks,
+    };
+    drop(core.group.spawn(timer.run()));
+}
+
 /// Task beside a core.
-pub(crate) struct CoreTimer {
-    pub(crate) node_id: NodeId,
-    pub(crate) core: CoreHandle,
-    pub(crate) source: Arc<StatusSource>,
-    pub(crate) timing: Timing,
-    pub(crate) ticks: Ticks,
+struct CoreTimer {
+    node_id: NodeId,
+    core: CoreHandle,
+    timing: Timing,
+    ticks: Ticks,
 }
 
 impl CoreTimer {
     /// Runs until the core ends.
-    pub(crate) async fn run(self) -> Option<()> {
+    async fn run(self) -> Option<()> {
         let speed = self.core.scope.clock_speed();
         let [lease, interval] =
             [self.timing.lease(), self.timing.heartbeat()].map(|time| speed.real_time(time));
         let mut servers = self.core.server_metrics();
         let started = Instant::now();
-        let mut heartbeat_at = started;
         let mut is_on = true;
         loop {
             drop(servers.borrow_and_update());
-            let asked = Instant::now();
-            let is_due = asked >= heartbeat_at || self.renewal_in() == Some(Duration::ZERO);
-            let role = self.observe(is_due, &mut is_on).await.ok()?;
+            let role = self.observe(&mut is_on).await.ok()?;
             let (is_needed, next) = match role {
-                Role::Leader => {
-                    if is_due {
-                        heartbeat_at = self.ticks.next(interval);
-                    }
-                    (false, self.next_send(heartbeat_at))
-                }
+                Role::Leader => (false, None),
                 // No election starts within the lease and one heartbeat interval. A stored vote has no lease.
                 Role::Follower(heard) if heard > started && heard.elapsed() < lease => {
                     let left = lease.saturating_sub(heard.elapsed());
-                    (false, self.ticks.after(left.max(interval)))
+                    (false, Some(self.ticks.after(left.max(interval))))
                 }
-                Role::Follower(_) | Role::Leaderless => (true, self.ticks.after(lease)),
+                Role::Follower(_) | Role::Leaderless => (true, Some(self.ticks.after(lease))),
             };
             self.switch(&mut is_on, is_needed);
             tokio::select! {
                 biased;
                 changed = servers.changed() => changed.ok()?,
-                () = sleep_until(next) => {}
+                () = sleep_until(next.unwrap_or(started)), if next.is_some() => {}
             }
         }
     }
 
-    /// Asks the core for its role, and makes a leader send a heartbeat if one `is_due`.
-    async fn observe(&self, is_due: bool, is_on: &mut bool) -> Result<Role, Fatal<TypeConfig>> {
+    /// Asks the core for its role. Switches the timer off if the core is blocked.
+    async fn observe(&self, is_on: &mut bool) -> Result<Role, Fatal<TypeConfig>> {
         let node_id = self.node_id;
-        let mut answer = pin!(self.core.call(|raft| async move {
-            if is_due {
-                // Other nodes ignore it.
-                raft.trigger().heartbeat().await?;
-            }
-            raft.with_raft_state(move |state| Role::of(state, node_id)).await
-        }));
+        let mut answer =
+            pin!(self.core.call(|raft| async move {
+                raft.with_raft_state(move |state| Role::of(state, node_id)).await
+            }));
         if *is_on && let Ok(answer) = timeout(BLOCKED_AFTER, &mut answer).await {
             return answer;
         }
         self.switch(is_on, false);
         answer.await
-    }
-
-    fn renewal_in(&self) -> Option<Duration> {
-        renewal_in(self.source.quorum_age()?, self.timing)
-    }
-
-    /// Time of the next heartbeat: the `regular` one, unless the lease needs one clearly sooner.
-    fn next_send(&self, regular: Instant) -> Instant {
-        let least = self.timing.heartbeat() / RENEWALS;
-        let renewal = self.renewal_in().map(|time| Instant::now() + time.max(least));
-        renewal.filter(|at| *at + least / 2 < regular).unwrap_or(regular)
     }
 
     fn switch(&self, is_on: &mut bool, to: bool) {

@@ -3,38 +3,51 @@
 use std::sync::Arc;
 
 use openraft::{
+    Raft,
     errors::RaftError,
     raft::{AppendEntriesRequest, AppendEntriesResponse},
+    storage::RaftStateMachine,
 };
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::{
-    core::{CoreHandle, RaftHandle},
     state::snapshot::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
 
-impl CoreHandle {
-    /// Brings this node up to a snapshot from the leader with `vote`. Returns the vote of this node.
-    ///
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SnapshotInstaller {
+    /// Held while the core installs a snapshot.
+    installing: Arc<Mutex<()>>,
+}
+
+impl SnapshotInstaller {
     /// The core forgets the ids of the entries in a snapshot at once, but queues the installation behind an earlier
     /// one. It would panic if it came to apply such an entry in between, so a snapshot waits here for its predecessor.
-    pub(crate) async fn install_snapshot(
-        &self,
+    pub(crate) async fn turn(&self) -> InstallTurn {
+        InstallTurn {
+            _installing: Arc::clone(&self.installing).lock_owned().await,
+        }
+    }
+}
+
+pub(crate) struct InstallTurn {
+    _installing: OwnedMutexGuard<()>,
+}
+
+impl InstallTurn {
+    pub(crate) async fn install(
+        self,
+        raft: Raft<TypeConfig, impl RaftStateMachine<TypeConfig, SnapshotData = SnapshotData>>,
         vote: Vote,
         snapshot: Snapshot<SnapshotData>,
     ) -> Result<Vote, RaftError<TypeConfig>> {
-        let installing = Arc::clone(&self.installing).lock_owned().await;
-        // The call owns the lock, because the installation continues if its sender gives up.
-        let installed = self.call(move |raft| async move {
-            let _installing = installing;
-            if let Some(last) = snapshot.meta.last_log_id
-                && let Some(answer) = answer_from_log(&raft, vote, last).await?
-            {
-                return Ok(answer);
-            }
-            Ok(raft.install_full_snapshot(vote, snapshot).await?.vote)
-        });
-        installed.await
+        if let Some(last) = snapshot.meta.last_log_id
+            && let Some(answer) = answer_from_log(&raft, vote, last).await?
+        {
+            return Ok(answer);
+        }
+        Ok(raft.install_full_snapshot(vote, snapshot).await?.vote)
     }
 }
 
@@ -43,7 +56,7 @@ impl CoreHandle {
 /// An installation would move the core's record of written entries back to `last`. The core would not apply the entries
 /// behind it until a new one arrives, or fail an assertion.
 async fn answer_from_log(
-    raft: &RaftHandle,
+    raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
     vote: Vote,
     last: LogId,
 ) -> Result<Option<Vote>, RaftError<TypeConfig>> {
