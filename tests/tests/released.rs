@@ -1,5 +1,5 @@
-//! Code that programs written against each release could contain. The test is that it compiles. The module
-//! `data` opens the files of a release.
+//! Code that programs written against each release could contain. The test is that it compiles. The modules
+//! `data` and `level_8` open the files of a release.
 //!
 //! `cargo xtask released-api` generates the included files. If a line fails, restore the item that it names, for
 //! example with a re-export under the old path.
@@ -9,6 +9,8 @@
 
 #[path = "released/data.rs"]
 mod data;
+#[path = "released/level_8.rs"]
+mod level_8;
 #[path = "released/stream_client.rs"]
 mod stream_client;
 
@@ -16,3 +18,11 @@ include!("../released/1f99e114/all.rs");
 include!("../released/210dbfa/all.rs");
 include!("../released/3f11df17/all.rs");
 include!("../released/44a43d7/all.rs");
+include!("../released/44cb7210/all.rs");
+
+// The generator omits the bound that this alias of release 0.1.4 needs, and so has no check for it.
+fn query_view<M: rivven_state::Messages>(
+    view: *mut rivven_state::QueryView<M>,
+) -> *mut Box<dyn FnOnce(M::Query) -> Result<M::Reply, rivven_state::BoxError>> {
+    view
+}

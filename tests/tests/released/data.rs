@@ -15,9 +15,9 @@ use rivven_group::{Groups, Offset, PartitionId, Subscription};
 use rivven_log::{Log, LogClient, LogOptions, SegmentStore, Sequence};
 use rivven_state::prelude::*;
 
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-fn unpack(rows: &str, dir: &Path) {
+pub(crate) fn unpack(rows: &str, dir: &Path) {
     for file in rows.split("file ").skip(1) {
         let mut lines = file.lines().map(|line| line.split_once(' ').unwrap());
         let (name, size) = lines.next().unwrap();
@@ -35,7 +35,7 @@ fn unpack(rows: &str, dir: &Path) {
 }
 
 /// Configuration of the node in `dir`, with new certificates of its cluster.
-fn config(dir: &Path) -> ClusterConfig {
+pub(crate) fn config(dir: &Path) -> ClusterConfig {
     let config = ClusterConfig::dev_cluster(dir, 1).unwrap().remove(0);
     let identity = fs::read_to_string(dir.join("data-1/identity.json")).unwrap();
     let cluster = identity
@@ -53,7 +53,7 @@ fn config(dir: &Path) -> ClusterConfig {
 }
 
 /// Checks the data that every release has written. `token` is the highest that it has given to a worker.
-async fn check(node: &Cluster, token: u64) {
+pub(crate) async fn check(node: &Cluster, token: u64) {
     for round in 0..2 {
         let entry = node
             .kv()
@@ -117,7 +117,7 @@ async fn keys_records_and_groups_of_release_0_1_2_open_whole_and_its_store_is_ad
 
 /// State of release 0.1.3: the words of all commands.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
-struct Words(Vec<String>);
+pub(crate) struct Words(Vec<String>);
 
 impl State for Words {
     type Command = String;
@@ -132,6 +132,22 @@ impl State for Words {
     fn query(&self, (): ()) -> Vec<String> {
         self.0.clone()
     }
+}
+
+pub(crate) async fn check_words(node: &Cluster) {
+    let words = node.state::<Words>("words").unwrap();
+    assert_eq!(words.query(Linearizable, ()).await.unwrap(), ["word 0", "word 1"]);
+}
+
+/// Checks the topic `events`, which releases from 0.1.3 on have written. The first of its four records was deleted.
+pub(crate) async fn check_events(node: &Cluster) {
+    let events = LogClient::from(node).partition("events", 0).await.unwrap();
+    assert_eq!(events.offsets().await.unwrap(), 1..4);
+    let event = events.follow(3).next().await.unwrap();
+    assert_eq!(event.value, "event 3");
+    assert_eq!(event.key.unwrap(), "ann");
+    assert_eq!(event.headers, [("trace".to_owned(), "4b".into())]);
+    assert_eq!(event.producer_time_ms, Some(5));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,22 +167,8 @@ async fn keys_records_groups_and_states_of_release_0_1_3_open_whole() {
             let node = builder.state("words", Words::default()).start().await.unwrap();
             rivven_group::serve(&node).unwrap();
             node.wait_ready(LIMIT).await.unwrap();
-            let words = node
-                .state::<Words>("words")
-                .unwrap()
-                .query(Linearizable, ())
-                .await;
-            assert_eq!(words.unwrap(), ["word 0", "word 1"]);
-
-            // The first of these four records was deleted.
-            let events = LogClient::from(&node).partition("events", 0).await.unwrap();
-            assert_eq!(events.offsets().await.unwrap(), 1..4);
-            let event = events.follow(3).next().await.unwrap();
-            assert_eq!(event.value, "event 3");
-            assert_eq!(event.key.unwrap(), "ann");
-            assert_eq!(event.headers, [("trace".to_owned(), "4b".into())]);
-            assert_eq!(event.producer_time_ms, Some(5));
-
+            check_words(&node).await;
+            check_events(&node).await;
             check(&node, 11).await;
             node.finalize_feature(RIVVEN_FEATURE, RIVVEN_LEVEL).await.unwrap();
             node.kill().await;

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Commit of the release before this one.
-pub(super) const PREVIOUS_RELEASE: &str = "3f11df1708c8c1f4aecf00a2ff0698ab9e8eabba";
+pub(super) const PREVIOUS_RELEASE: &str = "44cb7210455dec32cca5b7093a3c4bf8d83b7128";
 
 /// First release with records, whose clients and nodes lack the later methods for them.
 pub(super) const FIRST_WITH_RECORDS: &str = "1f99e114831cac050d1b90882f864ed9c47377dc";
