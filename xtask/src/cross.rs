@@ -3,6 +3,7 @@
 
 pub(crate) mod arm;
 pub(crate) mod macos_windows;
+pub(crate) mod minimum_rust;
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 

@@ -42,3 +42,24 @@ impl Files {
         Ok(())
     }
 }
+
+/// Targets of `[text](target)` in Markdown, outside code blocks, without those of other sites.
+pub(crate) fn links(text: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    let mut fenced = false;
+    for line in text.lines() {
+        if line.trim_start().starts_with("```") {
+            fenced = !fenced;
+        }
+        if fenced {
+            continue;
+        }
+        let targets = line.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
+        found.extend(
+            targets
+                .map(|(target, _)| target)
+                .filter(|target| !target.contains("://")),
+        );
+    }
+    found
+}

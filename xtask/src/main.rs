@@ -13,10 +13,12 @@ mod files;
 mod fuzz;
 mod http_api;
 mod install;
+mod licences;
 mod manifests;
 mod openraft;
 mod program;
 mod providers;
+mod publishing;
 mod python;
 mod released_api;
 mod sim;
@@ -38,8 +40,10 @@ struct Cli {
 enum Command {
     /// Run all checks that a change must pass. Modifies no files.
     Ci(ci::Args),
-    /// Apply all automatic fixes: lints and formatting.
+    /// Apply all automatic fixes: lints, formatting and `fix-packages`.
     Fix,
+    /// Copy the licence text into each package, and point the links of its README at the repository.
+    FixPackages,
     /// Check the conventions of this repository: dependencies between crates, file lengths, links, error codes.
     Tidy,
     /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
@@ -54,6 +58,10 @@ enum Command {
     Arm,
     /// Compile the program and the libraries for macOS and Windows, without linking. Needs micromamba.
     MacosWindows,
+    /// Build the workspace and its tests with the minimum Rust version. Needs micromamba.
+    MinimumRust,
+    /// Check the licences and the sources of all dependencies with cargo-deny. Needs micromamba.
+    Licences,
     /// Build static programs for Linux, with checksums and a software bill of materials.
     Dist(dist::Args),
     /// Install rivven-node from packages and from git without a C compiler, and build a program that uses the
@@ -144,12 +152,15 @@ fn main() -> ExitCode {
     let result = match Cli::parse().command {
         Command::Ci(args) => ci::check(root, &args).map(|()| true),
         Command::Fix => ci::fix(root).map(|()| true),
+        Command::FixPackages => publishing::fix(root).map(|()| true),
         Command::Tidy => tidy::report(root),
         Command::Cross => cross::main(root).map(|()| true),
         Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
         Command::Resolutions => openraft::resolutions::main(root).map(|()| true),
         Command::Arm => cross::arm::main(root).map(|()| true),
         Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
+        Command::MinimumRust => cross::minimum_rust::main(root).map(|()| true),
+        Command::Licences => licences::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
         Command::Install => install::main(root).map(|()| true),
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),

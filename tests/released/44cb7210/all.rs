@@ -16,7 +16,6 @@ include!("rivven_log.rs");
 include!("rivven_node.rs");
 include!("rivven_partition.rs");
 include!("rivven_raft.rs");
-include!("rivven_raft_store.rs");
 include!("rivven_sim.rs");
 include!("rivven_state.rs");
 include!("rivven_transport.rs");

@@ -58,6 +58,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
     (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
+    (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
 ];
@@ -76,6 +77,7 @@ const PACKAGES: &[Row] = &[
     ("python", "xtask python --require"),
     ("manifests", "xtask manifests --require"),
     ("cross", "xtask cross"),
+    ("licences", "xtask licences"),
     // The excluded crates are never published, and depend on one another.
     ("package", "package --workspace --exclude rivven-tests --exclude xtask --no-verify --allow-dirty --quiet"),
 ];
@@ -272,11 +274,13 @@ const INSTALLS: &[Row] = &[
     ("install", "xtask install"),
 ];
 
+const MINIMUM_RUST: Row = ("minimum-rust", "xtask minimum-rust");
 const ARM: Row = ("arm", "xtask arm");
 const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
 
 /// Commands of `cargo xtask fix`.
-pub(super) const REWRITES: [&str; 3] = [
+pub(super) const REWRITES: [&str; 4] = [
+    "xtask fix-packages",
     "clippy --workspace --all-targets --features=kafka,bare --fix --allow-dirty --allow-staged",
     "clippy --workspace --test * --features=kafka,bare --fix --allow-dirty --allow-staged",
     "fmt --all",

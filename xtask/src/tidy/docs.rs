@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{finding::Finding, sources::skipped_fences};
-use crate::files::Files;
+use crate::files::{Files, links};
 
 /// Checks every Markdown file.
 pub(super) fn check(root: &Path, files: &Files) -> Vec<Finding> {
@@ -17,7 +17,8 @@ pub(super) fn check(root: &Path, files: &Files) -> Vec<Finding> {
         .collect()
 }
 
-fn check_file(root: &Path, path: &Path, text: &str) -> Vec<Finding> {
+/// Checks `text` as the content of the file `path`.
+pub(super) fn check_file(root: &Path, path: &Path, text: &str) -> Vec<Finding> {
     let at = path.display();
     let mut findings: Vec<_> = skipped_fences(text.lines())
         .map(|line| Finding::fatal(format!("{at}:{line}: an `ignore` fence is never compiled")))
@@ -47,27 +48,6 @@ fn check_file(root: &Path, path: &Path, text: &str) -> Vec<Finding> {
 
 fn sibling(path: &Path, file: &str) -> PathBuf {
     path.parent().unwrap_or(Path::new("")).join(file)
-}
-
-/// Targets of `[text](target)` outside code blocks, without those of other sites.
-fn links(text: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut fenced = false;
-    for line in text.lines() {
-        if line.trim_start().starts_with("```") {
-            fenced = !fenced;
-        }
-        if fenced {
-            continue;
-        }
-        let targets = line.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
-        found.extend(
-            targets
-                .map(|(target, _)| target)
-                .filter(|target| !target.contains("://")),
-        );
-    }
-    found
 }
 
 /// Anchors of the headings, in GitHub's form.

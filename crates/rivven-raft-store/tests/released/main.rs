@@ -11,4 +11,5 @@ mod api {
     include!("../../../../tests/released/210dbfa/rivven_raft_store.rs");
     include!("../../../../tests/released/3f11df17/rivven_raft_store.rs");
     include!("../../../../tests/released/44a43d7/rivven_raft_store.rs");
+    include!("../../../../tests/released/44cb7210/rivven_raft_store.rs");
 }
