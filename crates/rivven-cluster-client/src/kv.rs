@@ -15,6 +15,7 @@ mod lock_error;
 mod node;
 mod queue_keys;
 mod renewal;
+mod ttl;
 mod watch;
 
 use std::{
@@ -392,9 +393,15 @@ impl Kv {
             deadline: self.timeout,
             id: self.id,
         };
+        let ttl_of_keys = ttl::of_keys(&command);
         match self.backend.propose(Op::Kv(command), options).await? {
             OpResponse::Kv(KvResponse::Refused(refusal)) => Err(WriteError::Refused(refusal)),
-            OpResponse::Kv(response) => Ok(response),
+            OpResponse::Kv(response) => {
+                if let Some(ttl) = ttl_of_keys.or_else(|| ttl::of_lease(&response)) {
+                    self.backend.note_lease(ttl);
+                }
+                Ok(response)
+            }
             other => Err(WriteError::unexpected(&other)),
         }
     }

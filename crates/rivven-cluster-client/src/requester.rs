@@ -9,6 +9,7 @@ use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_raft_proto::Consistency;
 use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -78,6 +79,18 @@ impl Requester {
         match &*self.0 {
             Side::Node(node) => node.tasks.child(),
             Side::Client(_) => TaskGroup::current(),
+        }
+    }
+
+    /// Tells a client that the protocol holds something that ends unless it is renewed within `ttl`. Has no effect on a
+    /// node. Locks, leases of keys, sessions and groups need no such call.
+    ///
+    /// From then on, each pause of the client on its way to another node lasts at most a tenth of the shortest such `ttl`.
+    /// Without a lease, a client of a leader with thousands of clients may pause for many seconds.
+    pub fn note_lease(&self, ttl: Duration) {
+        match &*self.0 {
+            Side::Node(_) => {}
+            Side::Client(client) => client.transport().pause_limit().note_lease(ttl),
         }
     }
 

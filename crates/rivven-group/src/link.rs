@@ -137,7 +137,11 @@ impl Link {
             coordinator: Some(reply.coordinator),
             nodes: reply.nodes,
         };
-        Ok(reply.exact.unwrap_or(reply.answer))
+        let answer = reply.exact.unwrap_or(reply.answer);
+        if let Answer::Assigned(assignment) = &answer {
+            self.requester.note_lease(assignment.session);
+        }
+        Ok(answer)
     }
 
     /// Node for attempt `number`. Attempts cycle through the last known coordinator, the nearest node, and the other

@@ -17,6 +17,7 @@ use rivven_cluster::{
 use rivven_group::{
     Assignment, Claim, Group, GroupError, Groups, MemberId, Offset, PartitionId, Subscription, Worker,
 };
+use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::{sleep, timeout};
 
 fn new_rig(founders: u64) -> Rig {
@@ -421,5 +422,22 @@ async fn a_worker_that_leaves_claims_untaken_is_named() {
     );
     let _second = next(&mut worker).await;
     timeout(TIMEOUT, until(false)).await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_session_of_a_worker_limits_the_pauses_of_its_client() {
+    let (rig, node) = start().await;
+    let config = ClientConfig::dev(rig.path()).unwrap();
+    let transport = config.open_transport().unwrap();
+    let client = simulation::connect(transport.clone(), &config.nodes)
+        .await
+        .unwrap();
+    let group = Groups::from(&client).group("billing").unwrap();
+    let _worker = group
+        .join(with_long_session(Subscription::shards(1)))
+        .await
+        .unwrap();
+    assert_eq!(transport.pause_limit().pause(Duration::MAX), TIMEOUT / 10);
     node.shutdown().await;
 }

@@ -18,7 +18,7 @@ use rivven_raft_proto::{
     limits::ProposalLimits,
     wire::{ProposeResponse, WireQuery, WireWait},
 };
-use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport, internal::TransportParts as _};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -315,6 +315,15 @@ impl<S: StateMachine> Client<S> {
         self.inner.search.reach(node, ctx.deadline).boxed().await
     }
 
+    /// Tells the client that the program holds something that ends unless it is renewed within `ttl`, such as a lease
+    /// that it has got with [`Self::propose`]. Sessions need no such call.
+    ///
+    /// From then on, each pause of the client on its way to a new leader lasts at most a tenth of the shortest such `ttl`.
+    /// Without a lease, a client of a leader with thousands of clients may pause for many seconds.
+    pub fn note_lease(&self, ttl: Duration) {
+        self.inner.note_lease(ttl);
+    }
+
     /// Leader that the client last heard of.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
@@ -369,6 +378,10 @@ impl Inner {
 impl Proposer for Inner {
     fn limits(&self) -> &ProposalLimits {
         &self.proposal_limits
+    }
+
+    fn note_lease(&self, ttl: Duration) {
+        self.transport.pause_limit().note_lease(ttl);
     }
 
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {

@@ -282,7 +282,10 @@ async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Resul
         }
     };
     match opened {
-        SystemResponse::SessionOpened { session } => Ok(session),
+        SystemResponse::SessionOpened { session } => {
+            proposer.note_lease(ttl);
+            Ok(session)
+        }
         other => Err(other.unexpected()),
     }
 }

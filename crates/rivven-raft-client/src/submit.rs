@@ -74,6 +74,9 @@ pub trait Proposer: Sync {
         None
     }
 
+    /// Records that this sender holds something that ends unless it is renewed within `ttl`. Only a client needs to know.
+    fn note_lease(&self, _ttl: Duration) {}
+
     /// Attempts some proposals once. Those that reach the log are adjacent there.
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a>;
 }

@@ -27,6 +27,7 @@ use crate::{
     PeerIdentity, PeerStatus, TaskGroup, TransferPipe, TransferSpec, Transport,
     identity::{PresentedCertificate, Revocations},
     mutex::lock,
+    network::TransportParts as _,
 };
 
 /// Interval at which a blocked frame of a transfer checks whether the cut has ended.
@@ -120,11 +121,13 @@ impl FaultLayer {
     /// Wraps a transport with faults. The original transport keeps working without faults.
     #[must_use]
     pub fn wrap(&self, transport: Transport) -> Transport {
-        Transport::new(Faulty {
+        let pause_limit = transport.pause_limit().clone();
+        let faulty = Faulty {
             inner: transport.into_network(),
             layer: self.clone(),
             unawaited: OnceLock::new(),
-        })
+        };
+        Transport::new(faulty).with_pause_limit(pause_limit)
     }
 
     /// Sets the profile of calls from `from` to `to`.

@@ -6,7 +6,7 @@ pub use crate::{
         limits::{CallLimits, Waiting},
     },
     identity::access::InCertificate,
-    limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, handshake_delay, keyed::KeyedLimits},
+    limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
     method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     mutex::lock,

@@ -3,6 +3,7 @@
 pub(crate) mod fair;
 pub(crate) mod flow;
 pub(crate) mod keyed;
+pub(crate) mod pause;
 
 use std::time::Duration;
 
@@ -25,13 +26,6 @@ pub const MAX_WAITING: usize = 1_024;
 
 /// Time without a packet after which a connection is considered lost.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Time for which a handshake may wait, when all clients of a node with this [queue](crate::LinkEstimate::queue) connect
-/// at once. A handshake costs about as much as eight calls, and most clients need two of them to find the leader.
-#[must_use]
-pub fn handshake_delay(queue: Duration) -> Duration {
-    queue.saturating_mul(16).min(Duration::from_secs(60))
-}
 
 /// Longest duration of a call, whatever its deadline: one hour.
 ///

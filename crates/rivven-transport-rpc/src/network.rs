@@ -21,6 +21,7 @@ use crate::{
     PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
     call::{failures, long_polls::LongPolls},
     identity::{PresentedCertificate, Revocations},
+    limits::pause::PauseLimit,
     metrics::{CallMetrics, CallSide},
     mutex::lock,
     router::{
@@ -184,6 +185,7 @@ pub struct Transport {
     /// Latest answer of each peer to a call of the class `Control`.
     answers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     ticks: Ticks,
+    pause_limit: PauseLimit,
     claims: Claims,
     check: Arc<OnceLock<Box<CalleeCheck>>>,
     /// Added to the id of every method and transfer.
@@ -206,6 +208,7 @@ impl Transport {
             long_polls: Arc::default(),
             answers: Arc::default(),
             ticks: Ticks::starting_at(Instant::now()),
+            pause_limit: PauseLimit::default(),
             claims: Claims::default(),
             check: Arc::default(),
             id_offset: 0,
@@ -486,6 +489,13 @@ pub trait TransportParts {
     /// Common times for the periodic checks of the node that uses this transport.
     fn ticks(&self) -> Ticks;
 
+    /// Limit of the pauses of the client that uses this transport.
+    fn pause_limit(&self) -> &PauseLimit;
+
+    /// Makes this handle share the limit that its network obeys.
+    #[must_use]
+    fn with_pause_limit(self, pause_limit: PauseLimit) -> Self;
+
     /// Network behind this handle.
     fn network(&self) -> &dyn Network;
 
@@ -500,6 +510,14 @@ pub trait TransportParts {
 impl TransportParts for Transport {
     fn ticks(&self) -> Ticks {
         self.ticks
+    }
+
+    fn pause_limit(&self) -> &PauseLimit {
+        &self.pause_limit
+    }
+
+    fn with_pause_limit(self, pause_limit: PauseLimit) -> Self {
+        Self { pause_limit, ..self }
     }
 
     fn network(&self) -> &dyn Network {

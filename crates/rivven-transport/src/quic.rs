@@ -100,7 +100,7 @@ use rivven_crypto::{EntropyError, Provider};
 use rivven_transport_pki::internal::spawn_upkeep;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
-    internal::{Ticks, lock},
+    internal::{PauseLimit, Ticks, TransportParts as _, lock},
 };
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -374,7 +374,9 @@ impl QuicTransportBuilder {
     /// [`BindError`]: the port is in use, the address does not belong to this machine, or the certificate
     /// belongs to another node.
     pub fn start(self) -> Result<Transport, BindError> {
-        self.start_network().map(Transport::new)
+        let network = self.start_network()?;
+        let pause_limit = network.shared.pause_limit.clone();
+        Ok(Transport::new(network).with_pause_limit(pause_limit))
     }
 
     fn start_network(self) -> Result<QuicNetwork, BindError> {
@@ -442,6 +444,7 @@ impl QuicTransportBuilder {
             upkeep: TaskGroup::new(callers.clone()),
             streams: TaskGroup::new(callers.clone()),
             last_queue: Mutex::default(),
+            pause_limit: PauseLimit::default(),
             #[cfg(test)]
             begun: Mutex::default(),
             callers: TaskGroup::new(callers),

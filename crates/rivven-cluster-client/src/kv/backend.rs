@@ -32,6 +32,9 @@ pub(super) trait Backend: fmt::Debug + Send + Sync {
 
     fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError>;
 
+    /// Records that the program holds a lease of `ttl`. Only a client needs to know.
+    fn note_lease(&self, _ttl: Duration) {}
+
     fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>>;
 
     fn page<'a>(

@@ -19,5 +19,6 @@ mod memory;
 mod network;
 mod operator;
 mod partitions;
+mod reconnects;
 mod settings;
 mod timeouts;

@@ -18,7 +18,7 @@ mod tests;
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_raft_proto::wire::WireMembers;
-use rivven_transport_rpc::{CallError, internal::handshake_delay};
+use rivven_transport_rpc::{CallError, internal::PauseLimit};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -159,6 +159,8 @@ pub(super) struct Routes {
     round_trip: Option<Duration>,
     /// Time that the last leader may need if all its clients call at once.
     queue: Duration,
+    /// Limit that the leases of this client set for its pauses.
+    pause_limit: PauseLimit,
     /// Latest refusal of the client's certificate as revoked.
     pub(super) revoked: Option<(Instant, String)>,
 }
@@ -174,13 +176,18 @@ impl Routes {
         }
     }
 
+    /// Keeps every pause within `pause_limit`.
+    pub(super) fn with_pause_limit(self, pause_limit: PauseLimit) -> Self {
+        Self { pause_limit, ..self }
+    }
+
     /// Questions that are due while a request waits for a route, or for the answer of the leader.
     pub(super) fn questions(&mut self, now: Instant, is_connected: &dyn Fn(NodeId) -> bool) -> Vec<Question> {
         if self.last_round.is_some_and(|last| now < last + MIN_PAUSE / 2) {
             return Vec::new();
         }
         self.last_round = Some(now);
-        let pause = match (self.route, self.leader_check.due(self.slack(), now)) {
+        let pause = match (self.route, self.leader_check.due(self.answer_timeout(), now)) {
             (None, _) => (self.continue_search(now) / 16).clamp(MIN_PAUSE, MAX_PAUSE),
             (Some(route), _) if route.is_relayed() => MAX_PAUSE,
             (Some(_), Due::Nothing { .. }) => return Vec::new(),
@@ -191,14 +198,15 @@ impl Routes {
         };
         // In a crowd, a slow handshake or a slow first answer means a busy node. Dialling another would add to the load.
         let sole_dial_time = self.sole_dial_time();
+        let longest_wait = self.pause_limit.handshake_wait(Duration::MAX);
         let is_dialled = |(node, member): (&NodeId, &Member)| match member.asked {
-            Asked::InFlight(_) if is_connected(*node) => member.was_dialled,
+            Asked::InFlight(since) if is_connected(*node) => member.was_dialled && now - since < longest_wait,
             Asked::InFlight(since) => now < since + sole_dial_time,
             Asked::Never | Asked::Ended(_) => false,
         };
         let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
             true => Dial::Nothing,
-            false => self.dial_backoff.take(self.queue, now),
+            false => self.dial_backoff.take(self.queue, &self.pause_limit, now),
         };
         let mut questions = self.ask_members(now, pause, dial, is_connected);
         for question in &questions {
@@ -209,9 +217,10 @@ impl Routes {
             }
         }
         if let (Some(search), None, Dial::Seeds | Dial::All) = (self.search, self.route, dial) {
+            let searched = now - search.since;
             questions.extend(
                 self.seeds
-                    .questions(now, now - search.since, self.has_seen_leader),
+                    .questions(now, searched, self.has_seen_leader, &self.pause_limit),
             );
         }
         questions
@@ -219,12 +228,12 @@ impl Routes {
 
     /// Shortest pause between two questions to a member.
     pub(super) fn min_pause(&self) -> Duration {
-        MIN_PAUSE.max(self.queue.min(MAX_AWAITED_QUEUE) / 8)
+        MIN_PAUSE.max(self.pause_limit.pause(self.queue.min(MAX_AWAITED_QUEUE) / 8))
     }
 
     /// Time by which the handshakes of the other clients may delay a new connection.
     pub(super) fn handshake_delay(&self) -> Duration {
-        handshake_delay(self.queue)
+        PauseLimit::handshake_delay(self.queue)
     }
 
     /// Time by which the other clients may delay the answer to a question on an open connection.
@@ -232,16 +241,22 @@ impl Routes {
         4 * self.queue.min(MAX_AWAITED_QUEUE)
     }
 
-    /// Time after which a request that has just been sent is late.
+    /// Time after which a request that has just been sent is late. A leader that is already silent gets no new time.
     pub(super) fn late_after(&self) -> Duration {
-        self.leader_check.answer_timeout(self.slack())
+        match self.leader_check.is_silent() {
+            true => Duration::ZERO,
+            false => self.answer_timeout(),
+        }
     }
 
     /// Time at which a late request looks for due [questions](Self::questions) again.
     pub(super) fn next_check(&self, now: Instant) -> Instant {
-        match self.route.map(|_| self.leader_check.due(self.slack(), now)) {
+        match self
+            .route
+            .map(|_| self.leader_check.due(self.answer_timeout(), now))
+        {
             Some(Due::Nothing { until }) => until,
-            Some(Due::AskOthers { pause }) => now + pause.max(self.min_pause()) / 2,
+            Some(Due::AskOthers { pause }) => now + self.pause_limit.pause(pause).max(self.min_pause()) / 2,
             Some(Due::AskLeader) | None => now + self.min_pause(),
         }
     }
@@ -460,9 +475,11 @@ impl Routes {
         self.queue = queue;
     }
 
-    /// Time that the leader gets for an answer, beyond that of its recent answers. It gets two before others are asked.
-    fn slack(&self) -> Duration {
-        2 * self.round_trip() + self.queue.min(MAX_AWAITED_QUEUE) / 2
+    /// Time that the leader gets for an answer: that of its recent answers, its queue, and the network delay. It gets this
+    /// time twice before others are asked.
+    fn answer_timeout(&self) -> Duration {
+        let at_leader = self.leader_check.pause() + self.queue.min(MAX_AWAITED_QUEUE) / 2;
+        self.pause_limit.pause(at_leader) + 2 * self.round_trip()
     }
 
     /// Time for which a client in a crowd dials no other member, while its handshake with one member is unfinished.
@@ -470,11 +487,12 @@ impl Routes {
     /// Over TCP, a suspended member looks like a busy one, because its host still accepts connections. After this time
     /// the client therefore dials a further member. The first handshake keeps its place in the member's queue.
     fn sole_dial_time(&self) -> Duration {
-        MIN_SOLE_DIAL_TIME + 4 * self.queue
+        self.pause_limit
+            .handshake_wait(MIN_SOLE_DIAL_TIME + 4 * self.queue)
     }
 
     fn silence_timeout(&self) -> Duration {
-        SILENCE_TIMEOUT + 4 * self.round_trip()
+        self.pause_limit.pause(SILENCE_TIMEOUT) + 4 * self.round_trip()
     }
 
     fn add(&mut self, node: NodeId) -> Option<&mut Member> {
@@ -523,6 +541,8 @@ impl Routes {
 
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
         let asked = &mut self.members.get_mut(&node)?.relay_asked;
-        asked.begin(now, RELAY_PAUSE).then_some(Question::Relay(node))
+        asked
+            .begin(now, self.pause_limit.pause(RELAY_PAUSE))
+            .then_some(Question::Relay(node))
     }
 }

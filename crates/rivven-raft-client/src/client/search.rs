@@ -7,7 +7,10 @@ use std::{
 };
 
 use rivven_raft_proto::wire::{CheckRelay, Members};
-use rivven_transport_rpc::{CallCtx, CallError, PeerStatus, TaskGroup, Transport, internal::lock};
+use rivven_transport_rpc::{
+    CallCtx, CallError, PeerStatus, TaskGroup, Transport,
+    internal::{TransportParts as _, lock},
+};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::watch,
@@ -88,7 +91,8 @@ impl Search {
         members: BTreeMap<NodeId, PeerAddr>,
     ) -> Arc<Self> {
         let [.., high, low] = transport.local().instance.to_bytes();
-        let mut routes = Routes::new(seeds, u16::from_be_bytes([high, low]).into());
+        let lot = u16::from_be_bytes([high, low]).into();
+        let mut routes = Routes::new(seeds, lot).with_pause_limit(transport.pause_limit().clone());
         for (node, addr) in routes.learn(members, true) {
             transport.set_address(node, addr);
         }

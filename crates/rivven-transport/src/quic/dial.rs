@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use quinn::{ConnectionError, VarInt};
 use rivven_crypto::random_bytes;
-use rivven_transport_rpc::internal::Dialler;
+use rivven_transport_rpc::internal::{Dialler, PauseLimit};
 use rivven_types::NodeId;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info};
 
 use super::{
@@ -48,6 +48,7 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
     let mut changes = (route.subscribe(), watch.subscribe());
     let mut denied = shared.denied.subscribe();
     let mut failures = 0_u32;
+    let mut failed_at = Instant::now();
     let mut connected: Option<Instant> = None;
     let tried = Tried::default();
     let mut last_error = None;
@@ -76,16 +77,19 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
         if let Some(connected) = connected.take() {
             let failed = connected.elapsed() < STABLE_AFTER && route.has_failed();
             failures = if failed { failures.saturating_add(1) } else { 0 };
+            failed_at = Instant::now();
         }
         if shared.tcp_client.is_some() {
             failures = failures.min(TCP_BACKOFF_STEPS);
         }
         if failures > 0 {
+            // The pause counts from the failure. A peer that failed long ago may have restarted, and may lead by now.
+            let next_attempt = failed_at + backoff(failures, &shared.pause_limit);
             tokio::select! {
                 biased;
                 () = route.retry.notified() => failures = 0,
                 () = returns(&shared, &tried) => {}
-                () = sleep(backoff(failures)) => {}
+                () = sleep_until(next_attempt) => {}
             }
             if !route.needs_connection(&watch.current()) {
                 continue;
@@ -105,6 +109,7 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
             Err(error) => {
                 debug!(peer = peer.node, ?purpose, ?error, failures, "no connection");
                 failures = failures.saturating_add(1);
+                failed_at = Instant::now();
                 last_error = Some(error.clone());
                 route.note(Link::Failed(error));
             }
@@ -114,12 +119,14 @@ async fn supervise(shared: Arc<Shared>, peer: Arc<Peer>, purpose: Purpose) {
 
 /// Random pause below a bound that doubles with each failure ("full jitter"), so that many nodes do not reconnect to a
 /// restarted one at the same time.
-fn backoff(failures: u32) -> Duration {
+fn backoff(failures: u32, limit: &PauseLimit) -> Duration {
     let bound = MIN_BACKOFF
         .saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX))
         .min(MAX_BACKOFF);
     let random = random_bytes().map_or(u16::MAX, u16::from_be_bytes);
-    bound.mul_f64(f64::from(random) / f64::from(u16::MAX))
+    limit
+        .pause(bound)
+        .mul_f64(f64::from(random) / f64::from(u16::MAX))
 }
 
 async fn connect(
@@ -282,7 +289,7 @@ mod tests {
     fn pauses_grow_to_their_bound_and_never_beyond() {
         for (failures, bound) in [(0, MIN_BACKOFF), (3, MIN_BACKOFF * 8), (40, MAX_BACKOFF)] {
             for _ in 0..100 {
-                assert!(backoff(failures) <= bound);
+                assert!(backoff(failures, &PauseLimit::default()) <= bound);
             }
         }
     }

@@ -6,7 +6,7 @@
 //! and their work on them would be wasted. The clients would then have to start over.
 //!
 //! Each client therefore waits for a permit before it dials, and sends no packets while it waits. Permits are granted
-//! in order of arrival.
+//! in order of arrival. A client whose lease allows no longer wait dials without a permit.
 
 use std::{pin::pin, time::Duration};
 
@@ -25,7 +25,7 @@ pub(super) const MAX_DIALS: usize = 32;
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(500);
 
 /// Permits for dialling. All clients of the process share this semaphore, because they also share the processors.
-static PERMITS: Semaphore = Semaphore::const_new(MAX_DIALS);
+pub(super) static PERMITS: Semaphore = Semaphore::const_new(MAX_DIALS);
 
 /// Permit to dial a node. It limits how many clients of this process dial at the same time.
 pub(super) struct DialPermit {
@@ -46,7 +46,9 @@ impl DialPermit {
             // Clear the error of the previous dial before waiting for a permit. Callers that need this connection would
             // otherwise see the old error during the wait, and conclude that the node is dead.
             route.begin_attempt(None);
-            permit = PERMITS.acquire().await.ok();
+            let longest_wait = shared.pause_limit.handshake_wait(Duration::MAX);
+            let acquired = timeout(longest_wait, PERMITS.acquire()).await;
+            permit = acquired.ok().and_then(Result::ok);
         }
         Self { permit, has_waited }
     }

@@ -12,7 +12,7 @@ use quinn::{Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, bind_udp,
-    internal::{Ticks, handshake_delay, lock},
+    internal::{PauseLimit, Ticks, lock},
     plain_addr,
 };
 use rivven_types::{AddrScope, ClusterId, NodeId};
@@ -58,6 +58,8 @@ pub(super) struct Shared {
     /// Queue that a node has last announced to this client. Its other clients lose it at the same time, and each of their
     /// handshakes takes as long as several calls.
     pub(super) last_queue: Mutex<Duration>,
+    /// Limit that the leases of this client set for its pauses.
+    pub(super) pause_limit: PauseLimit,
     /// Number of QUIC handshakes that this endpoint has begun.
     #[cfg(test)]
     pub(super) begun: Mutex<usize>,
@@ -132,7 +134,7 @@ impl Shared {
 
     /// Time for which the handshakes of the other clients of a lost node may delay one of this client.
     pub(super) fn handshake_delay(&self) -> Duration {
-        handshake_delay(*lock(&self.last_queue))
+        PauseLimit::handshake_delay(*lock(&self.last_queue))
     }
 
     pub(super) fn is_closing(&self) -> bool {

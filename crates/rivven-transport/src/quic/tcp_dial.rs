@@ -78,7 +78,8 @@ pub(super) async fn reach_peer(
         let stagger = async {
             sleep(DIAL_STAGGER).await;
             if is_queued.load(Ordering::Relaxed) {
-                sleep(QUEUED_STAGGER + shared.handshake_delay()).await;
+                let wait = QUEUED_STAGGER + shared.handshake_delay();
+                sleep(shared.pause_limit.handshake_wait(wait)).await;
             }
         };
         tokio::select! {

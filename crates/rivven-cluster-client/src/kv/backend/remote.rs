@@ -41,6 +41,10 @@ impl Backend for Remote {
         Ok(Submitter::of_client(&self.0, timeout))
     }
 
+    fn note_lease(&self, ttl: Duration) {
+        self.0.note_lease(ttl);
+    }
+
     fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>> {
         Box::pin(async move { Ok(self.within(options.timeout).get(key, options.consistency).await?) })
     }

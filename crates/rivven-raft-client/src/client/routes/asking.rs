@@ -5,7 +5,7 @@ use std::time::Duration;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{Member, Question, Routes, dial_backoff::Dial};
+use super::{Member, Question, Routes, dial_backoff::Dial, question::Asked};
 
 /// Maximum number of members that a client asks for the leader in one round. In addition, the client asks any node that
 /// one of these members has named as leader in an earlier answer.
@@ -22,7 +22,7 @@ impl Routes {
         mut dial: Dial,
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Question> {
-        let pause = pause.max(self.min_pause());
+        let pause = self.pause_limit.pause(pause).max(self.min_pause());
         let silence_timeout = self.silence_timeout();
         let route = self.route;
         let is_other = |node: &NodeId| route.is_none_or(|route| route.node != *node);
@@ -59,9 +59,11 @@ impl Routes {
             };
             let is_silent = member.is_silent(now, silence_timeout);
             // A member has reported `leader` as the leader. If the client has already waited out the dial backoff once
-            // in this search, it contacts `leader` without a second wait. This shortcut does not apply if `leader` is
-            // known to have failed.
-            if may_ask(self, leader) || (member.failure().is_none() && self.dial_backoff.has_dialled()) {
+            // in this search, it contacts `leader` without a second wait. This shortcut does not apply if `leader` has
+            // failed a question in this search. An earlier failure says nothing, because the node may have restarted.
+            let has_just_failed = member.failure().is_some()
+                && matches!(member.asked, Asked::Ended(at) if self.dial_backoff.includes(at));
+            if may_ask(self, leader) || (!has_just_failed && self.dial_backoff.has_dialled()) {
                 questions.extend(self.ask(leader, now, pause));
             }
             if is_silent {

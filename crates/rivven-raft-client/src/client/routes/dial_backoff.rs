@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use rivven_transport_rpc::internal::PauseLimit;
 use rivven_types::internal::SplitMix64;
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ pub(super) struct DialBackoff {
     random: SplitMix64,
     /// Number of the next dial attempt, and the time at which it is due.
     next: Option<(u32, Instant)>,
+    /// Time at which the present backoff began.
+    began: Option<Instant>,
 }
 
 /// Connections that a client may open now.
@@ -63,6 +66,7 @@ impl DialBackoff {
         Self {
             random: SplitMix64::new(seed, 0),
             next: None,
+            began: None,
         }
     }
 
@@ -71,10 +75,11 @@ impl DialBackoff {
     ///
     /// `queue` sets the initial backoff. It is the time that the previous leader may need to answer if all its clients
     /// call at once.
-    pub(super) fn take(&mut self, queue: Duration, now: Instant) -> Dial {
+    pub(super) fn take(&mut self, queue: Duration, limit: &PauseLimit, now: Instant) -> Dial {
         if queue.is_zero() {
             return Dial::All;
         }
+        self.began.get_or_insert(now);
         let (number, dial) = match self.next {
             None => (0, Dial::Nothing),
             Some((_, at)) if now < at => return Dial::Nothing,
@@ -82,7 +87,7 @@ impl DialBackoff {
             Some((number, _)) => (number + 1, Dial::OneMember),
         };
         let bound = MAX_PAUSE.min(queue * (1 << number.min(MAX_DOUBLINGS)));
-        self.next = Some((number, now + self.random.up_to(bound)));
+        self.next = Some((number, now + self.random.up_to(limit.pause(bound))));
         dial
     }
 
@@ -91,8 +96,14 @@ impl DialBackoff {
         self.next.is_some_and(|(number, _)| number > 0)
     }
 
+    /// Whether `time` lies within the present backoff.
+    pub(super) fn includes(&self, time: Instant) -> bool {
+        self.began.is_some_and(|began| began <= time)
+    }
+
     /// Resets the backoff, because a leader has answered.
     pub(super) const fn end(&mut self) {
         self.next = None;
+        self.began = None;
     }
 }

@@ -61,15 +61,15 @@ impl LeaderCheck {
         }
     }
 
-    /// Timeout for an answer from the leader. It includes `slack`, which allows for network delay and for time spent
-    /// queued behind the calls of other clients.
-    pub(super) fn answer_timeout(&self, slack: Duration) -> Duration {
-        self.pause() + slack
+    /// Whether the leader has been asked whether it still leads, and has answered nothing since.
+    pub(super) const fn is_silent(&self) -> bool {
+        self.silent_since.is_some()
     }
 
-    pub(super) fn due(&self, slack: Duration, now: Instant) -> Due {
+    /// Returns the next step of a client that gives the leader `answer_timeout` for each answer.
+    pub(super) fn due(&self, answer_timeout: Duration, now: Instant) -> Due {
         let since = self.silent_since.or(self.answered);
-        let until = since.map_or(now, |since| since + self.answer_timeout(slack));
+        let until = since.map_or(now, |since| since + answer_timeout);
         match self.silent_since {
             _ if now < until => Due::Nothing { until },
             None => Due::AskLeader,
@@ -79,7 +79,8 @@ impl LeaderCheck {
         }
     }
 
-    fn pause(&self) -> Duration {
+    /// Time that the leader gets for an answer, without the allowance for network delay and queueing.
+    pub(super) fn pause(&self) -> Duration {
         self.expected.clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY)
     }
 }

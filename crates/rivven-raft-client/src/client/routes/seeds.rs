@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_transport_rpc::CallError;
+use rivven_transport_rpc::{CallError, internal::PauseLimit};
 use rivven_types::PeerAddr;
 use tokio::time::Instant;
 
@@ -46,11 +46,13 @@ impl Seeds {
         now: Instant,
         searched: Duration,
         members_first: bool,
+        limit: &PauseLimit,
     ) -> Vec<Question> {
-        let first = if members_first { SEED_DELAY } else { Duration::ZERO };
+        let delay = limit.pause(SEED_DELAY);
+        let first = if members_first { delay } else { Duration::ZERO };
         let count = u32::try_from(self.0.len()).unwrap_or(u32::MAX).max(1);
-        let stagger = SEED_STAGGER.min(SEED_DELAY / count);
-        let pause = (searched / 2).clamp(MIN_PAUSE, MAX_SEED_PAUSE);
+        let stagger = SEED_STAGGER.min(delay / count);
+        let pause = limit.pause((searched / 2).clamp(MIN_PAUSE, MAX_SEED_PAUSE));
         let due = self.0.iter_mut().zip(0_u32..).filter_map(|(seed, before)| {
             let is_due = searched >= first + stagger * before && seed.asked.begin(now, pause);
             // The first node that answers at a name may be the one that is of no use.

@@ -243,3 +243,88 @@ fn a_client_of_a_crowd_turns_from_a_member_that_never_finishes_its_handshake() {
         assert_eq!(seconds.next(), Some(first + 11), "lot {lot}");
     }
 }
+
+/// Client that uses node 1 of three as the leader, which has announced a queue of 16 s.
+fn in_a_large_crowd(lot: u64, now: Instant) -> Routes {
+    let mut routes = Routes::new(&[], lot);
+    routes.answered(1, names(Some(1), 3), ms(0), now);
+    routes.expect_queue(ms(16_000));
+    routes
+}
+
+/// Time and content of the first questions from `start` on.
+fn first_questions(
+    routes: &mut Routes,
+    start: Instant,
+    is_connected: &dyn Fn(NodeId) -> bool,
+) -> (Instant, Vec<Question>) {
+    let times = (1..10_000).map(|step| start + MIN_PAUSE * step);
+    let mut rounds = times.map(|now| (now, routes.questions(now, is_connected)));
+    rounds.find(|(_, questions)| !questions.is_empty()).unwrap()
+}
+
+#[test]
+fn a_restarted_node_that_is_named_as_the_leader_is_dialled_at_once_but_only_once() {
+    // Node 2 has failed in an earlier restart. Node 1 is the leader that the client has just lost.
+    for restarted in [2, 1] {
+        let start = Instant::now();
+        let mut routes = in_a_large_crowd(7, start);
+        routes.unanswered(2, "restarts".into(), start);
+        routes.failed(1, "restarts".into());
+        let (now, questions) = first_questions(&mut routes, start + ms(60_000), &|_| false);
+        assert_eq!(questions, [Question::Leader(3)]);
+        routes.answered(3, names(Some(restarted), 3), ms(0), now);
+        let only_three = |node| node == 3;
+        let dial = Question::Leader(restarted);
+        assert!(
+            routes.questions(now, &only_three).contains(&dial),
+            "node {restarted}"
+        );
+        // A follower may name a dead leader, which must not be dialled without a backoff again.
+        routes.unanswered(restarted, "refused".into(), now);
+        assert!(!routes.questions(now + MAX_PAUSE, &only_three).contains(&dial));
+    }
+}
+
+#[test]
+fn the_holder_of_a_lease_leaves_a_silent_leader_within_three_tenths_of_it() {
+    let mut dial_times = std::collections::BTreeSet::new();
+    for lot in 0..50 {
+        let start = Instant::now();
+        let mut routes = in_a_large_crowd(lot, start);
+        routes.pause_limit.note_lease(ms(5_000));
+        routes.served(1, ms(1_000), start);
+        assert_eq!(routes.late_after(), ms(500));
+        let only_one = |node| node == 1;
+        let (checked, questions) = first_questions(&mut routes, start, &only_one);
+        assert_eq!(questions, [Question::StillLeads(1)]);
+        assert_eq!(
+            routes.late_after(),
+            ms(0),
+            "a repeated renewal does not begin the wait again"
+        );
+        let (dialled, _) = first_questions(&mut routes, checked, &only_one);
+        assert!(dialled - start <= ms(1_500) + MIN_PAUSE, "lot {lot}");
+        dial_times.insert(dialled - start);
+    }
+    assert!(
+        dial_times.len() > 20,
+        "the dials are still spread: {dial_times:?}"
+    );
+}
+
+#[test]
+fn the_holder_of_a_lease_leaves_a_member_that_hangs_during_or_after_its_handshake() {
+    for finishes_handshake in [false, true] {
+        let start = Instant::now();
+        let mut routes = in_a_large_crowd(6, start);
+        routes.pause_limit.note_lease(ms(10_000));
+        routes.failed(1, "killed".into());
+        let (first, questions) = first_questions(&mut routes, start, &|_| false);
+        assert_eq!(questions, [Question::Leader(2)]);
+        let (second, questions) =
+            first_questions(&mut routes, first, &|node| finishes_handshake && node == 2);
+        assert_eq!(questions, [Question::Leader(3)]);
+        assert_eq!(second - first, ms(2_500));
+    }
+}

@@ -1,6 +1,7 @@
 //! Tests of more handshakes at once than a node admits.
 
 use futures_util::future::join_all;
+use rivven_transport_rpc::internal::TransportParts as _;
 use tokio::time::timeout;
 
 use super::*;
@@ -150,4 +151,70 @@ async fn a_tcp_client_of_a_crowd_takes_a_node_that_is_back_for_busy_and_not_for_
         answer = echo(&client, 1, ctx(60_000)) => panic!("no node runs: {answer:?}"),
         () = restart => {}
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_waits_for_its_turn_to_dial_only_as_long_as_its_lease_allows() {
+    use crate::quic::dial_limit::{DialPermit, MAX_DIALS, PERMITS};
+
+    let _taken = PERMITS.acquire_many(MAX_DIALS.try_into().unwrap()).await.unwrap();
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let many = identity_of(&authority(), &client("many"));
+    let (_client, shared) = client_of_a_crowd(&many, silent.local_addr().unwrap());
+    let route = route::Route::new();
+    let turn = || timeout(Duration::from_secs(3), DialPermit::acquire(&shared, &route));
+    assert!(turn().await.is_err());
+    shared.pause_limit.note_lease(Duration::from_secs(10));
+    assert!(turn().await.is_ok());
+}
+
+/// Client over TCP, and the listener that it takes for node 1.
+async fn tcp_client_and_listener() -> (Transport, tokio::net::TcpListener) {
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+        .await
+        .unwrap();
+    let settings = quic(identity_of(&authority(), &client("many"))).carrier(Carrier::Tcp);
+    let client = settings.runtime(Handle::current()).start().unwrap();
+    client.set_address(1, listener.local_addr().unwrap().into());
+    (client, listener)
+}
+
+#[tokio::test]
+async fn a_client_with_a_short_lease_repeats_a_failed_dial_soon() {
+    let (client, listener) = tcp_client_and_listener().await;
+    client.pause_limit().note_lease(Duration::from_millis(500));
+    // These take 0.75 s on average, and 20 s without the lease.
+    let failing = async {
+        for _ in 0..30 {
+            drop(listener.accept().await.unwrap());
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = echo(&client, 1, ctx(10_000)) => panic!("too few attempts: {answer:?}"),
+        () = failing => {}
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_failed_long_ago_is_dialled_without_a_pause() {
+    let (client, listener) = tcp_client_and_listener().await;
+    let peer_has_failed = || client.status(1) == PeerStatus::Down;
+    let mut waited = Duration::ZERO;
+    // With a pause before each, these attempts would wait for 10 s on average.
+    for _ in 0..16 {
+        let began = Instant::now();
+        let accepted = tokio::select! {
+            biased;
+            answer = echo(&client, 1, ctx(10_000)) => panic!("no attempt: {answer:?}"),
+            accepted = listener.accept() => accepted.unwrap(),
+        };
+        waited += began.elapsed();
+        drop(accepted);
+        until("a failed attempt", peer_has_failed).await;
+        tokio::time::pause();
+        sleep(limits::MAX_BACKOFF).await;
+        tokio::time::resume();
+    }
+    assert!(waited < Duration::from_secs(4), "{waited:?}");
 }
