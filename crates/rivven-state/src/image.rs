@@ -15,9 +15,30 @@ const SHORT_MARK: u8 = 1;
 const LONG_MARK: u8 = 2;
 
 /// Tags in the trailer that may follow an image. `TRAILER_PENDING` is a keep-alive while the sender computes the
-/// checksum of its data. `TRAILER_SUM` precedes that checksum.
+/// checksums of its data. The other two tags precede the fields of a [`Trailer`].
 pub(crate) const TRAILER_PENDING: u8 = 0;
-pub(crate) const TRAILER_SUM: u8 = 1;
+const TRAILER_SUM: u8 = 1;
+const TRAILER_HASH: u8 = 2;
+
+/// Checksums of the sender's data, which may follow an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Trailer {
+    /// Sum that ignores the order of the bytes. Release 0.1.4 reads only this field.
+    pub(crate) sum: [u8; 8],
+    /// Hash of the bytes in their order. Release 0.1.4 sends none.
+    pub(crate) hash: Option<u64>,
+}
+
+impl Trailer {
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let mut bytes = [&[TRAILER_SUM][..], &self.sum].concat();
+        if let Some(hash) = self.hash {
+            bytes.push(TRAILER_HASH);
+            bytes.extend(hash.to_le_bytes());
+        }
+        bytes
+    }
+}
 
 /// Position of a replica's data: the Raft group that it belongs to, and the last command and migration that it
 /// includes.
@@ -154,21 +175,27 @@ impl<'a> ImageReader<'a> {
         Ok(reader)
     }
 
-    /// Returns the checksum of the sender's data, which the sender may append to the image in a trailer. Call this only
-    /// after the whole content of the image has been read.
-    pub(crate) fn trailer(&mut self) -> Option<[u8; 8]> {
-        loop {
-            match read_array(self.input).ok()? {
-                [TRAILER_PENDING] => {}
-                [TRAILER_SUM] => return read_array(self.input).ok(),
-                _ => return None,
-            }
-        }
+    /// Returns the trailer, if the sender has appended one. Call this only after the whole content of the image has been
+    /// read.
+    pub(crate) fn trailer(&mut self) -> Option<Trailer> {
+        let sum = self.trailer_field(TRAILER_SUM)?;
+        let hash = self.trailer_field(TRAILER_HASH).map(u64::from_le_bytes);
+        Some(Trailer { sum, hash })
     }
 
     /// First error that occurred while reading the image, such as an I/O error or a wrong checksum.
     pub(crate) fn error(&self) -> Option<&str> {
         self.error.as_deref()
+    }
+
+    fn trailer_field(&mut self, tag: u8) -> Option<[u8; 8]> {
+        loop {
+            match read_array(self.input).ok()? {
+                [TRAILER_PENDING] => {}
+                [found] if found == tag => return read_array(self.input).ok(),
+                _ => return None,
+            }
+        }
     }
 
     fn read_piece(&mut self) -> io::Result<()> {
@@ -262,6 +289,21 @@ mod tests {
                 content(&changed).is_err() && content(&whole[..at]).is_err(),
                 "{at}"
             );
+        }
+    }
+
+    #[test]
+    fn a_trailer_begins_as_in_release_0_1_4_and_may_end_there() {
+        let released = [1, 7, 7, 7, 7, 7, 7, 7, 7];
+        let hashed = [&released[..], &[2, 9, 0, 0, 0, 0, 0, 0, 0]].concat();
+        for (hash, encoded) in [(None, &released[..]), (Some(9), &hashed)] {
+            let trailer = Trailer { sum: [7; 8], hash };
+            assert_eq!(trailer.to_bytes(), encoded);
+            let bytes = [&image(b"bank")[..], &[0, 0], encoded].concat();
+            let mut input = bytes.as_slice();
+            let mut reader = ImageReader::new(&mut input).unwrap();
+            reader.read_to_end(&mut Vec::new()).unwrap();
+            assert_eq!(reader.trailer(), Some(trailer));
         }
     }
 

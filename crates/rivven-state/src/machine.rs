@@ -1,6 +1,7 @@
 //! Type-erased interface to a program's state, so that the rest of this crate is not generic and is compiled only once.
 
 mod byte_sum;
+mod checksums;
 mod disk;
 mod effects;
 mod failure;
@@ -14,7 +15,8 @@ pub(crate) mod round_trip;
 
 pub(crate) use self::{
     byte_sum::ByteSum,
-    disk::OnDisk,
+    checksums::Checksums,
+    disk::{OnDisk, note_default_content},
     effects::{Effect, EffectKind},
     failure::Failure,
     interface::{Answer, Content, Hashing, Machine, Open, Opener, Reply, Timer},

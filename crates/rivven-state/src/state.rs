@@ -350,6 +350,7 @@ pub trait DiskState: Messages + Send + Sync {
     /// # Errors
     /// Like [`Self::image`].
     fn write_content(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
+        crate::machine::note_default_content();
         Self::write_image(image, out)
     }
 

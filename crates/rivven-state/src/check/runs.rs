@@ -9,7 +9,7 @@ use crate::machine::{Answer, ByteSum, Failure};
 /// reads the system clock gives different results even if it uses only whole seconds.
 const CLOCK_STEP: Duration = Duration::from_millis(1_010);
 
-const HASH_ORDER: &str = "the answer has the order of a `HashMap` or `HashSet`; sort it, or use a `BTreeMap`";
+const HASH_ORDER: &str = "the result has the order of a `HashMap` or `HashSet`; sort it, or use a `BTreeMap`";
 
 /// Disturbance that a run applies to its replica after each command.
 #[derive(Clone, Copy)]
@@ -70,9 +70,15 @@ pub(super) fn all(samples: Samples, previous: Option<Samples>) -> Result<(), Str
             let Some(difference) = step_difference(expected, found) else {
                 continue;
             };
-            let cause = match is_reordered(expected, found) {
-                true => HASH_ORDER,
-                false => event.likely_cause(subject.opener.is_in_memory()),
+            let cause = event.likely_cause(subject.opener.is_in_memory());
+            let cause = match (is_reordered(expected, found), event) {
+                (true, Event::Nothing) => HASH_ORDER.to_owned(),
+                (true, Event::Restart | Event::Crash | Event::Refill) => {
+                    format!(
+                        "fields or rows are read in another order than they were written, or {HASH_ORDER}"
+                    )
+                }
+                (false, _) => cause.to_owned(),
             };
             let replica = event.replica();
             return Err(format!(
@@ -209,18 +215,21 @@ fn step_difference(expected: &Step, found: &Step) -> Option<String> {
 
 fn view_difference(expected: &View, found: &View) -> Option<String> {
     let mut replies = expected.replies.iter().zip(&found.replies);
-    match replies.position(|(expected, found)| expected != found) {
+    match replies.position(|(expected, found)| expected.hash != found.hash) {
         Some(at) => Some(format!("gives another reply to query {}", at + 1)),
         None if expected.timer != found.timer => Some("has another timer".to_owned()),
         None => (expected.data != found.data).then(|| "has other data".to_owned()),
     }
 }
 
-/// Whether two answers have the same content in a different order.
+/// Whether an answer or a reply has the same bytes in a different order. This only chooses the likely cause of a
+/// difference.
 fn is_reordered(expected: &Step, found: &Step) -> bool {
-    let Some((expected, found)) = expected.answer.as_ref().zip(found.answer.as_ref()) else {
-        return false;
-    };
     let sum = |answer: &Answer| answer.bytes.as_deref().map(ByteSum::of);
-    expected.hash != found.hash && sum(expected) == sum(found)
+    let mut answers = expected.answer.iter().zip(&found.answer);
+    let mut replies = expected.view.replies.iter().zip(&found.view.replies);
+    answers.any(|(one, other)| one.hash != other.hash && sum(one) == sum(other))
+        || replies.any(|(one, other)| {
+            one.hash != other.hash && ByteSum::of(&one.bytes) == ByteSum::of(&other.bytes)
+        })
 }

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     image::{ImageReader, ImageWriter, Mark},
     local::remove_tree,
-    machine::{Answer, ByteSum, EncodedCommand, Failure, Hashing, Machine, Opener, Program},
+    machine::{Answer, EncodedCommand, Failure, Hashing, Machine, Opener, Program, Reply, Timer},
     queue::{Command, Kind},
     state::{BoxError, Context},
 };
@@ -87,8 +87,8 @@ fn logged(index: u64, command: EncodedCommand, kind: Kind) -> Command {
 pub(super) struct View {
     /// Hash of the replica's data. Replicas with equal data have equal hashes.
     pub(super) data: u64,
-    /// Checksum of the reply to each sample query.
-    pub(super) replies: Vec<ByteSum>,
+    /// Reply to each sample query, with its hash.
+    pub(super) replies: Vec<Reply>,
     pub(super) timer: Option<TimerView>,
 }
 
@@ -96,8 +96,8 @@ pub(super) struct View {
 #[derive(PartialEq, Eq)]
 pub(super) struct TimerView {
     due_ms: u64,
-    /// Checksum of the timer's command.
-    command: ByteSum,
+    /// Hash of the timer's command.
+    command: u64,
 }
 
 /// Replica in a directory of its own.
@@ -145,11 +145,15 @@ impl<'a> Replica<'a> {
     pub(super) fn view(&self) -> Result<View, Failure> {
         let mut data = Vec::new();
         self.machine.comparable()?(&mut data)?;
-        let reply = |query: &Vec<u8>| {
-            let reply = self.machine.query(query, Hashing::Off)?.finish()?;
-            Ok(ByteSum::of(&reply.bytes))
+        let reply = |query: &Vec<u8>| self.machine.query(query, Hashing::On)?.finish();
+        let timer_view = |timer: Timer| {
+            let EncodedCommand { version, bytes } = timer.command;
+            let command = self.subject.program.command_hash(version, &bytes);
+            command.map(|command| TimerView {
+                due_ms: timer.due_ms,
+                command,
+            })
         };
-        let timer = self.machine.next_timer()?;
         Ok(View {
             data: xxh3_64(&data),
             replies: self
@@ -158,10 +162,7 @@ impl<'a> Replica<'a> {
                 .iter()
                 .map(reply)
                 .collect::<Result<_, Failure>>()?,
-            timer: timer.map(|timer| TimerView {
-                due_ms: timer.due_ms,
-                command: ByteSum::of(&timer.command.bytes),
-            }),
+            timer: self.machine.next_timer()?.map(timer_view).transpose()?,
         })
     }
 

@@ -1,10 +1,6 @@
-//! [`ByteSum`]: compares two encodings without regard to the order of their parts.
+//! [`ByteSum`]: proves that two encodings differ in more than the order of their parts.
 
-use std::{
-    array,
-    io::{self, Read, Write},
-    sync::LazyLock,
-};
+use std::{array, sync::LazyLock};
 
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
@@ -19,7 +15,7 @@ static HASHES: LazyLock<[u64; 256]> = LazyLock::new(|| array::from_fn(|byte| xxh
 /// nor the encoded bytes show where the order is arbitrary, so this checksum ignores all order.
 ///
 /// Changing, removing or adding a part changes the sum, but reordering parts does not. Different sums therefore prove
-/// that the content differs. The only change that the sum misses is one that swaps bytes.
+/// that the content differs. Equal sums prove nothing: `(1, 2)` and `(2, 1)` have the same sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ByteSum(u64);
 
@@ -39,21 +35,10 @@ impl ByteSum {
         self.0.to_le_bytes()
     }
 
-    fn add(&mut self, bytes: &[u8]) {
+    pub(super) fn add(&mut self, bytes: &[u8]) {
         let table = &*HASHES;
         let hashes = bytes.iter().filter_map(|byte| table.get(usize::from(*byte)));
         self.0 = hashes.fold(self.0, |sum, hash| sum.wrapping_add(*hash));
-    }
-}
-
-impl Write for ByteSum {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.add(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 
@@ -71,20 +56,6 @@ impl Flavor for ByteSum {
 
     fn finalize(self) -> postcard::Result<Self> {
         Ok(self)
-    }
-}
-
-/// Reader that sums the bytes that it yields.
-pub(crate) struct SummingReader<R> {
-    pub(crate) input: R,
-    pub(crate) sum: ByteSum,
-}
-
-impl<R: Read> Read for SummingReader<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let read = self.input.read(out)?;
-        self.sum.add(out.get(..read).unwrap_or_default());
-        Ok(read)
     }
 }
 

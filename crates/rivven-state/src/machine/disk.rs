@@ -2,12 +2,13 @@
 
 use std::{
     any::Any,
+    cell::Cell,
     io::{self, Read as _, Write},
     path::Path,
 };
 
 use super::{
-    byte_sum::{ByteSum, SummingReader},
+    checksums::{ChecksumReader, Checksums},
     failure::{Failure, command, run},
     interface::{
         Answer, Content, Hashing, Machine, Measure, Open, Opener, Queried, Reply, Timer, check_version,
@@ -20,6 +21,17 @@ use crate::{
     queue::Command,
     state::{BoxError, DiskState, Origin},
 };
+
+thread_local! {
+    /// Whether the default of [`DiskState::write_content`] has run on this thread. Rust has no other way to tell whether
+    /// a type overrides a method.
+    static HAS_DEFAULT_CONTENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Records that the running call of [`DiskState::write_content`] is the default one.
+pub(crate) fn note_default_content() {
+    HAS_DEFAULT_CONTENT.set(true);
+}
 
 /// Opener of a state on disk. Wraps the program's function that opens the state in a directory.
 pub(crate) struct OnDisk<F>(pub(crate) F);
@@ -68,23 +80,23 @@ impl<S: DiskState, F: Fn(&Path) -> Result<S, BoxError> + Send + Sync> Opener for
             true => Ok(()),
             false => Err("it does not return the mark that `apply` got with no commands".into()),
         })?;
-        if let Some((image, sum)) = image.zip(received)
+        if let Some((image, source)) = image.zip(received)
             && image.version == S::VERSION
         {
-            replica.check_equals_source(sum, image)?;
+            replica.check_equals_source(&source, image)?;
         }
         Ok(Box::new(replica))
     }
 }
 
 impl<S: DiskState> Replica<S> {
-    /// Loads `image` into the state. Returns the `ByteSum` of the image's content.
-    fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<ByteSum, Failure> {
+    /// Loads `image` into the state. Returns the checksums of the image's content.
+    fn read_image(&mut self, image: &mut ImageReader<'_>) -> Result<Checksums, Failure> {
         check_version::<S>(image)?;
         let version = image.version;
-        let mut input = SummingReader {
+        let mut input = ChecksumReader {
             input: image,
-            sum: ByteSum::default(),
+            checksums: Checksums::default(),
         };
         run("read_image", || {
             self.state.read_image(version, &mut input)?;
@@ -93,34 +105,51 @@ impl<S: DiskState> Replica<S> {
                 _ => Err("it has not read the image to its end".into()),
             }
         })?;
-        Ok(input.sum)
+        Ok(input.checksums)
     }
 
     /// Checks that this new replica has the same data as the sender of the image (full copy) `received`, from which the
-    /// replica was filled. `source` is the checksum of that image.
+    /// replica was filled. `source` has the checksums of that image.
     ///
-    /// 1. The replica writes an image of its own. If that image has the checksum `source`, the check passes.
-    /// 2. The images differ, which proves different data only if equal data always gives equal images. The output of
-    ///    `write_content` has that property. If the replica's image is the same as that output, the check fails.
-    /// 3. Otherwise the checksum of `write_content` must equal the one that the sender has appended to the image.
-    ///    Backups and nodes of release 0.1.3 append no checksum, and the check then passes.
-    fn check_equals_source(&self, source: ByteSum, received: &mut ImageReader<'_>) -> Result<(), Failure> {
-        let sum = |content: Content| {
-            let mut sum = ByteSum::default();
-            content(&mut sum).map(|()| sum)
+    /// 1. The replica writes an image of its own. If both images are equal, the check passes.
+    /// 2. The images differ, which proves nothing if equal data can give different images. If the sender has appended
+    ///    the hash of its `write_content`, that hash decides.
+    /// 3. Backups and nodes up to release 0.1.4 append no hash. The check then fails only on proof of a difference:
+    ///    - The state has the default `write_content`, and so promises equal images for equal data.
+    ///    - The image has the bytes of `write_content`, and differs from `source` in more than its order.
+    ///    - The sender has appended the sum of its `write_content`, and the replica has another.
+    fn check_equals_source(&self, source: &Checksums, received: &mut ImageReader<'_>) -> Result<(), Failure> {
+        let image = Checksums::of(self.image()?)?;
+        if image.hash() == source.hash() {
+            return Ok(());
+        }
+        HAS_DEFAULT_CONTENT.set(false);
+        let content = Checksums::of(self.comparable()?)?;
+        let has_default_content = HAS_DEFAULT_CONTENT.get();
+        let is_reordered = image.sum() == source.sum();
+        let trailer = received.trailer();
+        let differs = match trailer.and_then(|trailer| trailer.hash) {
+            Some(hash) => hash != content.hash(),
+            None => {
+                let is_content = content.sum() == image.sum();
+                let has_other_sum = trailer.is_some_and(|trailer| trailer.sum != content.sum().to_bytes());
+                has_other_sum || is_content && (has_default_content || !is_reordered)
+            }
         };
-        let image = sum(self.image()?)?;
-        if image == source {
+        if !differs {
             return Ok(());
         }
-        let content = sum(self.comparable()?)?;
-        if content != image && received.trailer().is_none_or(|sent| sent == content.to_bytes()) {
-            return Ok(());
-        }
+        let remedy = match is_reordered {
+            true => {
+                "it has the same bytes in another order. Read rows and columns in the order of `write_image`; if equal \
+                 data can give different images, let `write_content` write sorted rows"
+            }
+            false => {
+                "remove the rows that `open` creates in a new directory, and read all that `write_image` writes"
+            }
+        };
         run("read_image", || {
-            Err("the filled replica differs from the image; remove the rows that `open` creates in a new directory, \
-                 and read all that `write_image` writes"
-                .into())
+            Err(format!("the filled replica differs from the image; {remedy}").into())
         })
     }
 }
@@ -219,7 +248,10 @@ impl Write for ByteCount {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Messages;
+    use crate::{
+        image::{ImageWriter, Trailer},
+        state::Messages,
+    };
 
     /// Read-only state that writes its image row by row.
     struct Rows(Vec<&'static str>);
@@ -263,6 +295,136 @@ mod tests {
 
         fn read_image(&mut self, _version: u32, _input: &mut dyn io::Read) -> Result<(), BoxError> {
             Err("read-only".into())
+        }
+    }
+
+    /// Rows of two columns. `read_image` swaps the columns if `SWAPS` is set, and otherwise sorts the rows.
+    struct Pairs<const SWAPS: bool>(Vec<[u8; 2]>);
+
+    /// Like [`Pairs`], but the order of the rows means nothing.
+    struct UnorderedPairs<const SWAPS: bool>(Vec<[u8; 2]>);
+
+    macro_rules! pairs {
+        ($name:ident, $($write_content:item)?) => {
+            impl<const SWAPS: bool> Messages for $name<SWAPS> {
+                type Command = ();
+                type Answer = ();
+                type Query = ();
+                type Reply = ();
+            }
+
+            impl<const SWAPS: bool> DiskState for $name<SWAPS> {
+                type Image = Vec<[u8; 2]>;
+
+                fn mark(&self) -> Result<Option<Vec<u8>>, BoxError> {
+                    Ok(Some(Mark::default().to_bytes()))
+                }
+
+                fn apply(&mut self, commands: Vec<()>, _mark: &[u8]) -> Result<Vec<()>, BoxError> {
+                    Ok(commands)
+                }
+
+                fn sync(&self) -> Result<(), BoxError> {
+                    Ok(())
+                }
+
+                fn query(&self, _query: ()) -> Result<(), BoxError> {
+                    Ok(())
+                }
+
+                fn image(&self) -> Result<Self::Image, BoxError> {
+                    Ok(self.0.clone())
+                }
+
+                fn write_image(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
+                    Ok(out.write_all(image.as_flattened())?)
+                }
+
+                fn read_image(&mut self, _version: u32, input: &mut dyn io::Read) -> Result<(), BoxError> {
+                    let mut bytes = Vec::new();
+                    input.read_to_end(&mut bytes)?;
+                    self.0 = bytes.chunks(2).map(|row| [row[0], row[1]]).collect();
+                    match SWAPS {
+                        true => self.0.iter_mut().for_each(|row| row.reverse()),
+                        false => self.0.sort_unstable(),
+                    }
+                    Ok(())
+                }
+
+                $($write_content)?
+            }
+        };
+    }
+
+    pairs!(Pairs,);
+    pairs!(
+        UnorderedPairs,
+        fn write_content(mut image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
+            image.sort_unstable();
+            Self::write_image(image, out)
+        }
+    );
+
+    #[derive(Clone, Copy, Debug)]
+    enum Sender {
+        Backup,
+        Release014,
+        Current,
+    }
+
+    const SENDERS: [Sender; 3] = [Sender::Backup, Sender::Release014, Sender::Current];
+
+    /// Whether a copy of a state with these `rows` may serve.
+    fn is_accepted<S: DiskState>(new: fn(Vec<[u8; 2]>) -> S, rows: &[[u8; 2]], sender: Sender) -> bool {
+        let source = Replica {
+            state: new(rows.to_vec()),
+        };
+        let mut image = ImageWriter::new(Vec::new(), 1, Mark::default());
+        source.image().unwrap()(&mut image).unwrap();
+        let mut bytes = image.finish().unwrap();
+        let content = Checksums::of(source.comparable().unwrap()).unwrap();
+        let sum = content.sum().to_bytes();
+        let trailer = match sender {
+            Sender::Backup => None,
+            Sender::Release014 => Some(Trailer { sum, hash: None }),
+            Sender::Current => Some(Trailer {
+                sum,
+                hash: Some(content.hash()),
+            }),
+        };
+        bytes.extend(trailer.into_iter().flat_map(Trailer::to_bytes));
+        let mut input = bytes.as_slice();
+        let mut image = ImageReader::new(&mut input).unwrap();
+        let opener = OnDisk(|_: &Path| Ok::<S, BoxError>(new(Vec::new())));
+        let created = opener.create(Path::new("unused"), Mark::default(), Some(&mut image));
+        created
+            .inspect_err(|failure| assert!(failure.to_string().contains("another order"), "{failure}"))
+            .is_ok()
+    }
+
+    #[test]
+    fn a_copy_with_swapped_columns_or_rows_is_refused() {
+        for sender in SENDERS {
+            assert!(!is_accepted(Pairs::<true>, &[[1, 2]], sender), "{sender:?}");
+            assert!(
+                !is_accepted(Pairs::<false>, &[[3, 4], [1, 2]], sender),
+                "{sender:?}"
+            );
+        }
+        assert!(!is_accepted(UnorderedPairs::<true>, &[[1, 2]], Sender::Current));
+    }
+
+    #[test]
+    fn a_right_copy_is_accepted_from_every_sender_also_if_its_image_has_another_order() {
+        for sender in SENDERS {
+            assert!(
+                is_accepted(Pairs::<false>, &[[1, 2], [3, 4]], sender),
+                "{sender:?}"
+            );
+            assert!(
+                is_accepted(UnorderedPairs::<false>, &[[3, 4], [1, 2]], sender),
+                "{sender:?}"
+            );
         }
     }
 

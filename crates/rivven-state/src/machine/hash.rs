@@ -12,8 +12,31 @@ use serde::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// Number of times that [`may_match`] decodes a value. A set of two items has the same order in all of them with a
+/// probability of 2^-31.
+const DECODINGS: usize = 32;
+
 pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<u64, Error> {
     value.serialize(Hasher(0))
+}
+
+/// Whether some bytes may be the encoding of the value with the hash `expected`. `decoded_hash` decodes the bytes, and
+/// hashes the result.
+///
+/// A different hash is no proof by itself, because a program may write a `HashSet` as a list in a way that
+/// [`is_unordered`] cannot see. Such a value gets another order with each decoding. So the bytes are known to hold
+/// another value only if every decoding gives the same hash.
+pub(super) fn may_match<E>(expected: u64, decoded_hash: impl Fn() -> Result<u64, E>) -> Result<bool, E> {
+    let first = decoded_hash()?;
+    if first == expected {
+        return Ok(true);
+    }
+    for _ in 1..DECODINGS {
+        if decoded_hash()? != first {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the Rust type `name` yields its items in an arbitrary order, as a `HashSet` does. Iterator adapters such as

@@ -109,7 +109,7 @@ impl<S: State> Replica<S> {
     /// become the only copy of the state.
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         let bytes = run("serialize", || encode(&self.state))?;
-        run("deserialize", || round_trip::check::<S>(&bytes))?;
+        run("deserialize", || round_trip::check(&self.state, &bytes))?;
         Ok(bytes)
     }
 }

@@ -4,6 +4,7 @@ use std::{any::TypeId, sync::Arc};
 
 use super::{
     failure::{Failure, command, run},
+    hash,
     json::JsonCodec,
     migrations::Migrations,
     round_trip,
@@ -24,6 +25,7 @@ pub(crate) struct Program {
     /// `None` unless the state serves JSON.
     pub(crate) json: Option<JsonCodec>,
     check: fn(u32, &[u8]) -> Result<Checked, Failure>,
+    hash: fn(u32, &[u8]) -> Result<u64, Failure>,
 }
 
 /// Result of checking that a replica can decode a command.
@@ -51,6 +53,10 @@ impl Program {
                 let frees_space = run("frees_space", || Ok(M::frees_space(&command)))?;
                 Ok(Checked { frees_space })
             },
+            hash: |version, bytes| {
+                let command = command::<M>(version, bytes, Origin::Stored)?;
+                run("Command::serialize", || Ok(hash::of(&command)?))
+            },
         })
     }
 
@@ -68,5 +74,16 @@ impl Program {
     /// block.
     pub(crate) fn check(&self, version: u32, command: &[u8]) -> Result<Checked, Failure> {
         (self.check)(version, command)
+    }
+
+    /// Hashes the value of an encoded `command`, which must have passed a check of its encoding. The hash does not
+    /// depend on the order of a `HashMap`.
+    pub(crate) fn command_hash(&self, version: u32, command: &[u8]) -> Result<u64, Failure> {
+        (self.hash)(version, command)
+    }
+
+    /// Whether `command` is known to differ from the command whose [`Self::command_hash`] is `hash`. Blocks.
+    pub(crate) fn is_other_command(&self, version: u32, command: &[u8], hash: u64) -> bool {
+        hash::may_match(hash, || self.command_hash(version, command)) == Ok(false)
     }
 }

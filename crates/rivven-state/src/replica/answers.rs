@@ -5,9 +5,12 @@ use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     error::{StateError, StateErrorKind},
+    machine::Program,
+    queue::{Command, Kind},
     wire::{KEY_TIME, MAX_REPLY_BYTES},
 };
 
@@ -39,9 +42,28 @@ pub(super) enum Kept {
     Skipped,
 }
 
+/// Hashes of a command with an idempotency key. They tell a retry from another command with the same key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyedCommand {
+    pub(super) bytes_hash: u64,
+    /// Hash of the decoded command; `None` if the program cannot decode or hash it.
+    pub(super) value_hash: Option<u64>,
+}
+
+impl KeyedCommand {
+    /// Returns `None` if `command` has no idempotency key.
+    pub(super) fn of(command: &Command, program: &Program) -> Option<Self> {
+        (command.kind == Kind::Keyed).then(|| Self {
+            bytes_hash: xxh3_64(&command.bytes),
+            value_hash: program.command_hash(command.version, &command.bytes).ok(),
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Entry {
     index: u64,
+    keyed: Option<KeyedCommand>,
     answer: Kept,
     since: Instant,
 }
@@ -83,12 +105,12 @@ impl List {
         }
     }
 
-    fn find(&self, index: u64) -> Option<&Kept> {
+    fn find(&self, index: u64) -> Option<&Entry> {
         let at = self
             .entries
             .binary_search_by_key(&index, |entry| entry.index)
             .ok()?;
-        self.entries.get(at).map(|entry| &entry.answer)
+        self.entries.get(at)
     }
 }
 
@@ -106,16 +128,17 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    pub(super) fn push(&mut self, index: u64, answer: Kept, is_keyed: bool, now: Instant) {
+    pub(super) fn push(&mut self, index: u64, answer: Kept, keyed: Option<KeyedCommand>, now: Instant) {
         let mut entry = Entry {
             index,
+            keyed,
             answer,
             since: now,
         };
         if entry.bytes() > MAX_REPLY_BYTES {
             entry.answer = Kept::Lost;
         }
-        match is_keyed {
+        match keyed.is_some() {
             true => self.keyed.push(entry),
             false => self.recent.push(entry),
         }
@@ -135,6 +158,11 @@ impl Answers {
 
     pub(super) fn has(&self, index: u64) -> bool {
         self.find(index).is_some()
+    }
+
+    /// Returns the hashes of the command `index`, if it had an idempotency key and its answer is still cached.
+    pub(super) fn keyed_command(&self, index: u64) -> Option<KeyedCommand> {
+        self.keyed.find(index)?.keyed
     }
 
     /// Returns the answer to the applied command `index` of the state `name`. `room` is the number of bytes left in the
@@ -162,7 +190,8 @@ impl Answers {
     }
 
     fn find(&self, index: u64) -> Option<&Kept> {
-        self.recent.find(index).or_else(|| self.keyed.find(index))
+        let entry = self.recent.find(index).or_else(|| self.keyed.find(index));
+        entry.map(|entry| &entry.answer)
     }
 }
 
@@ -178,9 +207,9 @@ mod tests {
     fn old_and_large_answers_are_reported_as_lost() {
         let mut answers = Answers::default();
         for index in 1..=8 {
-            answers.push(index, large(), false, Instant::now());
+            answers.push(index, large(), None, Instant::now());
         }
-        answers.push(9, Kept::Skipped, false, Instant::now());
+        answers.push(9, Kept::Skipped, None, Instant::now());
         answers.trim(LASTING_BYTES);
         let mut room = MAX_REPLY_BYTES;
         let code = |index| {
@@ -198,7 +227,11 @@ mod tests {
     async fn a_burst_stays_until_it_is_fetched_and_displaces_no_answer_to_a_key() {
         let mut answers = Answers::default();
         for index in 1..=20 {
-            answers.push(index, large(), index == 1, Instant::now());
+            let keyed = (index == 1).then_some(KeyedCommand {
+                bytes_hash: 0,
+                value_hash: None,
+            });
+            answers.push(index, large(), keyed, Instant::now());
         }
         let mut kept_after = async |time| {
             tokio::time::advance(time).await;

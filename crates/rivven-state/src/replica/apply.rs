@@ -12,7 +12,7 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    answers::{Answers, Kept},
+    answers::{Answers, Kept, KeyedCommand},
     compare::Comparison,
     data::{Outvoted, Replica},
     interruption::{FailedCommand, Interruption},
@@ -393,10 +393,14 @@ impl Applier {
                 }
             }
             kept.sort_by_key(|(command, _)| command.index());
+            let keyed = kept
+                .iter()
+                .map(|(command, _)| KeyedCommand::of(command, &replica.program));
+            let keyed = Vec::from_iter(keyed);
             let now = Instant::now();
             let mut answers = lock(&replica.answers);
-            for (command, answer) in kept {
-                answers.push(command.index(), answer, command.kind == Kind::Keyed, now);
+            for ((command, answer), keyed) in kept.into_iter().zip(keyed) {
+                answers.push(command.index(), answer, keyed, now);
             }
             answers.trim(replica.local.queue.memory_share());
             Ok(hash)

@@ -18,9 +18,9 @@ use tokio::{
 use super::{answers::Answers, files, pace::Pace, readers::Readers, size::Size};
 use crate::{
     group::Group,
-    image::{ImageWriter, TRAILER_PENDING, TRAILER_SUM},
+    image::{ImageWriter, TRAILER_PENDING, Trailer},
     local::Local,
-    machine::{ByteSum, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply},
+    machine::{Checksums, Content, EffectKind, Failure, Hashing, Open, Opener, Program, Reply},
     wire::{DataOrigin, Digest, ImageRequest, LastHash},
 };
 
@@ -302,25 +302,28 @@ impl Replica {
     }
 }
 
-/// Writes the trailer, which follows a full copy of the data (an image), to `out`. The trailer holds the checksum of
+/// Writes the trailer, which follows a full copy of the data (an image), to `out`. The trailer holds the checksums of
 /// the bytes that `comparable` produces.
 ///
 /// A receiver that does not need the checksum ends the transfer early. Writing to `out` then fails, which stops the
 /// computation of the checksum.
 fn write_trailer(comparable: Content, out: &mut dyn Write) -> Result<(), Failure> {
     let mut summing = Summing {
-        sum: ByteSum::default(),
+        checksums: Checksums::default(),
         unreported: 0,
         out,
     };
     comparable(&mut summing)?;
-    let trailer = [&[TRAILER_SUM][..], &summing.sum.to_bytes()].concat();
-    summing.out.write_all(&trailer).map_err(Failure::new)
+    let trailer = Trailer {
+        sum: summing.checksums.sum().to_bytes(),
+        hash: Some(summing.checksums.hash()),
+    };
+    summing.out.write_all(&trailer.to_bytes()).map_err(Failure::new)
 }
 
 /// Writer that computes the checksum of its input, and meanwhile writes keep-alive bytes to `out`.
 struct Summing<'a> {
-    sum: ByteSum,
+    checksums: Checksums,
     unreported: usize,
     out: &'a mut dyn Write,
 }
@@ -332,7 +335,7 @@ impl Write for Summing<'_> {
             self.unreported = 0;
             self.out.write_all(&[TRAILER_PENDING])?;
         }
-        self.sum.write(bytes)
+        self.checksums.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -9,6 +9,7 @@ use rivven_cluster::{
 };
 use rivven_transport_rpc::internal::lock;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{data::Replica, serve::remaining};
 use crate::{
@@ -108,6 +109,11 @@ impl Replica {
         let checked = self.check(&submission)?;
         // The size quota applies only to commands of clients, and never to a command that frees space.
         let is_limited = checked.may_grow && submission.caller.is_some();
+        let version = submission.commands.version();
+        let keyed = match &submission.commands {
+            Commands::Keyed { commands, .. } => commands.iter().map(|(_, command)| command.clone()).collect(),
+            Commands::Batch(_) | Commands::Single { .. } => Vec::new(),
+        };
         let places = match self.check_room(is_limited) {
             Err(refusal) => self.find_repeats(&raft, submission, refusal, deadline).await?,
             Ok(()) => {
@@ -121,7 +127,28 @@ impl Replica {
                 }
             }
         };
-        self.await_answers(places, deadline).await.map(Submitted::Done)
+        let mut answers = self.await_answers(places, deadline).await?;
+        for (answered, command) in answers.iter_mut().zip(keyed) {
+            if self.is_other_command(answered.index, version, command).await {
+                *answered = Answered::refused(key_reused(&self.local.name));
+            }
+        }
+        Ok(Submitted::Done(answers))
+    }
+
+    /// Whether `command` differs from the command at `index`, which has the same idempotency key.
+    ///
+    /// The sequencer cannot decode commands, so it takes any command with the same bytes in another order for a retry.
+    /// Neither a retry nor another command is applied, so only the caller's result depends on this comparison.
+    async fn is_other_command(self: &Arc<Self>, index: u64, version: u32, command: Bytes) -> bool {
+        let applied = lock(&self.answers).keyed_command(index);
+        let applied = applied.filter(|applied| applied.bytes_hash != xxh3_64(&command));
+        let Some(hash) = applied.and_then(|applied| applied.value_hash) else {
+            return false;
+        };
+        let this = Arc::clone(self);
+        let compare = move || this.program.is_other_command(version, &command, hash);
+        self.local.blocking(compare).await
     }
 
     /// Refuses commands while the disk is full. If `is_limited` is set, also refuses them once the state has reached

@@ -43,6 +43,8 @@ impl Id {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Used {
     id: Id,
+    /// Sum of the command's bytes. It tells most other commands from a retry. A command with the same sum is not applied
+    /// either, and the replica that answers it compares the values of the two commands.
     command: ByteSum,
     index: u64,
     time_ms: u64,

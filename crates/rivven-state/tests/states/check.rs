@@ -144,6 +144,66 @@ fn mistakes_of_a_state_in_memory_are_found() {
     );
 }
 
+/// Set that replies with its items, in a list if `IS_LIST` is set.
+#[derive(Default, Serialize, Deserialize)]
+struct Members<const IS_LIST: bool>(HashSet<u64>);
+
+impl<const IS_LIST: bool> State for Members<IS_LIST> {
+    /// Adds a set of members, and carries two numbers that have an order.
+    type Command = (HashSet<u64>, [u8; 2]);
+    type Answer = ();
+    type Query = ();
+    type Reply = (HashSet<u64>, Vec<u64>);
+
+    fn apply(&mut self, (members, _): Self::Command) {
+        self.0.extend(members);
+    }
+
+    fn query(&self, (): ()) -> Self::Reply {
+        (
+            self.0.clone(),
+            self.0.iter().copied().filter(|_| IS_LIST).collect(),
+        )
+    }
+}
+
+fn fifty_members() -> HashSet<u64> {
+    (0..50).collect()
+}
+
+#[test]
+fn a_reply_may_hold_a_hash_set_but_no_list_in_its_order() {
+    StateCheck::in_memory(Members::<false>::default())
+        .commands([(fifty_members(), [1, 2])])
+        .queries([()])
+        .run()
+        .unwrap();
+    let listed = StateCheck::in_memory(Members::<true>::default())
+        .commands([(fifty_members(), [1, 2])])
+        .queries([()]);
+    assert_finds(
+        listed.run(),
+        ["a second replica gives another reply to query 1", "sort it"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_refused_for_swapped_fields_but_not_for_another_order_of_a_hash_set() {
+    let rig = Rig::new(1);
+    let builder = Cluster::builder(rig.config(1)).state("members", Members::<false>::default());
+    let node = builder.start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    let members = node
+        .state::<Members<false>>("members")
+        .unwrap()
+        .with_timeout(LIMIT);
+    let propose = |numbers| members.propose_once("key", (fifty_members(), numbers));
+    let first = propose([1, 2]).await.unwrap();
+    assert_eq!(propose([2, 1]).await.unwrap_err().code(), "command-key-reused");
+    assert_eq!(propose([1, 2]).await, Ok(first));
+    node.shutdown().await;
+}
+
 /// State whose hash leaves out the time that it notes.
 #[derive(Default, Serialize, Deserialize)]
 struct OwnHash(Numbers<CLOCK>);
