@@ -5,6 +5,7 @@
 
 pub(crate) mod layout;
 pub(crate) mod reader;
+mod retention;
 pub(crate) mod writer;
 
 use std::{collections::BTreeMap, path::Path};

@@ -38,10 +38,14 @@ pub struct SaveOptions {
     ///
     /// If `true`, topics that are currently being restored are not saved.
     pub is_whole_cluster: bool,
-    /// Number of backups that a directory keeps. Default: all.
+    /// Number of backups that a directory keeps of each topic. Default: all.
+    ///
+    /// A backup counts only for the topics that it has saved, and not for those that it has carried over.
     pub keep: Option<NonZeroUsize>,
     cluster_id: String,
     topics: Vec<TopicInfo>,
+    /// Names of topics that are carried over unchanged, although they are in `topics`.
+    pub(crate) skipped: BTreeSet<String>,
     pub(crate) raft_reserve: Option<DiskReserve>,
 }
 
@@ -54,12 +58,22 @@ impl SaveOptions {
             keep: None,
             cluster_id,
             topics,
+            skipped: BTreeSet::new(),
             raft_reserve: None,
         }
     }
 
-    fn readable_topics(&self) -> Vec<TopicInfo> {
+    /// Returns a function that tells whether a topic of the previous backup stays in the new one, if the run has not
+    /// saved it. Only a run of the whole cluster can know that a topic was deleted.
+    pub(crate) fn carried_topics(&self) -> impl Fn(&str) -> bool + use<> {
+        let existing: BTreeSet<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
+        let is_whole_cluster = self.is_whole_cluster;
+        move |name: &str| !is_whole_cluster || existing.contains(name)
+    }
+
+    pub(crate) fn readable_topics(&self) -> Vec<TopicInfo> {
         let mut topics = self.topics.clone();
+        topics.retain(|topic| !self.skipped.contains(&topic.name));
         topics.retain(|topic| !(self.is_whole_cluster && topic.settings.contains_key(RESTORING_SETTING)));
         topics
     }
@@ -152,12 +166,7 @@ impl Backups {
         } else {
             Kind::Incomplete
         };
-        let existing: BTreeSet<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
-        // Decide whether topics that were deleted from the cluster are left out of the new backup. They are left out
-        // only if the backup covers the whole cluster, and every topic was saved successfully. A backup with failed
-        // topics keeps them, because it is only provisional: the next backup replaces it.
-        let drops_deleted = options.is_whole_cluster && kind == Kind::Complete;
-        let is_carried = move |name: &str| !drops_deleted || existing.contains(name);
+        let is_carried = options.carried_topics();
         let other_history = directory.kept_previous();
         let new = topics.clone();
         let number = self
@@ -291,7 +300,12 @@ impl Copier<'_> {
             && !source.continues(end).await?
         {
             let directory = Arc::clone(self.directory);
-            backups.blocking(move || directory.keep_previous()).await?;
+            let set_aside = move || {
+                directory
+                    .keep_previous()
+                    .map(|()| directory.forget_head(topic, number))
+            };
+            backups.blocking(set_aside).await?;
             head = None;
         }
         let mut writer = begin(head, source.planned.offsets.start).await?;

@@ -4,8 +4,12 @@
 //! offsets in that map and in those states. The order ensures that no such offset lies beyond the saved records.
 //!
 //! If the backup of the key-value map keeps failing, the records are saved anyway.
+//!
+//! Each topic is saved once in a *round*. If a topic fails, the retries leave out the topics that the round has saved.
+//! Otherwise the versions that `keep` allows of a healthy topic would all be from the last few minutes.
 
 use std::{
+    collections::BTreeSet,
     num::NonZeroUsize,
     path::PathBuf,
     sync::{Arc, Mutex},
@@ -23,7 +27,7 @@ use crate::{
     directory::layout::{Kind, Layout},
     error::ArchiveError,
     lock,
-    manifest::TopicInfo,
+    manifest::{SavedTopic, TopicInfo},
     progress::Progress,
     save::SaveOptions,
 };
@@ -74,51 +78,38 @@ struct Schedule {
 impl Schedule {
     /// Saves the records whenever a backup is due, until the node stops.
     async fn run(self) -> Option<()> {
-        let before_start_s = self.last_complete_s().await;
-        let mut last: Option<Attempt> = None;
+        let before_start = self.last_backup().await.unwrap_or_default();
+        let mut rounds = Rounds::new(self.interval, before_start);
         loop {
             sleep(CHECK_INTERVAL).await;
             let keys = self.cluster.upgrade()?.status().backup.unwrap_or_default();
-            let keys_s = keys.last.map(|last| last.taken_s);
-            let is_due = match &last {
-                None => keys_s > before_start_s || keys.failure.is_some(),
-                Some(last) if last.has_failed => last.ended.elapsed() >= RETRY_INTERVAL,
-                Some(last) => {
-                    keys_s != last.keys_s || keys.failure.is_some() && last.ended.elapsed() >= self.interval
-                }
+            let keys = KeysBackup {
+                taken_s: keys.last.map(|last| last.taken_s),
+                has_failed: keys.failure.is_some(),
             };
-            if is_due {
-                let failure = Box::pin(self.save()).await.err();
-                last = Some(Attempt {
-                    keys_s,
-                    ended: Instant::now(),
-                    has_failed: failure.is_some(),
-                });
-                *lock(&self.failure.0) = failure.map(|error| {
-                    format!("scheduled backup of records: it failed, and is repeated every minute: {error}")
-                });
-            }
+            let Some(round) = rounds.poll_due(keys, Instant::now(), rivven_cluster::unix_ms()) else {
+                continue;
+            };
+            let failure = Box::pin(self.save(&mut round.saved)).await.err();
+            round.failed_at = failure.is_some().then(Instant::now);
+            *lock(&self.failure.0) = failure.map(|error| {
+                format!("scheduled backup of records: it failed, and is repeated every minute: {error}")
+            });
         }
     }
 
-    /// Time of the last backup in seconds since 1970, or `None` if that backup is incomplete. Also returns `None` if
-    /// the time lies in the future, because the backup's age is then unknown.
-    async fn last_complete_s(&self) -> Option<u64> {
+    async fn last_backup(&self) -> Option<LastBackup> {
         let layout = Layout::of(&self.dir);
-        let read = move || {
-            let last = layout
-                .manifests()?
-                .pop()
-                .filter(|name| name.kind == Kind::Complete);
-            last.map(|name| layout.manifest(name)).transpose()
-        };
-        let manifest = self.backups.blocking(read).await.ok()??;
-        let taken_ms = manifest.topics.iter().map(|topic| topic.taken_ms).max()?;
-        (taken_ms <= rivven_cluster::unix_ms()).then_some(taken_ms / 1_000)
+        self.backups
+            .blocking(move || LastBackup::read(&layout))
+            .await
+            .ok()
     }
 
-    async fn save(&self) -> Result<(), ArchiveError> {
-        let options = self.options().await?;
+    /// Saves the topics that are not in `done`, and adds their names to it.
+    async fn save(&self, done: &mut BTreeSet<String>) -> Result<(), ArchiveError> {
+        let mut options = self.options().await?;
+        options.skipped.clone_from(done);
         let progress = Progress::default();
         let saved = self.backups.save(&self.dir, &options, &progress).await?;
         tracing::info!(
@@ -128,6 +119,7 @@ impl Schedule {
             failed_topics = saved.failures.len(),
             "records saved"
         );
+        done.extend(saved.topics.into_iter().map(|topic| topic.info.name));
         saved.failures.into_iter().next().map_or(Ok(()), Err)
     }
 
@@ -154,12 +146,108 @@ impl Schedule {
     }
 }
 
-struct Attempt {
-    /// Time of the node's latest backup of the key-value map, as known when this attempt began, in seconds since 1970.
-    /// When that time changes, the records are saved again.
+/// Newest backup of records at the start of the node.
+#[derive(Default)]
+pub(crate) struct LastBackup {
+    is_complete: bool,
+    topics: Vec<SavedTopic>,
+}
+
+impl LastBackup {
+    /// Blocks.
+    pub(crate) fn read(layout: &Layout) -> Result<Self, ArchiveError> {
+        let Some(name) = layout.manifests()?.pop() else {
+            return Ok(Self::default());
+        };
+        Ok(Self {
+            is_complete: name.kind == Kind::Complete,
+            topics: layout.manifest(name)?.topics,
+        })
+    }
+}
+
+/// State of the node's scheduled backups of the key-value map.
+#[derive(Clone, Copy)]
+pub(crate) struct KeysBackup {
+    /// Time of the latest backup, in seconds since 1970.
+    pub(crate) taken_s: Option<u64>,
+    /// Whether the last attempt has failed.
+    pub(crate) has_failed: bool,
+}
+
+/// Decides when records are saved, and of which topics. Pure.
+pub(crate) struct Rounds {
+    interval: Duration,
+    before_start: LastBackup,
+    current: Option<Round>,
+}
+
+pub(crate) struct Round {
+    /// [`KeysBackup::taken_s`] at the start of this round. When that time changes, the next round begins.
     keys_s: Option<u64>,
-    ended: Instant,
-    has_failed: bool,
+    /// Time at which the next round begins if the backup of the key-value map is failing.
+    ends: Instant,
+    /// Names of the topics that this round has saved.
+    pub(crate) saved: BTreeSet<String>,
+    /// End of the last attempt, if it has failed.
+    pub(crate) failed_at: Option<Instant>,
+}
+
+impl Rounds {
+    pub(crate) const fn new(interval: Duration, before_start: LastBackup) -> Self {
+        Self {
+            interval,
+            before_start,
+            current: None,
+        }
+    }
+
+    /// Returns the current round if an attempt is due. The caller records the result of the attempt in it.
+    pub(crate) fn poll_due(&mut self, keys: KeysBackup, now: Instant, now_ms: u64) -> Option<&mut Round> {
+        let Some(round) = &self.current else {
+            return self.resume(keys, now, now_ms);
+        };
+        if keys.taken_s != round.keys_s || keys.has_failed && now >= round.ends {
+            return Some(self.current.insert(Round {
+                keys_s: keys.taken_s,
+                ends: now + self.interval,
+                saved: BTreeSet::new(),
+                failed_at: None,
+            }));
+        }
+        let is_retry_due = round.failed_at.is_some_and(|at| now >= at + RETRY_INTERVAL);
+        self.current.as_mut().filter(|_| is_retry_due)
+    }
+
+    /// Continues the round that was current when the node stopped, so that a restart adds no version of a topic.
+    fn resume(&mut self, keys: KeysBackup, now: Instant, now_ms: u64) -> Option<&mut Round> {
+        // Wait for a backup of the key-value map that is due, because it begins a new round.
+        let is_recent = |taken_s: u64| (now_ms / 1_000).saturating_sub(taken_s) < self.interval.as_secs();
+        if !keys.has_failed && !keys.taken_s.is_some_and(is_recent) {
+            return None;
+        }
+        let last = std::mem::take(&mut self.before_start);
+        let topic_count = last.topics.len();
+        let mut saved = BTreeSet::new();
+        let mut oldest = Duration::ZERO;
+        for topic in last.topics {
+            // A time in the future tells nothing about the age of a version.
+            let age = now_ms.checked_sub(topic.taken_ms).map(Duration::from_millis);
+            let follows_keys = Some(topic.taken_ms / 1_000) >= keys.taken_s;
+            if let Some(age) = age.filter(|age| follows_keys && *age < self.interval) {
+                oldest = oldest.max(age);
+                saved.insert(topic.info.name);
+            }
+        }
+        let is_due = !last.is_complete || saved.is_empty() || saved.len() < topic_count;
+        let round = self.current.insert(Round {
+            keys_s: keys.taken_s,
+            ends: now + self.interval.saturating_sub(oldest),
+            saved,
+            failed_at: None,
+        });
+        is_due.then_some(round)
+    }
 }
 
 /// Error message of the last attempt, or `None` if it has succeeded.

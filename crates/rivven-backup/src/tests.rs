@@ -1,5 +1,7 @@
 //! Directories and streams without a cluster. `rivven-node` tests the commands with real nodes.
 
+mod model;
+
 use std::{
     fs,
     io::Cursor,
@@ -163,6 +165,27 @@ fn neither_failed_attempts_nor_lost_records_push_a_good_backup_out() {
         ..Selection::default()
     };
     assert_eq!(offsets(dir, &by_name), [0, 1]);
+}
+
+#[test]
+fn a_manifest_that_cannot_be_read_for_a_while_keeps_its_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    save(dir, 100, 2, 0..2);
+    save(dir, 200, 2, 2..4);
+    let manifest = dir.join("000001.manifest");
+    let intact = fs::read(&manifest).unwrap();
+    fs::remove_file(&manifest).unwrap();
+    fs::create_dir(&manifest).unwrap();
+    for taken_ms in [300, 400, 500] {
+        open(dir, taken_ms, 2)
+            .finish(Vec::new(), |_| true, Kind::Incomplete)
+            .unwrap();
+    }
+    fs::remove_dir(&manifest).unwrap();
+    fs::write(&manifest, intact).unwrap();
+    assert_eq!(numbers(dir), [1, 2, 4, 5]);
+    assert!(verify(dir, &Progress::default()).unwrap().is_empty());
 }
 
 #[test]

@@ -139,3 +139,39 @@ fn the_keys_are_backed_up_beside_the_last_backup_with_a_failed_service() {
         assert_eq!(incomplete(&host), None);
     });
 }
+
+#[test]
+fn the_keys_keep_their_last_versions_while_a_service_fails_and_the_node_restarts() {
+    rivven_sim::run(0, |world| async move {
+        let is_broken = Arc::new(AtomicBool::new(true));
+        let service = Arc::new(Breakable(Arc::clone(&is_broken)));
+        let start = move |node: Node| {
+            let mut config = config(&node);
+            config.backup.interval_minutes = Some(2);
+            config.backup.keep = Some(2);
+            Cluster::builder(config).service(service.clone()).start()
+        };
+        let host = world.cluster(1, start).await.remove(0);
+        let earlier = || {
+            let mut names = rivven_disk::names(&host.config().data_dir.unwrap()).unwrap();
+            names.retain(|name| name.contains(".incomplete-"));
+            names.sort();
+            names
+        };
+        sleep(secs(140)).await;
+        let before_restart = earlier();
+        assert_eq!(before_restart.len(), 1);
+        host.kill().await;
+        host.boot().await;
+        sleep(secs(20)).await;
+        assert!(failure(&host).contains("out of order"));
+        assert_eq!(earlier(), before_restart);
+
+        is_broken.store(false, Ordering::SeqCst);
+        sleep(secs(60)).await;
+        assert_eq!((backups(&host).len(), incomplete(&host)), (1, None));
+        let after_repair = earlier();
+        assert_eq!(after_repair.len(), 1);
+        assert!(after_repair > before_restart, "{after_repair:?}");
+    });
+}

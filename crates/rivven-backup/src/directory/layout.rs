@@ -37,8 +37,7 @@ pub(crate) struct ManifestName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Complete,
-    /// Backup in which some topics could not be saved. It is deleted once a newer backup exists, so that repeated
-    /// failed attempts do not displace a complete backup.
+    /// Backup in which some topics could not be saved.
     Incomplete,
     /// Backup that holds records which the cluster has since lost. Such a backup is never deleted automatically.
     OtherHistory,

@@ -18,7 +18,10 @@ use rivven_cluster::{
 use rivven_log::Batch;
 use tokio::time::Instant;
 
-use super::layout::{Heads, Kind, Layout, MODE, ManifestName};
+use super::{
+    layout::{Heads, Kind, Layout, MODE, ManifestName},
+    retention,
+};
 use crate::{
     error::ArchiveError,
     lock,
@@ -61,6 +64,8 @@ pub(crate) struct DirectoryWriter {
 struct State {
     heads: Heads,
     heads_stored: Instant,
+    /// Ids of the topics that this run has begun to copy.
+    begun: BTreeSet<u64>,
     /// Newest manifest that can be read.
     previous: Option<(ManifestName, Manifest)>,
 }
@@ -130,6 +135,7 @@ impl DirectoryWriter {
             state: Mutex::new(State {
                 heads,
                 heads_stored: Instant::now(),
+                begun: BTreeSet::new(),
                 previous,
             }),
         };
@@ -170,6 +176,14 @@ impl DirectoryWriter {
         Ok(())
     }
 
+    /// Forgets where a partition continues. Call it after [`Self::keep_previous`]. Otherwise a partition that keeps
+    /// failing would protect one more backup with each run.
+    pub(crate) fn forget_head(&self, topic: TopicId, partition: u32) {
+        if let Some(partitions) = lock(&self.state).heads.topics.get_mut(&topic.0) {
+            partitions.remove(&partition);
+        }
+    }
+
     /// Number of the last backup, if [`Self::keep_previous`] has protected it from deletion.
     pub(crate) fn kept_previous(&self) -> Option<u64> {
         let name = lock(&self.state).previous.as_ref()?.0;
@@ -188,6 +202,7 @@ impl DirectoryWriter {
         head: Option<SavedPartition>,
         start: u64,
     ) -> PartitionWriter {
+        lock(&self.state).begun.insert(topic.0);
         let head = head.filter(|head| head.offsets.contains(&start)).map(|mut head| {
             head.offsets.start = start;
             head.files.retain(|file| file.offsets.end > start);
@@ -237,6 +252,11 @@ impl DirectoryWriter {
             .store_manifest(ManifestName { number, kind }, &manifest)?;
         if kind == Kind::Complete {
             state.heads = heads_of(&manifest);
+        } else {
+            // Keep the progress of the topics that have failed, but release the files of deleted topics.
+            let mut live = state.begun.clone();
+            live.extend(manifest.topics.iter().map(|topic| topic.id.0));
+            state.heads.topics.retain(|id, _| live.contains(id));
         }
         state.heads.last_backup = number;
         self.layout.store_heads(&state.heads)?;
@@ -259,34 +279,28 @@ impl DirectoryWriter {
         disk::sync_dir(&dir).map_err(ArchiveError::io(&dir))
     }
 
-    /// Deletes the oldest backups beyond the limit `keep`. Then deletes the batch files that are no longer needed. A
-    /// batch file is needed if it is listed in a manifest, or in the progress file `heads`.
+    /// Deletes the backups beyond the limit `keep`, as [`retention`] decides. Then deletes the batch files that are no
+    /// longer needed. A batch file is needed if it is listed in a manifest, or in the progress file `heads`.
     fn prune(&self) -> Result<(), ArchiveError> {
-        let mut needed = BTreeSet::new();
-        let mut complete = 0;
-        let mut is_any_damaged = false;
-        let mut has_newer = false;
-        for name in self.layout.manifests()?.into_iter().rev() {
-            let is_surplus = match name.kind {
-                Kind::Complete => self.keep.is_some_and(|keep| complete >= keep.get()),
-                Kind::Incomplete => has_newer,
-                Kind::OtherHistory => false,
-            };
-            if is_surplus {
+        if let Some(keep) = self.keep {
+            let names = self.layout.manifests()?;
+            for name in retention::surplus(&names, keep, |name| self.layout.manifest(name)) {
                 let path = self.layout.manifest_path(name);
                 disk::remove(&path).map_err(ArchiveError::io(&path))?;
-            } else if let Ok(manifest) = self.layout.manifest(name) {
-                needed.extend(
+            }
+        }
+        let mut needed = BTreeSet::new();
+        let mut is_any_damaged = false;
+        for name in self.layout.manifests()? {
+            match self.layout.manifest(name) {
+                Ok(manifest) => needed.extend(
                     manifest
                         .topics
                         .iter()
                         .flat_map(SavedTopic::files)
                         .map(SavedFile::name),
-                );
-                complete += usize::from(name.kind == Kind::Complete);
-                has_newer = true;
-            } else {
-                is_any_damaged = true;
+                ),
+                Err(_) => is_any_damaged = true,
             }
         }
         // While a manifest is damaged, delete no batch files. An operator may replace that manifest with an intact

@@ -1,12 +1,15 @@
 //! [`BackupName`]: names of scheduled backups, which tell the node's own files from all others. Pure.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use der::DateTime;
-use rivven_types::{ClusterId, NodeId};
+use rivven_types::{ClusterId, NodeId, internal::SplitMix64};
 
 /// Suffix of complete backups.
 const SUFFIX: &str = ".backup";
+
+/// Start of the suffix of earlier incomplete backups. It continues with [`Lacked`] in hexadecimal.
+const INCOMPLETE: &str = ".incomplete-";
 
 /// Suffix of backups of another history, which are never deleted.
 const OTHER_HISTORY: &str = ".other-history.backup";
@@ -20,6 +23,20 @@ pub(super) struct BackupName {
     pub(super) index: u64,
     /// Time of the backup in seconds since the Unix epoch.
     pub(super) taken_s: u64,
+    /// Services that the backup lacks; `None` if it is complete.
+    pub(super) lacked: Option<Lacked>,
+}
+
+/// Hash of the names of the services that a backup lacks. The names themselves could be too long for a file name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lacked(u64);
+
+impl Lacked {
+    /// `services` must be sorted.
+    pub(super) fn of<'a>(services: impl IntoIterator<Item = &'a str>) -> Self {
+        let bytes = services.into_iter().flat_map(|name| name.bytes().chain([b'/']));
+        Self(bytes.fold(0, |hash, byte| SplitMix64::mix(hash ^ u64::from(byte))))
+    }
 }
 
 /// Start of the names of all files that a node writes to the directory.
@@ -30,7 +47,10 @@ pub(super) fn prefix(cluster: ClusterId, node: NodeId) -> String {
 impl BackupName {
     /// File name, such as `<cluster>-node-1-2026-12-24T020000Z-7-1205.backup`.
     pub(super) fn file_name(&self, prefix: &str) -> String {
-        format!("{prefix}{self}{SUFFIX}")
+        match self.lacked {
+            None => format!("{prefix}{self}{SUFFIX}"),
+            Some(Lacked(hash)) => format!("{prefix}{self}{INCOMPLETE}{hash:016x}"),
+        }
     }
 
     /// File name of a backup of another history, which [`Self::parse`] does not accept.
@@ -44,9 +64,13 @@ impl BackupName {
         self.term > term || self.index > index
     }
 
-    /// Parses the name of a file in the directory; `None` if it is not a complete backup of this node.
+    /// Parses the name of a file in the directory; `None` if it is not a dated backup of this node.
     pub(super) fn parse(name: &str, prefix: &str) -> Option<Self> {
-        let stem = name.strip_prefix(prefix)?.strip_suffix(SUFFIX)?;
+        let rest = name.strip_prefix(prefix)?;
+        let (stem, lacked) = match rest.split_once(INCOMPLETE) {
+            Some((stem, hash)) => (stem, Some(Lacked(u64::from_str_radix(hash, 16).ok()?))),
+            None => (rest.strip_suffix(SUFFIX)?, None),
+        };
         let (rest, index) = stem.rsplit_once('-')?;
         let (date, term) = rest.rsplit_once('-')?;
         let (day, time) = date.strip_suffix('Z')?.split_once('T')?;
@@ -58,6 +82,7 @@ impl BackupName {
             term: term.parse().ok()?,
             index: index.parse().ok()?,
             taken_s: date.unix_duration().as_secs(),
+            lacked,
         };
         // Only a name that this program writes belongs to it.
         (parsed.file_name(prefix) == name).then_some(parsed)
@@ -72,13 +97,25 @@ impl fmt::Display for BackupName {
     }
 }
 
-/// Backups to delete once `newest` is complete, so that `keep` remain. Never `newest`, or one that is beyond it.
+/// Backups to delete once `newest` is written, the oldest first. Never `newest`, or one that is beyond it.
+///
+/// A backup is deleted when `keep` later backups have everything that it has. These are the complete ones, and those
+/// that lack the same services. So the keys and each service keep their last `keep` versions, whichever service fails.
 pub(super) fn surplus(mut all: Vec<BackupName>, newest: BackupName, keep: usize) -> Vec<BackupName> {
     all.retain(|name| *name != newest && !name.is_beyond(newest.term, newest.index));
     all.sort_unstable();
-    let surplus = (all.len() + 1).saturating_sub(keep.max(1));
-    all.truncate(surplus);
-    all
+    let mut later = BTreeMap::from([(newest.lacked, 1)]);
+    let mut surplus = Vec::new();
+    for name in all.into_iter().rev() {
+        let count = |lacked: Option<Lacked>| later.get(&lacked).copied().unwrap_or(0_usize);
+        let alike = name.lacked.map_or(0, |lacked| count(Some(lacked)));
+        if count(None) + alike >= keep.max(1) {
+            surplus.push(name);
+        }
+        *later.entry(name.lacked).or_default() += 1;
+    }
+    surplus.reverse();
+    surplus
 }
 
 #[cfg(test)]
@@ -88,7 +125,12 @@ mod tests {
     const PREFIX: &str = "c-node-1-";
 
     const fn name(term: u64, index: u64, taken_s: u64) -> BackupName {
-        BackupName { term, index, taken_s }
+        BackupName {
+            term,
+            index,
+            taken_s,
+            lacked: None,
+        }
     }
 
     #[test]
@@ -97,7 +139,18 @@ mod tests {
         let file = own.file_name(PREFIX);
         assert_eq!(file, "c-node-1-2026-12-24T020000Z-7-1205.backup");
         assert_eq!(BackupName::parse(&file, PREFIX), Some(own));
+        let incomplete = BackupName {
+            lacked: Some(Lacked(0xab)),
+            ..own
+        };
+        let file = incomplete.file_name(PREFIX);
+        assert_eq!(
+            file,
+            "c-node-1-2026-12-24T020000Z-7-1205.incomplete-00000000000000ab"
+        );
+        assert_eq!(BackupName::parse(&file, PREFIX), Some(incomplete));
         for other in [
+            "c-node-1-incomplete",
             "c-node-11-2026-12-24T020000Z-7-1205.backup",
             "c-node-1-2026-12-24T020000Z-7-1205.backup.gz",
             "c-node-1-2026-12-24T020000Z-07-1205.backup",
@@ -124,6 +177,37 @@ mod tests {
         check(&[early, late, recovered], recovered, 1, &[early, late]);
         check(&[early], early, 0, &[]);
         check(&[], early, 1, &[]);
+    }
+
+    #[test]
+    fn the_keys_and_each_service_keep_their_last_versions_whichever_service_fails() {
+        const FAILURES: [&[&str]; 4] = [&[], &["mail"], &["rivven-state"], &["mail", "rivven-state"]];
+        for (seed, keep) in (0..12).zip([1, 2, 7].into_iter().cycle()) {
+            let mut random = SplitMix64::new(seed, 0);
+            let mut failing = FAILURES[0];
+            let mut written = Vec::new();
+            let mut kept = Vec::new();
+            for day in 1..=365 {
+                if random.happens(0.1) {
+                    failing = FAILURES[usize::try_from(random.below(4)).unwrap()];
+                }
+                let lacked = (!failing.is_empty()).then(|| Lacked::of(failing.iter().copied()));
+                let newest = BackupName {
+                    lacked,
+                    ..name(1, day, day)
+                };
+                written.push((newest, failing));
+                kept.push(newest);
+                let deleted = surplus(kept.clone(), newest, keep);
+                kept.retain(|name| !deleted.contains(name));
+                assert!(kept.len() <= FAILURES.len() * keep, "seed {seed}, day {day}");
+                for part in ["keys", "mail", "rivven-state"] {
+                    let versions = written.iter().rev().filter(|(_, lacked)| !lacked.contains(&part));
+                    let are_kept = versions.take(keep).all(|(name, _)| kept.contains(name));
+                    assert!(are_kept, "seed {seed}, day {day}, {part}");
+                }
+            }
+        }
     }
 
     #[test]

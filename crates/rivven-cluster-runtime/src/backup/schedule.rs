@@ -10,7 +10,7 @@ use std::{
 use futures_util::TryFutureExt as _;
 use rivven_cluster_config::validate::BackupConfig;
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{Backup, internal::MISSING_DIRECTORY_REMEDY, verify_backup};
+use rivven_raft::{Backup, BackupReport, internal::MISSING_DIRECTORY_REMEDY, verify_backup};
 use rivven_transport::{TaskGroup, identity::IdentityWatch};
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::{
@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::names::{BackupName, prefix, surplus};
+use super::names::{BackupName, Lacked, prefix, surplus};
 use crate::{
     AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, context::Context,
     raft_handle::RaftHandle, status::Stage,
@@ -59,24 +59,24 @@ pub async fn run(
         last: directory.last().await.ok().flatten(),
         failure: None,
     };
-    let mut next = Next::after(status.last.as_ref(), interval);
+    let mut next = Next::after(status.last.as_ref().map(|last| last.taken_s), interval);
     published.send_replace(Some(status.clone()));
     let is_serving = || context.stage() == Stage::Up && node.status().leader.is_some();
     while !is_serving() {
         sleep(CHECK_INTERVAL).await;
     }
+    // An attempt is repeated every minute, but writes an incomplete backup only once in an interval, also across a
+    // restart. Otherwise the kept backups would all be from the last few minutes.
+    let last_incomplete = directory.last_incomplete().await;
+    let mut next_incomplete = Next::after(last_incomplete.map(|name| name.taken_s), interval);
     // Another history shows only until this one has overtaken it, so the first backup does not wait then.
     let started = node.status();
     let is_beyond = |name: &BackupName| name.is_beyond(started.term, started.applied_index.unwrap_or(0));
-    if directory
-        .names()
-        .await
-        .is_ok_and(|names| names.iter().any(is_beyond))
-    {
+    let names = directory.names().await.unwrap_or_default();
+    if names.iter().chain(&last_incomplete).any(is_beyond) {
         next = Next::after(None, interval);
+        next_incomplete = next;
     }
-    // An attempt is repeated every minute, but writes an incomplete backup only once in an interval.
-    let mut incomplete_at = None::<Instant>;
     loop {
         published.send_replace(Some(status.clone()));
         while !is_serving() || !next.is_due(interval) {
@@ -89,11 +89,13 @@ pub async fn run(
                 .add_parts(take().await?, false, SNAPSHOT_TIME)
                 .await;
             let (cause, incomplete) = match added {
-                Ok(added) if added.failures.is_empty() => return directory.save(added.backup).await,
+                Ok(added) if added.failures.is_empty() => {
+                    return directory.save(added.backup, Content::Complete).await;
+                }
                 Ok(added) => (added.failures.join(". Also "), Some(added.backup)),
                 Err(cause) => (cause, None),
             };
-            if incomplete_at.is_none_or(|at| at.elapsed() >= interval) {
+            if next_incomplete.is_due(interval) {
                 let backup = match incomplete {
                     Some(backup) => backup,
                     None => {
@@ -104,8 +106,9 @@ pub async fn run(
                             .backup
                     }
                 };
-                directory.save_incomplete(backup).await?;
-                incomplete_at = Some(Instant::now());
+                let (name, _) = directory.save(backup, Content::Incomplete).await?;
+                next_incomplete = Next::after(Some(name.taken_s), interval);
+                directory.delete_surplus(name).await?;
             }
             Err(format!(
                 "{cause}; {} has the keys, without that service",
@@ -124,9 +127,9 @@ pub async fn run(
                 let file = saved.file.display().to_string();
                 let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
                 context.audit.record(audited);
-                next = Next::after(Some(&saved), interval);
+                next = Next::after(Some(saved.taken_s), interval);
                 status.last = Some(saved);
-                incomplete_at = None;
+                next_incomplete = Next::after(None, interval);
                 directory.delete_surplus(name).await.err()
             }
             Err(cause) => {
@@ -157,10 +160,10 @@ struct Next {
 }
 
 impl Next {
-    fn after(last: Option<&SavedBackup>, interval: Duration) -> Self {
+    fn after(last_s: Option<u64>, interval: Duration) -> Self {
         let now_s = unix_ms() / 1_000;
         // A backup from the future tells nothing about its age.
-        let last_s = last.map(|last| last.taken_s).filter(|last_s| *last_s <= now_s);
+        let last_s = last_s.filter(|last_s| *last_s <= now_s);
         let wait = last_s.map_or(Duration::ZERO, |_| interval);
         Self {
             due: Instant::now() + wait,
@@ -182,6 +185,13 @@ impl Next {
     }
 }
 
+/// Whether a backup has the data of all services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Content {
+    Complete,
+    Incomplete,
+}
+
 /// Directory of the backups, which other nodes and programs may use too.
 #[derive(Clone, Debug)]
 struct Directory {
@@ -197,7 +207,8 @@ impl Directory {
     async fn last(&self) -> Result<Option<SavedBackup>, String> {
         let own = self.clone();
         self.blocking(move || {
-            let Some(name) = own.list()?.into_iter().max() else {
+            let complete = own.list()?.into_iter().filter(|name| name.lacked.is_none());
+            let Some(name) = complete.max() else {
                 return Ok(None);
             };
             let file = own.path.join(name.file_name(&own.prefix));
@@ -213,7 +224,7 @@ impl Directory {
         self.blocking(move || own.list()).await
     }
 
-    /// Complete backups of this node.
+    /// Backups of this node that have a date in their name.
     fn list(&self) -> io::Result<Vec<BackupName>> {
         let names = rivven_disk::names(&self.path)?;
         Ok(names
@@ -222,31 +233,47 @@ impl Directory {
             .collect())
     }
 
-    /// Saves a complete backup under a name of its own.
-    async fn save(&self, backup: Backup) -> Result<(BackupName, SavedBackup), String> {
-        self.save_as(backup, |name| self.path.join(name.file_name(&self.prefix)))
-            .await
-    }
-
-    /// Saves a backup that lacks a service. It replaces only the last such one, because the others may have the last copy
-    /// of that service's data.
-    async fn save_incomplete(&self, backup: Backup) -> Result<(), String> {
-        self.save_as(backup, |_| self.incomplete()).await.map(drop)
-    }
-
+    /// Path of the newest backup while that is incomplete.
     fn incomplete(&self) -> PathBuf {
         self.path.join(format!("{}incomplete", self.prefix))
     }
 
-    /// Writes a backup, verifies it, and gives it its `path`. An interrupted one leaves a file that the next one
+    /// [`Self::incomplete_name`] on a thread that may block.
+    async fn last_incomplete(&self) -> Option<BackupName> {
+        let own = self.clone();
+        self.blocking(move || own.incomplete_name()).await.ok()?
+    }
+
+    /// Dated name for the backup at [`Self::incomplete`], if there is one. Reads the whole file.
+    fn incomplete_name(&self) -> io::Result<Option<BackupName>> {
+        if !rivven_disk::exists(&self.incomplete())? {
+            return Ok(None);
+        }
+        // A file that fails its verification counts as the oldest backup.
+        let report = verify_backup(&self.incomplete()).ok();
+        let report = report.as_ref();
+        let signature = report.and_then(|report| report.signature.as_ref());
+        Ok(Some(BackupName {
+            term: report.map_or(0, |report| report.last.term),
+            index: report.map_or(0, |report| report.last.index),
+            taken_s: signature.map_or(0, |signature| signature.at_s),
+            lacked: Some(report.map_or(Lacked::of([]), lacked_by)),
+        }))
+    }
+
+    /// Gives the backup at [`Self::incomplete`] its dated name, under which it is kept like any other.
+    fn date_incomplete(&self) -> io::Result<()> {
+        let Some(name) = self.incomplete_name()? else {
+            return Ok(());
+        };
+        rename(&self.incomplete(), &self.path.join(name.file_name(&self.prefix)))
+    }
+
+    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one
     /// replaces.
-    async fn save_as(
-        &self,
-        backup: Backup,
-        path: impl FnOnce(BackupName) -> PathBuf,
-    ) -> Result<(BackupName, SavedBackup), String> {
+    async fn save(&self, backup: Backup, content: Content) -> Result<(BackupName, SavedBackup), String> {
         let partial = self.path.join(format!("{}partial", self.prefix));
-        let result = self.write(backup, &partial, path).await;
+        let result = self.write(backup, &partial, content).await;
         if result.is_err() {
             // Frees the space. A later attempt removes the file too.
             let _ = self.blocking(move || remove(&partial)).await;
@@ -258,7 +285,7 @@ impl Directory {
         &self,
         backup: Backup,
         partial: &Path,
-        final_path: impl FnOnce(BackupName) -> PathBuf,
+        content: Content,
     ) -> Result<(BackupName, SavedBackup), String> {
         let mut backup = backup
             .signed_by(&self.signer.current())
@@ -275,13 +302,14 @@ impl Directory {
             let file = Arc::clone(&file);
             self.blocking(move || (&*file).write_all(&bytes)).await?;
         }
-        let name = BackupName {
+        let mut name = BackupName {
             term: backup.last_term(),
             index: backup.last_index(),
             taken_s: unix_ms() / 1_000,
+            lacked: None,
         };
         let from = partial.to_path_buf();
-        let to = final_path(name);
+        let own = self.clone();
         let checksum = backup.checksum();
         let finished = self.blocking(move || {
             file.sync()?;
@@ -289,16 +317,27 @@ impl Directory {
             if report.crc32c != checksum {
                 return Err(io::Error::other("the written file differs from the backup"));
             }
+            let to = match content {
+                Content::Complete => own.path.join(name.file_name(&own.prefix)),
+                Content::Incomplete => {
+                    name.lacked = Some(lacked_by(&report));
+                    own.date_incomplete()?;
+                    own.incomplete()
+                }
+            };
             rename(&from, &to)?;
-            Ok(saved(name, to, report.bytes))
+            Ok((name, saved(name, to, report.bytes)))
         });
-        Ok((name, finished.await?))
+        finished.await
     }
 
     /// Deletes the oldest backups of this node beyond the configured number, and sets aside those of another history.
     async fn delete_surplus(&self, newest: BackupName) -> Result<(), String> {
         let own = self.clone();
         let deleted = self.blocking(move || {
+            if newest.lacked.is_none() {
+                own.date_incomplete()?;
+            }
             let all = own.list()?;
             for name in all
                 .iter()
@@ -311,9 +350,6 @@ impl Directory {
                     file = %aside.display(),
                     "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
                 );
-            }
-            if rivven_disk::exists(&own.incomplete())? {
-                remove(&own.incomplete())?;
             }
             for name in surplus(all, newest, own.keep) {
                 remove(&own.path.join(name.file_name(&own.prefix)))?;
@@ -343,6 +379,11 @@ impl Directory {
             format!("{}: {error}; {remedy}", self.path.display())
         })
     }
+}
+
+fn lacked_by(report: &BackupReport) -> Lacked {
+    let lacked = report.services.iter().filter(|(_, bytes)| bytes.is_none());
+    Lacked::of(lacked.map(|(name, _)| name.as_str()))
 }
 
 fn saved(name: BackupName, file: PathBuf, bytes: u64) -> SavedBackup {

@@ -29,7 +29,7 @@ pub(crate) struct SaveArgs {
     /// Names of the topics. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Number of backups to keep in the directory. Default: all.
+    /// Number of backups to keep of each topic. Default: all.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
