@@ -53,6 +53,7 @@ fn the_programs_shown_are_the_compiled_ones() {
             "docs/embedding.md",
             &[
                 "crates/rivven-admin/tests/embedded/serve.rs",
+                "tests/telemetry/examples/telemetry/bridge.rs",
                 "crates/rivven-admin/tests/embedded/calls.rs",
                 "crates/rivven-admin/tests/embedded/pictures.rs",
                 "crates/rivven-node/tests/node/services/outbox.rs",

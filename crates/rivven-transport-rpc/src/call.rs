@@ -29,7 +29,8 @@ pub struct CallCtx {
     /// Capped at [`MAX_CALL_TIME`](crate::MAX_CALL_TIME) from the start of the call.
     pub deadline: Instant,
     /// Trace context sent with the call. `None` uses the context of the surrounding [`TraceContext::scope`],
-    /// if that is sampled. A call without a context carries no extra bytes.
+    /// if that is sampled, or the current span of a [bridge](TraceContext::set_bridge). A call without a context carries
+    /// no extra bytes.
     pub trace: Option<TraceContext>,
 }
 

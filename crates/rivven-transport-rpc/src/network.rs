@@ -342,7 +342,7 @@ impl Transport {
         }
         let ctx = CallCtx {
             deadline: ctx.deadline.min(Instant::now() + MAX_CALL_TIME),
-            trace: ctx.trace.or_else(TraceContext::sampled),
+            trace: ctx.trace.or_else(|| TraceContext::for_call(spec.class)),
         };
         let begun = self.calls.begin(to, spec.class, body.len());
         match self.call_checked(to, spec, body.into(), ctx).await {

@@ -84,9 +84,9 @@ const PACKAGES: &[Row] = &[
 
 #[rustfmt::skip]
 const LINTS: &[Row] = &[
-    ("clippy", "clippy --workspace --all-targets --features=kafka,bare -- --deny warnings"),
+    ("clippy", "clippy --workspace --all-targets --features=kafka,bare,telemetry -- --deny warnings"),
     // `--all-targets` leaves out the integration tests of the second tier.
-    ("clippy-tests", "clippy --workspace --test * --features=kafka,bare -- --deny warnings"),
+    ("clippy-tests", "clippy --workspace --test * --features=kafka,bare,telemetry -- --deny warnings"),
     ("docs", "doc --workspace --no-deps"),
     ("swim-no-std", "check -p rivven-swim --no-default-features"),
     ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
@@ -160,6 +160,7 @@ const PROGRAMS: &[Row] = &[
     ("example-ledger", "run --example ledger"),
     ("example-ledger-again", "run --example ledger"),
     ("example-jobs", "run --example jobs"),
+    ("example-telemetry", "run --example telemetry --features telemetry"),
     ("example-python", "xtask python-example"),
 ];
 
@@ -281,8 +282,8 @@ const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
 /// Commands of `cargo xtask fix`.
 pub(super) const REWRITES: [&str; 4] = [
     "xtask fix-packages",
-    "clippy --workspace --all-targets --features=kafka,bare --fix --allow-dirty --allow-staged",
-    "clippy --workspace --test * --features=kafka,bare --fix --allow-dirty --allow-staged",
+    "clippy --workspace --all-targets --features=kafka,bare,telemetry --fix --allow-dirty --allow-staged",
+    "clippy --workspace --test * --features=kafka,bare,telemetry --fix --allow-dirty --allow-staged",
     "fmt --all",
 ];
 

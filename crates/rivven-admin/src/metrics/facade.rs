@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use metrics::{
-    Counter, Gauge, Histogram, Key, KeyName, Label, Metadata, Recorder, SharedString, Unit, counter,
-    describe_counter, describe_gauge, gauge,
-};
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use rivven_cluster::WeakCluster;
+use rivven_metrics::{describe, gauge};
 use rivven_types::MetricKind;
 use std::borrow::Cow;
 
@@ -22,8 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// [`Cluster`](rivven_cluster::Cluster) is dropped.
 ///
 /// These are the series that `GET /metrics` computes for each scrape, such as `rivven_node_ready`. They have no label
-/// for the node, so report one node per process. With [`PrefixedRecorder`], the recorder has all series of a
-/// `rivven-node`.
+/// for the node, so report one node per process. A recorder of `metrics` 0.25 then has all series of a `rivven-node`,
+/// and so has one of `metrics` 0.24 inside a [`PrefixedRecorder`].
 ///
 /// Cancel safety: after the future is dropped, the series keep their last values.
 pub async fn report_metrics(node: WeakCluster) {
@@ -48,13 +46,12 @@ fn report(node: &WeakCluster, problems: &mut BTreeSet<Cow<'static, str>>) -> boo
             solved.remove(code);
             problems.insert(code.clone());
         }
-        let labels = Vec::from_iter(label.map(|(key, value)| Label::new(key, value)));
+        describe(metric);
+        let labels = label.as_slice();
         if metric.kind == MetricKind::Counter {
-            describe_counter!(name, metric.help);
-            counter!(name, labels).absolute(value);
+            rivven_metrics::Counter::register(module_path!(), name, labels).absolute(value);
         } else {
-            describe_gauge!(name, metric.help);
-            gauge!(name, labels).set(value as f64);
+            rivven_metrics::Gauge::register(module_path!(), name, labels).set(value as f64);
         }
     }
     // The facade cannot remove a series.
@@ -66,6 +63,8 @@ fn report(node: &WeakCluster, problems: &mut BTreeSet<Cow<'static, str>>) -> boo
 
 /// Recorder that passes everything to another one, and adds the prefix `rivven_` to the metrics of the node's
 /// libraries, as alert rules and dashboards expect. Other metrics keep their names.
+///
+/// It wraps a recorder of `metrics` 0.24. A recorder of `metrics` 0.25 needs no wrapper: its names have the prefix.
 #[derive(Debug)]
 pub struct PrefixedRecorder<R>(R);
 

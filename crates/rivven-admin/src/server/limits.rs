@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use metrics::{counter, describe_counter};
 use rivven_cluster::transport::{FairLimit, FairPermit, FairShare};
+use rivven_metrics::{counter, describe};
 use tokio::time::Instant;
 
 use super::open_files::FileBudget;
@@ -70,7 +70,7 @@ pub(super) enum Entry {
 impl Limits {
     pub(super) fn new() -> Self {
         if let Some(metric) = METRICS.iter().find(|metric| metric.name == HTTP_REFUSED) {
-            describe_counter!(HTTP_REFUSED, metric.help);
+            describe(metric);
         }
         let budget = FileBudget::of_process();
         let share = |permits, per_source| FairShare {

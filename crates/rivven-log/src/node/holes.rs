@@ -243,7 +243,7 @@ impl Node {
                         peer,
                         "replaced damaged records; check the disk"
                     );
-                    metrics::counter!(MENDED_RECORDS).increment(end - start);
+                    rivven_metrics::counter!(MENDED_RECORDS).increment(end - start);
                     return Some(Ok(true));
                 }
                 Err(error) => return Some(Err(error)),

@@ -155,7 +155,7 @@ async fn send_stored(node: Arc<Node>, peer: NodeId, is_awaited: bool) {
         };
         let mut answer = Answer::Refused;
         if let Some(content) = stored_content(&node, &due, order, max_bytes).await {
-            metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
+            rivven_metrics::counter!(CATCH_UP_BYTES).increment(content.size() as u64);
             if is_throttled {
                 node.pace
                     .copies

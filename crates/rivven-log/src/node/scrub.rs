@@ -122,7 +122,7 @@ async fn scrub(
             Err(_) => return None,
         };
         let bytes: u64 = batches.iter().map(|batch| batch.bytes().len() as u64).sum();
-        metrics::counter!(SCRUBBED_BYTES).increment(bytes);
+        rivven_metrics::counter!(SCRUBBED_BYTES).increment(bytes);
         let next = match batches.last() {
             Some(last) => last.end(),
             None => Some(summary()?.start).filter(|start| *start > offset)?,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use rivven_metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use rivven_types::define_metrics;
 
 define_metrics! {

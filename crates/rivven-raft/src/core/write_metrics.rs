@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use metrics::{Gauge, Histogram, gauge, histogram};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
+use rivven_metrics::{Gauge, Histogram, gauge, histogram};
 use rivven_raft_store_impl::LogActivity;
 use rivven_transport_rpc::internal::{Ticks, lock};
 use rivven_types::NodeId;
@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn the_lag_that_a_core_told_ends_with_it() {
         let value = Arc::new(AtomicU64::new(0));
-        let gauges = LagGauges(BTreeMap::from([(2, Gauge::from_arc(Arc::clone(&value)))]));
+        let gauge = metrics::Gauge::from_arc(Arc::clone(&value));
+        let gauges = LagGauges(BTreeMap::from([(2, gauge.into())]));
         gauges.0.values().for_each(|gauge| gauge.set(7.0));
         let lag = || f64::from_bits(value.load(Ordering::Relaxed));
         assert!(lag() > 6.0);

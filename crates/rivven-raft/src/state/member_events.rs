@@ -5,7 +5,7 @@ use std::{
     sync::Mutex,
 };
 
-use metrics::{counter, gauge};
+use rivven_metrics::{counter, gauge};
 use rivven_raft_proto::system::membership::{
     MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
 };

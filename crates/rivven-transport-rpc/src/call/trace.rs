@@ -1,11 +1,18 @@
 //! Distributed tracing: the trace context of calls.
 
-use std::{fmt, future::Future};
+use std::{
+    any::Any,
+    fmt,
+    future::{Future, poll_fn},
+    sync::OnceLock,
+};
 
 use data_encoding::HEXLOWER;
 use futures_util::future::BoxFuture;
 use rivven_types::NodeId;
 use tracing::{Instrument as _, debug, info_span};
+
+use crate::Class;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::trace";
@@ -14,6 +21,9 @@ tokio::task_local! {
     /// Context of the current task, see [`TraceContext::scope`].
     static CURRENT: TraceContext;
 }
+
+/// Bridge to the tracing library of the program, see [`TraceContext::set_bridge`].
+static BRIDGE: OnceLock<Bridge> = OnceLock::new();
 
 /// Trace flag: the trace is being recorded.
 const SAMPLED: u8 = 1;
@@ -27,8 +37,7 @@ const SAMPLED: u8 = 1;
 /// single call. A call without a context carries no extra bytes.
 ///
 /// The transport neither creates nor samples traces, and depends on no tracing library. A program with such a
-/// library creates a context from the ids of its span for outgoing calls, and uses the context of a handler
-/// as the parent of its span.
+/// library calls [`Self::set_bridge`] once, and its traces then follow its calls without a scope.
 ///
 /// A message to a Raft leader may contain the proposals of several callers. It carries the context of the
 /// first one that has one. Replication and snapshots are not attributed to any caller, and carry no context.
@@ -39,7 +48,30 @@ pub struct TraceContext {
     flags: u8,
 }
 
+/// Functions of [`TraceContext::set_bridge`].
+struct Bridge {
+    current: fn() -> Option<TraceContext>,
+    attach: Box<dyn Fn(TraceContext) -> Box<dyn Any> + Send + Sync>,
+}
+
 impl TraceContext {
+    /// Connects all calls of this process to a tracing library, such as OpenTelemetry in any version.
+    ///
+    /// - `current` returns the library's current span. A call of the class `Client` or `Bulk` carries that span, even if
+    ///   it is not sampled, so that the handler follows the caller's decision. A surrounding [`Self::scope`] of another
+    ///   trace takes precedence.
+    /// - `attach` makes the caller's span the parent of the library's new spans on this thread, until its result is
+    ///   dropped. It runs around each poll of a handler whose caller has sent a context.
+    ///
+    /// Neither function may block. Returns `false`, and changes nothing, if a bridge is set already.
+    pub fn set_bridge<Guard: 'static>(current: fn() -> Option<Self>, attach: fn(Self) -> Guard) -> bool {
+        let bridge = Bridge {
+            current,
+            attach: Box::new(move |caller| Box::new(attach(caller))),
+        };
+        BRIDGE.set(bridge).is_ok()
+    }
+
     /// Context of span `span_id` in trace `trace_id`. Bit 0 of `flags` means that the trace is sampled.
     ///
     /// `None` if one of the ids is all zeros, which the recommendation forbids.
@@ -99,10 +131,11 @@ impl TraceContext {
         CURRENT.scope(self, work).await
     }
 
-    /// Context of the surrounding [`Self::scope`], if any.
+    /// Context of the surrounding [`Self::scope`], or of the current span of a [bridge](Self::set_bridge), if any.
     #[must_use]
     pub fn current() -> Option<Self> {
-        CURRENT.try_with(|trace| *trace).ok()
+        let scope = Self::of_scope();
+        Self::of_span(scope).or(scope)
     }
 
     /// [`Self::current`], if the trace is sampled.
@@ -111,7 +144,36 @@ impl TraceContext {
         Self::current().filter(Self::is_sampled)
     }
 
-    /// Runs `handler` in the scope of this context and in a log span.
+    /// Context that a call of `class` carries, unless its caller has set one.
+    pub(crate) fn for_call(class: Class) -> Option<Self> {
+        let scope = Self::of_scope();
+        let span = match class {
+            Class::Client | Class::Bulk => Self::of_span(scope),
+            // The consensus library keeps spans open as long as it runs, so their traces would grow without end.
+            Class::Control | Class::Raft => None,
+        };
+        span.or(scope.filter(Self::is_sampled))
+    }
+
+    fn of_scope() -> Option<Self> {
+        CURRENT.try_with(|trace| *trace).ok()
+    }
+
+    /// Current span of the bridge, unless `scope` names another trace. In a handler, the scope is the caller's span, and
+    /// the handler's own span is the nearer parent.
+    fn of_span(scope: Option<Self>) -> Option<Self> {
+        let span = (BRIDGE.get()?.current)()?;
+        scope
+            .is_none_or(|scope| scope.trace_id == span.trace_id)
+            .then_some(span)
+    }
+
+    /// Makes this context the parent of new spans of the bridge, until the result is dropped.
+    fn attach(self) -> Option<Box<dyn Any>> {
+        BRIDGE.get().map(|bridge| (bridge.attach)(self))
+    }
+
+    /// Runs `handler` in the scope of this context, and in a log span that is a child of the caller's span.
     pub(crate) fn follow<T: 'static>(
         self,
         (method, peer): (&'static str, NodeId),
@@ -119,13 +181,34 @@ impl TraceContext {
     ) -> BoxFuture<'static, T> {
         let trace_id = format_args!("{:032x}", u128::from_be_bytes(self.trace_id)).to_string();
         let parent_id = format_args!("{:016x}", u64::from_be_bytes(self.span_id)).to_string();
-        let span = info_span!(target: LOG_TARGET, "call", method, peer, trace_id, parent_id);
+        let parent = self.attach();
+        // `tracing-opentelemetry` takes the name and kind of its span from these fields. Without a bridge they stay
+        // empty, and so do not lengthen the log lines.
+        let span = info_span!(
+            target: LOG_TARGET,
+            "call",
+            method,
+            peer,
+            trace_id,
+            parent_id,
+            otel.name = parent.is_some().then_some(method),
+            otel.kind = parent.is_some().then_some("server"),
+        );
+        drop(parent);
         let work = async move {
             let answer = self.scope(handler).await;
             debug!(target: LOG_TARGET, "call handled");
             answer
         };
-        Box::pin(work.instrument(span))
+        let mut work = Box::pin(work.instrument(span));
+        if BRIDGE.get().is_none() {
+            return work;
+        }
+        // The handler's spans need their parent even if a log filter has disabled the span `call`.
+        Box::pin(poll_fn(move |context| {
+            let _parent = self.attach();
+            work.as_mut().poll(context)
+        }))
     }
 }
 
@@ -148,6 +231,9 @@ impl fmt::Debug for TraceContext {
         write!(f, "TraceContext({self})")
     }
 }
+
+#[cfg(test)]
+mod bridge_tests;
 
 #[cfg(test)]
 mod tests {

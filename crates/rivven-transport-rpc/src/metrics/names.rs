@@ -1,7 +1,6 @@
 //! Definition of every metric in this crate.
 
-use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
-use rivven_types::{Metric, MetricKind, define_metrics};
+use rivven_types::define_metrics;
 
 /// Labels of metrics that are counted per peer.
 const CLASS: &[&str] = &["peer", "class"];
@@ -48,18 +47,5 @@ define_metrics! {
 
 /// Registers the descriptions with the recorder. Idempotent.
 pub(super) fn describe() {
-    for &Metric { name, kind, help, .. } in METRICS {
-        let unit = if name.ends_with("_seconds") {
-            Unit::Seconds
-        } else if name.ends_with("_bytes_total") {
-            Unit::Bytes
-        } else {
-            Unit::Count
-        };
-        match kind {
-            MetricKind::Counter => describe_counter!(name, unit, help),
-            MetricKind::Gauge => describe_gauge!(name, unit, help),
-            MetricKind::Histogram => describe_histogram!(name, unit, help),
-        }
-    }
+    METRICS.iter().for_each(rivven_metrics::describe_with_unit);
 }

@@ -1,6 +1,6 @@
 //! Leader side of membership queries and changes.
 
-use metrics::counter;
+use rivven_metrics::counter;
 use rivven_raft_proto::{
     ObservedResult, OwnChange,
     system::{
