@@ -6,7 +6,6 @@ pub(crate) mod server;
 pub(crate) mod setting;
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -17,16 +16,13 @@ use rivven_transport::identity::{CertificateRecord, NodeIdentity};
 
 use self::{
     admin_address::AdminAddress,
-    server::{ServerArgs, Target, UsedContext},
+    server::{LOCAL_ADMIN, ServerArgs, Target, UsedContext},
 };
 use super::{
     failure::{Failure, unusable_certificate},
     runtime::block_on,
 };
 use crate::client::{AdminClient, ClientError, Mount, may_name_token};
-
-/// Admin address of a node on this machine, with the default port.
-pub(crate) const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
 
 /// Cluster to ask.
 #[derive(Clone, Debug, Args)]
@@ -240,7 +236,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Run a cluster of one node on loopback, with a certificate authority of its own. Without --data-dir, all data
-    /// is deleted when the process ends.
+    /// is deleted when the process ends. Commands on this machine use this node if they name no cluster.
     #[arg(long)]
     pub(crate) dev: bool,
     /// Store the records of all topics, and serve consumer groups. Same as the setting `records.enabled`.

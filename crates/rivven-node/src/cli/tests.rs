@@ -1,4 +1,4 @@
-//! Tests of the help.
+//! Tests of the command tree and its help.
 
 use clap::{Command, CommandFactory as _};
 
@@ -60,4 +60,25 @@ fn the_help_lists_every_command_once() {
 fn every_command_stands_under_a_task() {
     let help = help::explained(Cli::command()).render_help().to_string();
     assert!(!help.contains("\nMore:"), "{help}");
+}
+
+#[test]
+fn every_command_is_tried_with_a_dev_node_or_asks_no_cluster() {
+    let lines = include_str!("../../tests/node/dev_commands.txt").lines();
+    let lines: Vec<_> = lines.filter(|line| !line.starts_with('#')).collect();
+    let tree = Cli::command();
+    let mut paths = Vec::new();
+    leaves(&tree, "", &mut paths);
+    for path in &paths {
+        let is_its_line = |line: &&&str| format!("{line} ").starts_with(&format!("{path} "));
+        let line = lines.iter().find(is_its_line);
+        let line = line.unwrap_or_else(|| panic!("add `{path}` to tests/node/dev_commands.txt"));
+        let names = path.split(' ');
+        let command = names.fold(&tree, |parent, name| parent.find_subcommand(name).unwrap());
+        let mut flags = command.get_arguments().filter_map(clap::Arg::get_long);
+        // `context set` only saves the addresses.
+        let asks = path != "context set" && flags.any(|flag| ["server", "admin"].contains(&flag));
+        assert_eq!(line.ends_with(" => offline"), !asks, "{line}");
+    }
+    assert_eq!(lines.len(), paths.len(), "a line is repeated, or has no command");
 }

@@ -15,6 +15,7 @@ mod backup;
 mod bad_input;
 mod commands;
 mod debug;
+mod dev;
 mod drain;
 mod drills;
 mod finalize;

@@ -196,7 +196,7 @@ fn the_grants_of_the_manual_cover_one_name_each() {
 }
 
 /// Lock for the default ports, which all pages use.
-static PORTS: Mutex<()> = Mutex::new(());
+pub(crate) static PORTS: Mutex<()> = Mutex::new(());
 
 /// Shell blocks of a page, in order.
 fn blocks(page: &str) -> Vec<String> {

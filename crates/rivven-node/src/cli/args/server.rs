@@ -3,21 +3,29 @@
 use std::{
     env, fmt,
     io::{self, Write as _},
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Once,
+    time::Duration,
 };
 
 use clap::Args;
 use rivven_cluster::{ClientConfig, PeerAddr};
 use rivven_transport::{Carrier, TlsClient, identity::SanTemplate};
 
-use crate::cli::{
-    context::Contexts,
-    failure::Failure,
-    output::{joined, printable},
-    typed::trimmed,
+use crate::{
+    cli::{
+        context::Contexts,
+        failure::Failure,
+        output::{joined, printable},
+        run::dev,
+        typed::trimmed,
+    },
+    client::AdminClient,
 };
+
+/// Admin address of a node on this machine, with the default port.
+pub(super) const LOCAL_ADMIN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9640);
 
 /// QUIC address of a node on this machine, with the default port.
 const LOCAL_SERVER: &str = "127.0.0.1:9093";
@@ -200,6 +208,29 @@ impl ServerArgs {
             config.tls_provider.clone_from(provider);
         }
         Ok(Some(config))
+    }
+
+    /// Connection for a command that needs a certificate. If nothing names a cluster, it leads to the node that runs
+    /// with `--dev` on this machine, which must answer within `timeout`.
+    ///
+    /// That node is found as by the commands that use HTTP: the node at [`LOCAL_ADMIN`] names its token file. The
+    /// client certificate is beside that file. A node without `--dev` issues none.
+    pub(crate) async fn config_or_dev(mut self, timeout: Duration) -> Result<ClientConfig, Failure> {
+        if let Some(config) = self.config()? {
+            return Ok(config);
+        }
+        let local = AdminClient::new(LOCAL_ADMIN).with_timeout(timeout);
+        let token_file = local.token_file().await.ok().flatten();
+        let dir = token_file.and_then(|file| file.parent().map(dev::client_dir));
+        self.tls_dir = dir.filter(|dir| dir.is_dir());
+        self.config()?.ok_or_else(|| {
+            let message = format!(
+                "no certificate is named, and no node that this user has started with --dev is ready at \
+                 {LOCAL_ADMIN}; name the directory that `rivven-node cert issue --client NAME` wrote with --tls-dir, \
+                 or save it with `rivven-node context set`"
+            );
+            Failure::usage("no-certificate", message)
+        })
     }
 
     /// Saved context that supplies the servers, if one does. [`Self::config`] reports errors.

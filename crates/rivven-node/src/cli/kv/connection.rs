@@ -6,12 +6,10 @@ use clap::Args;
 use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raft};
 
 use crate::cli::{
-    args::{LOCAL_ADMIN, duration, server::ServerArgs},
+    args::{duration, server::ServerArgs},
     failure::{Failure, not_connected},
-    run::dev,
     typed::trimmed,
 };
-use crate::client::AdminClient;
 
 /// Upper limit of `--timeout`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -96,26 +94,9 @@ pub(super) async fn with_session<T>(
     .await
 }
 
-/// Like [`connect`]. If no cluster is named, uses the certificate of a node with `--dev` on this machine.
-pub(crate) async fn connect_or_dev(connection: &ConnectArgs) -> Result<Client, Failure> {
-    let mut connection = connection.clone();
-    if connection.node.is_empty() && connection.server.config()?.is_none() {
-        let token_file = AdminClient::new(LOCAL_ADMIN).token_file().await.ok().flatten();
-        let dir = token_file
-            .as_deref()
-            .and_then(std::path::Path::parent)
-            .map(dev::client_dir);
-        connection.server.tls_dir = dir.filter(|dir| dir.is_dir());
-    }
-    connect(&connection).await
-}
-
+/// Connects to the chosen cluster, or else to the node that runs with `--dev` on this machine.
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
-    let mut config = connection.server().config()?.ok_or_else(|| {
-        let message = "no certificate is named; name the directory that `rivven-node cert issue --client NAME` wrote \
-                       with --tls-dir, or save it with `rivven-node context set`";
-        Failure::usage("no-certificate", message)
-    })?;
+    let mut config = connection.server().config_or_dev(connection.timeout).await?;
     config.connect_timeout = connection.timeout;
     let carrier = config.carrier;
     let connected = Client::connect(config).await;

@@ -73,7 +73,7 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
     Ok(temporary)
 }
 
-/// Directory of the client certificate with which `produce` and `consume` reach the node in `data_dir`.
+/// Directory of the client certificate with which commands reach the node in `data_dir`.
 pub(crate) fn client_dir(data_dir: &Path) -> std::path::PathBuf {
     data_dir.join(DEV_TLS).join(format!("client-{CLIENT}"))
 }

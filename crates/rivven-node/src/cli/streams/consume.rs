@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cli::{
         failure::Failure,
-        kv::connection::{ConnectArgs, connect_or_dev},
+        kv::connection::{ConnectArgs, connect},
         output::{Output, printable},
         runtime::block_on,
     },
@@ -123,7 +123,7 @@ struct Printer<'a> {
 pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
     print_warnings();
     block_on(async {
-        let client = connect_or_dev(&args.connection).await?;
+        let client = connect(&args.connection).await?;
         let mut stop = Stop::listen_with_deadline()?;
         let mut printer = Printer {
             args,

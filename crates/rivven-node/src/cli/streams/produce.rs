@@ -16,7 +16,7 @@ pub(crate) use self::args::{ProduceArgs, separator};
 use self::resume::{Point, Resume};
 use crate::cli::{
     failure::Failure,
-    kv::connection::connect_or_dev,
+    kv::connection::connect,
     output::{Output, counted},
     runtime::block_on,
 };
@@ -29,7 +29,7 @@ const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 pub(crate) fn run(args: &ProduceArgs, out: &mut Output) -> Result<(), Failure> {
     args.check_files()?;
     let stored = block_on(async {
-        let client = connect_or_dev(&args.connection).await?;
+        let client = connect(&args.connection).await?;
         args.connection.announce();
         let logs = LogClient::from(&client).with_timeout(args.connection.timeout);
         let produced = async {

@@ -8,7 +8,7 @@ use rivven_log::{LogClient, LogError, PartitionLog};
 use super::place::{AT_ONCE, Place};
 use crate::cli::{
     failure::Failure,
-    kv::connection::{ConnectArgs, connect_or_dev},
+    kv::connection::{ConnectArgs, connect},
     output::{Output, joined, table},
     runtime::block_on,
 };
@@ -46,7 +46,7 @@ struct Untrimmed {
 
 pub(crate) fn run(args: &TrimArgs, out: &mut Output) -> Result<(), Failure> {
     let results = block_on(async {
-        let client = connect_or_dev(&args.connection).await?;
+        let client = connect(&args.connection).await?;
         args.connection.announce();
         let trimmed = Box::pin(trim(
             &LogClient::from(&client).with_timeout(args.connection.timeout),

@@ -20,7 +20,7 @@ use crate::{
     cli::{
         args::ChangeArgs,
         failure::Failure,
-        kv::connection::{ConnectArgs, connect_or_dev},
+        kv::connection::{ConnectArgs, connect},
         output::{Output, printable, sizes::size, table},
         runtime::block_on,
     },
@@ -70,7 +70,7 @@ impl Session {
         work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         block_on(Box::pin(async {
-            let client = connect_or_dev(connection).await?;
+            let client = connect(connection).await?;
             let mut session = Self {
                 admin: ChangeArgs::of(connection.server()).client().await?,
                 backups: Backups::from(&client).with_timeout(connection.timeout),
