@@ -6,6 +6,7 @@ pub mod endpoints;
 pub(crate) mod openapi;
 pub(crate) mod route;
 mod schema;
+mod tags;
 
 use std::borrow::Cow;
 

@@ -13,6 +13,7 @@ use super::{
     endpoints::ROUTES,
     route::{Route, split},
     schema::{Describe, Described as _, Schemas, choice, unsigned},
+    tags,
 };
 use crate::{
     access::{founding, permission::Permission},
@@ -39,6 +40,7 @@ fn make() -> Result<Value, String> {
         methods.insert(route.method.to_lowercase(), operation);
     }
     add_topic_settings(&mut schemas)?;
+    widen_producer_time(&mut schemas);
     Ok(json!({
         "openapi": "3.1.0",
         "info": {
@@ -49,6 +51,7 @@ fn make() -> Result<Value, String> {
         },
         // Relative to this document, so that it also holds below a prefix.
         "servers": [{ "url": ".." }],
+        "tags": tags::list(),
         "paths": paths,
         "components": {
             "schemas": schemas,
@@ -78,13 +81,30 @@ fn add_topic_settings(schemas: &mut Schemas) -> Result<(), String> {
     Ok(())
 }
 
+/// Leaves the type of a record's `producer_time_ms` open.
+///
+/// The counters, sizes and times of the cluster fit `int64`, but a producer may store any 64 bits here. With `int64`,
+/// one such record would keep a generated client from decoding every answer that contains it.
+fn widen_producer_time(schemas: &mut Schemas) {
+    // A build without records has no such schema.
+    let record = schemas.get_mut("RecordBody");
+    if let Some(time) = record.and_then(|record| record.pointer_mut("/properties/producer_time_ms")) {
+        *time = json!({
+            "description": "Milliseconds since 1970 as the producer has given them, or null. A whole number from 0 to \
+                2^64 - 1, so it may not fit int64.",
+        });
+    }
+}
+
 fn operation(route: &Route, schemas: &mut Schemas) -> Result<Value, Error> {
     let (rules, query) = parameters(route)?;
     let has = |name| query.iter().any(|(asked, _)| asked.name == name);
     let name = route.name.to_lowercase();
     let (description, security) = access(route.permission, has("plan"));
+    let tag = tags::of_path(route.path).ok_or_else(|| Error::custom("give its path a tag in `tags.rs`"))?;
     let mut operation = json!({
         "operationId": name,
+        "tags": [tag],
         "summary": route.summary.trim_end_matches('.'),
         "description": description,
         "security": security,

@@ -63,9 +63,18 @@ fn describe(read: fn(Tracer<'_>) -> Result<(), Error>, schemas: &mut Schemas) ->
 }
 
 /// Schema of whole numbers from 0 to `maximum`.
+///
+/// OpenAPI defines only the formats `int32` and `int64`, and generators of clients take 32 bits for any other. They
+/// also write the maximum into their code, where one above `int64` does not compile. Such a maximum is left out, not
+/// lowered, because the node accepts the larger numbers.
 pub(crate) fn unsigned(maximum: u64) -> Value {
-    let format = format!("uint{}", maximum.count_ones());
-    json!({ "type": "integer", "format": format, "minimum": 0, "maximum": maximum })
+    if i32::try_from(maximum).is_ok() {
+        json!({ "type": "integer", "format": "int32", "minimum": 0, "maximum": maximum })
+    } else if i64::try_from(maximum).is_ok() {
+        json!({ "type": "integer", "format": "int64", "minimum": 0, "maximum": maximum })
+    } else {
+        json!({ "type": "integer", "format": "int64", "minimum": 0 })
+    }
 }
 
 /// Deviation from the fields of a struct.
@@ -237,6 +246,10 @@ pub(crate) fn choice(names: &[&str]) -> Value {
 }
 
 fn or_null(schema: Value) -> Value {
+    // The empty schema admits null already, and generators find no type for it as an alternative.
+    if schema.as_object().is_some_and(Map::is_empty) {
+        return schema;
+    }
     json!({ "anyOf": [schema, of_type("null")] })
 }
 

@@ -237,3 +237,84 @@ fn the_openapi_document_has_the_settings_of_topics() {
         assert_eq!(settings["additionalProperties"]["type"], "string", "{body}");
     }
 }
+
+/// Calls `check` with every object in `value`, and with its JSON pointer.
+fn each_object(value: &serde_json::Value, at: &str, check: &mut impl FnMut(&serde_json::Value, &str)) {
+    if let Some(fields) = value.as_object() {
+        check(value, at);
+        for (name, field) in fields {
+            each_object(field, &format!("{at}/{name}"), check);
+        }
+    }
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        each_object(item, &format!("{at}/{index}"), check);
+    }
+}
+
+#[test]
+fn every_integer_has_a_standard_format_that_holds_its_maximum() {
+    let document = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let mut formats = BTreeSet::new();
+    each_object(&document, "", &mut |schema, at| {
+        if schema["type"] != "integer" {
+            return;
+        }
+        let format = schema["format"].as_str().unwrap_or_default();
+        let maximum = schema.get("maximum").map(serde_json::Value::as_i64);
+        let fits = match format {
+            "int32" => maximum
+                .flatten()
+                .is_some_and(|maximum| i32::try_from(maximum).is_ok()),
+            "int64" => maximum != Some(None),
+            _ => false,
+        };
+        assert!(fits, "{at}: {schema}");
+        formats.insert(format.to_owned());
+    });
+    assert_eq!(Vec::from_iter(formats), ["int32", "int64"]);
+}
+
+#[test]
+fn every_alternative_and_every_item_has_a_type() {
+    let document = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let mut checked = 0;
+    each_object(&document, "", &mut |schema, at| {
+        let alternatives = schema["anyOf"].as_array().into_iter().flatten();
+        let items = schema.get("items").filter(|_| schema["type"] == "array");
+        for part in alternatives.chain(items) {
+            assert!(
+                part["type"].is_string() || part["$ref"].is_string(),
+                "{at}: {schema}"
+            );
+            checked += 1;
+        }
+    });
+    assert!(checked > 100, "{checked}");
+}
+
+#[cfg(feature = "streams")]
+#[test]
+fn the_time_that_a_producer_chooses_is_not_limited_to_int64() {
+    let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let fields = &document["components"]["schemas"]["RecordBody"]["properties"];
+    assert_eq!(fields["time_ms"]["anyOf"][0]["format"], "int64");
+    let chosen = fields["producer_time_ms"].as_object().unwrap();
+    assert_eq!(Vec::from_iter(chosen.keys()), ["description"]);
+}
+
+#[test]
+fn every_operation_has_one_of_the_declared_tags() {
+    let document: serde_json::Value = serde_json::from_slice(&openapi::document().unwrap()).unwrap();
+    let paths = document["paths"].as_object().unwrap();
+    let mut used = BTreeSet::new();
+    for operation in paths.values().flat_map(|path| path.as_object().unwrap().values()) {
+        // With two tags, a generator would write the operation twice.
+        let tags = operation["tags"].as_array().unwrap();
+        assert_eq!(tags.len(), 1, "{}", operation["operationId"]);
+        used.insert(tags[0].as_str().unwrap());
+    }
+    let declared = document["tags"].as_array().unwrap().iter();
+    let declared: BTreeSet<_> = declared.map(|tag| tag["name"].as_str().unwrap()).collect();
+    assert_eq!(used, declared);
+    assert_eq!(paths["/v1/locks/{name}"]["post"]["tags"][0], "locks");
+}
