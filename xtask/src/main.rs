@@ -75,6 +75,8 @@ enum Command {
     PythonExample,
     /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
     Openapi(python::Args),
+    /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
+    GeneratedClients,
     /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
     Kubernetes(drills::kubernetes::Args),
     /// Run the commands of docs/operating/drills.md on three hosts with systemd. Skipped without systemd.
@@ -167,6 +169,7 @@ fn main() -> ExitCode {
         Command::Python(args) => python::check(root, args).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
+        Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
         Command::Tutorial => drills::tutorial::main(root).map(|()| true),

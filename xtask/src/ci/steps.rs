@@ -253,6 +253,7 @@ const PEERS: &[Row] = &[
     ("monitoring", "xtask cluster-test --require-hosts monitoring"),
     ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),
+    ("generated-clients", "xtask generated-clients"),
     ("fuzz", "xtask fuzz --seconds 10"),
 ];
 

@@ -2,6 +2,6 @@
 
 pub(crate) mod kubernetes;
 mod machine;
-mod steps;
+pub(crate) mod steps;
 pub(crate) mod systemd;
 pub(crate) mod tutorial;

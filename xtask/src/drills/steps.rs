@@ -56,7 +56,7 @@ pub(super) fn run<'a>(
 }
 
 /// Code blocks of a page that are marked as `language`.
-pub(super) fn blocks<'a>(page: &'a str, language: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(crate) fn blocks<'a>(page: &'a str, language: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let starts: Vec<&str> = page.split(&format!("```{language}\n")).skip(1).collect();
     starts.into_iter().filter_map(|rest| rest.split("```").next())
 }
