@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+#[expect(clippy::disallowed_methods, reason = "any instant will do")]
 fn main() {
     let is_alpha = !has_checked_add(&Instant::now());
     println!("cargo::rerun-if-changed=build.rs");
