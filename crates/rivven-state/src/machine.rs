@@ -16,7 +16,7 @@ pub(crate) mod round_trip;
 pub(crate) use self::{
     byte_sum::ByteSum,
     checksums::Checksums,
-    disk::{OnDisk, note_default_content},
+    disk::OnDisk,
     effects::{Effect, EffectKind},
     failure::Failure,
     interface::{Answer, Content, Hashing, Machine, Open, Opener, Reply, Timer},

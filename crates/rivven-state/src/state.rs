@@ -5,6 +5,7 @@ mod effect_run;
 pub(crate) mod planted;
 
 use std::{
+    cell::Cell,
     error::Error,
     io::{Read, Write},
     time::SystemTime,
@@ -350,7 +351,7 @@ pub trait DiskState: Messages + Send + Sync {
     /// # Errors
     /// Like [`Self::image`].
     fn write_content(image: Self::Image, out: &mut dyn Write) -> Result<(), BoxError> {
-        crate::machine::note_default_content();
+        HAS_DEFAULT_CONTENT.set(true);
         Self::write_image(image, out)
     }
 
@@ -365,6 +366,12 @@ pub trait DiskState: Messages + Send + Sync {
     /// # Errors
     /// After an error, the node deletes the new directory, and tries again later.
     fn read_image(&mut self, version: u32, input: &mut dyn Read) -> Result<(), BoxError>;
+}
+
+thread_local! {
+    /// Whether the default of [`DiskState::write_content`] has run on this thread. Rust has no other way to tell whether
+    /// a type overrides a method.
+    pub(crate) static HAS_DEFAULT_CONTENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Bytes of a command or of a state, in the encoding of an earlier version of your program.

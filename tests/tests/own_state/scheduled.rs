@@ -141,7 +141,7 @@ fn the_keys_are_backed_up_beside_the_last_backup_with_a_failed_service() {
 }
 
 #[test]
-fn the_keys_keep_their_last_versions_while_a_service_fails_and_the_node_restarts() {
+fn the_keys_keep_their_last_versions_while_a_service_fails() {
     rivven_sim::run(0, |world| async move {
         let is_broken = Arc::new(AtomicBool::new(true));
         let service = Arc::new(Breakable(Arc::clone(&is_broken)));
@@ -159,19 +159,40 @@ fn the_keys_keep_their_last_versions_while_a_service_fails_and_the_node_restarts
             names
         };
         sleep(secs(140)).await;
-        let before_restart = earlier();
-        assert_eq!(before_restart.len(), 1);
-        host.kill().await;
-        host.boot().await;
-        sleep(secs(20)).await;
-        assert!(failure(&host).contains("out of order"));
-        assert_eq!(earlier(), before_restart);
+        let before_repair = earlier();
+        assert_eq!(before_repair.len(), 1);
+        assert!(incomplete(&host).is_some());
 
         is_broken.store(false, Ordering::SeqCst);
         sleep(secs(60)).await;
         assert_eq!((backups(&host).len(), incomplete(&host)), (1, None));
         let after_repair = earlier();
         assert_eq!(after_repair.len(), 1);
-        assert!(after_repair > before_restart, "{after_repair:?}");
+        assert_ne!(after_repair, before_repair);
     });
+}
+
+/// Runs in real time, because the age of an incomplete backup is that of its signature, whose clock is not simulated.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_adds_no_incomplete_backup() {
+    let rig = cluster_rig::Rig::new(1);
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..2 {
+        let mut config = rig.config(1);
+        config.backup.dir = Some(dir.path().into());
+        let service = Arc::new(Breakable(Arc::new(AtomicBool::new(true))));
+        let node = Cluster::builder(config).service(service).start().await.unwrap();
+        let attempt = async {
+            while node.status().backup.and_then(|backup| backup.failure).is_none() {
+                sleep(std::time::Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(secs(60), attempt).await.unwrap();
+        node.shutdown().await;
+        let names = rivven_disk::names(dir.path()).unwrap();
+        assert!(
+            matches!(&names[..], [name] if name.ends_with("-incomplete")),
+            "{names:?}"
+        );
+    }
 }

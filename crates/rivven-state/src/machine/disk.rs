@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    cell::Cell,
     io::{self, Read as _, Write},
     path::Path,
 };
@@ -19,19 +18,8 @@ use crate::{
     image::{ImageReader, Mark},
     pin::Shapes,
     queue::Command,
-    state::{BoxError, DiskState, Origin},
+    state::{BoxError, DiskState, HAS_DEFAULT_CONTENT, Origin},
 };
-
-thread_local! {
-    /// Whether the default of [`DiskState::write_content`] has run on this thread. Rust has no other way to tell whether
-    /// a type overrides a method.
-    static HAS_DEFAULT_CONTENT: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Records that the running call of [`DiskState::write_content`] is the default one.
-pub(crate) fn note_default_content() {
-    HAS_DEFAULT_CONTENT.set(true);
-}
 
 /// Opener of a state on disk. Wraps the program's function that opens the state in a directory.
 pub(crate) struct OnDisk<F>(pub(crate) F);
