@@ -9,11 +9,13 @@ mod errors;
 #[cfg(feature = "streams")]
 pub(crate) mod groups;
 mod key_json;
+mod key_updates;
 pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod listing;
 pub(crate) mod locks;
 pub(crate) mod long_poll;
+mod map_memory;
 pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod page;
@@ -82,6 +84,8 @@ pub(crate) struct Api {
     pub(crate) max_watches: usize,
     /// Further permits for watches of the status, by caller.
     pub(crate) status_watches: FairLimit<String>,
+    /// Memory of the partition maps that watches are sending.
+    pub(crate) watched_maps: map_memory::MapReservations,
     /// Permits for concurrent long listings, by caller.
     pub(crate) listings: FairLimit<String>,
     /// Permits for concurrent backups.

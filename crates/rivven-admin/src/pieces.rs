@@ -128,6 +128,14 @@ impl Writer {
         let _ = serde_json::to_writer(&mut self.buffer, value);
     }
 
+    /// Writes a text that may fill several pieces.
+    pub(crate) async fn long_text(&mut self, text: &str) {
+        for chunk in text.as_bytes().chunks(PIECE_BYTES / 8) {
+            self.buffer.extend_from_slice(chunk);
+            self.send_if_full().await;
+        }
+    }
+
     /// Sends the buffer if it is full, and waits until the next piece is needed.
     pub(crate) async fn send_if_full(&mut self) {
         if self.buffer.len() >= PIECE_BYTES {

@@ -32,6 +32,8 @@ mod long_poll;
 mod partitions;
 #[path = "api/protocol.rs"]
 mod protocol;
+#[path = "api/slow_watches.rs"]
+mod slow_watches;
 #[path = "api/snapshot.rs"]
 mod snapshot;
 #[path = "api/traces.rs"]

@@ -6,7 +6,11 @@ pub(super) mod predecessor;
 use serde::{Deserialize, Serialize};
 
 use self::predecessor::PredecessorQuery;
-use crate::{ChangePosition, KeyRange, KvEntry, KvEvent, KvLease, KvReadError, KvStore, LeaseId, Refusal};
+use crate::{
+    ChangePosition, KeyRange, KvEntry, KvEvent, KvLease, KvReadError, KvStore, LeaseId, Refusal,
+    history::{History, Limits},
+    lease::Leases,
+};
 
 /// Size limit in bytes of keys and values in one answer. The client requests the rest of a range separately.
 const MAX_ANSWER_BYTES: usize = 2 << 20;
@@ -170,6 +174,12 @@ pub trait Answers {
 
     /// Keys that the current revision has changed, if it was too large for the history.
     fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>>;
+
+    /// Clone for reads of keys at any readable revision. It keeps no lease alive, and must execute no command.
+    fn keys_and_history(&self) -> KvStore;
+
+    /// Like [`Self::keys_and_history`], for the current revision only.
+    fn current_keys(&self) -> KvStore;
 }
 
 impl Answers for KvStore {
@@ -179,6 +189,20 @@ impl Answers for KvStore {
 
     fn oversized_revision(&self) -> Option<impl Iterator<Item = &str>> {
         Some(self.history.oversized(self.revision)?.iter().map(|key| &**key))
+    }
+
+    fn keys_and_history(&self) -> Self {
+        Self {
+            leases: Leases::default(),
+            ..self.clone()
+        }
+    }
+
+    fn current_keys(&self) -> Self {
+        Self {
+            history: History::starting_at(self.revision, Limits::default()),
+            ..self.keys_and_history()
+        }
     }
 }
 

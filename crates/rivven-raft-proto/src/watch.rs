@@ -43,7 +43,8 @@ pub enum KvUpdate {
 #[non_exhaustive]
 pub enum KvWatchError {
     /// The next changes are no longer in the history: the reader was too slow, or this node installed a newer
-    /// snapshot. Start again with [`WatchFrom::Current`].
+    /// snapshot. A slow reader can also get this error between two parts of a [`KvUpdate::Snapshot`]; it must then
+    /// discard the earlier parts. Start again with [`WatchFrom::Current`].
     #[error(
         "the history before revision {oldest} is compacted; watch again from the current state (the history has \
          fixed limits of {MAX_HISTORY_EVENTS} changes and {} MiB)",

@@ -68,8 +68,8 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
     }
 
     fn kept_store(&self, store: &KvStore, revision: u64) -> Option<KvStore> {
-        let listings = &self.inner().shared.readers.listings;
-        listings.source_at(store, revision, Instant::now())
+        let kept = &self.inner().shared.readers.kept;
+        kept.source_at(store, revision, Instant::now())
     }
 
     async fn memory_freed(&self) {

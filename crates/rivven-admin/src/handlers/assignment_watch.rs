@@ -3,10 +3,11 @@
 use rivven_cluster::{
     AssignmentWatch, KeyRange, KvWatch, KvWatchError, PartitionMap, TopicId, TopicRef, WatchFrom,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
-    Params, Prepared,
+    Params, Prepared, caller,
+    map_memory::MapMemory,
     partitions::{self, partitions_after},
     respond,
     watch::{self, KEEP_ALIVE, NextText},
@@ -48,6 +49,7 @@ fn follow(topic: Option<String>) -> Prepared<AssignmentsBody> {
             assignments: api.cluster.partitions().watch(),
             topic,
             sent: None,
+            memory: MapMemory::new(&api.watched_maps, &api.admission, caller()),
         };
         Ok(watch::events(permit, watch::in_pieces(follower, next_pieces)))
     })
@@ -62,6 +64,7 @@ struct Follower {
     topic: Option<String>,
     /// Assignments that the client has.
     sent: Option<PartitionMap>,
+    memory: MapMemory,
 }
 
 fn next_pieces(mut follower: Follower) -> NextText<Follower> {
@@ -78,11 +81,16 @@ fn next_pieces(mut follower: Follower) -> NextText<Follower> {
 impl Follower {
     /// Waits for the next events, or for the time of a keep-alive comment, and writes them.
     async fn write_next(&mut self, out: &mut Writer) -> Result<(), KvWatchError> {
-        let mut idle = std::pin::pin!(sleep(KEEP_ALIVE));
+        // The connection asks for more, so the watch follows the live map again.
+        self.memory.release();
+        let idle_at = Instant::now() + KEEP_ALIVE;
         while let Some(sent) = &self.sent {
             let map = tokio::select! {
                 biased;
-                () = &mut idle => {
+                () = sleep_until(idle_at) => {
+                    if !self.memory.try_hold(sent) {
+                        self.sent = None;
+                    }
                     out.text(":\n\n");
                     return Ok(());
                 }
@@ -96,12 +104,21 @@ impl Follower {
                 break;
             };
             self.sent = Some(map.clone());
-            if difference.len() > 0 {
-                difference.write(out, &map).await;
-                return Ok(());
+            if difference.len() == 0 {
+                continue;
             }
+            if !self.memory.try_hold(&map) {
+                break;
+            }
+            difference.write(out, &map).await;
+            return Ok(());
         }
-        let map = self.sent.insert(self.assignments.current());
+        self.sent = None;
+        let Ok(map) = timeout_at(idle_at, self.memory.hold_current(&self.assignments)).await else {
+            out.text(":\n\n");
+            return Ok(());
+        };
+        let map = self.sent.insert(map);
         let topics: Box<dyn Iterator<Item = TopicRef<'_>> + Send> = match &self.topic {
             Some(name) => Box::new(map.topic(name).into_iter()),
             None => Box::new(map.topics()),

@@ -8,11 +8,11 @@ use std::{future::pending, time::Duration};
 
 use bytes::Bytes;
 use data_encoding::BASE64;
-use futures_util::stream;
 use hyper::StatusCode;
 use rivven_cluster::{
     CompareTarget, Comparison, Consistency, ElectionWatch, KeyRange, Kv, KvCompare, KvOp, KvOpResult, KvTxn,
-    KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError, transport::FairPermit,
+    KvUpdate, LeaseId, Lifetime, LockError, WatchFrom, WriteError,
+    transport::{FairPermit, admission::WatchMemory},
 };
 use rivven_cluster_client::kv::{QueueKeys, QueueKind};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -22,11 +22,12 @@ use super::{
     long_poll::Wait,
     partitions::changed,
     respond,
-    watch::{self, KEEP_ALIVE},
+    watch::{self, KEEP_ALIVE, NextText},
 };
 use crate::{
     api::{ChangedBody, ContenderBody, LockHolderBody},
-    error::{ApiError, ok},
+    error::{ApiError, ErrorBody, ok},
+    pieces::{Pieces, Writer},
 };
 
 /// Pause after a failed watch, before the queue is read again.
@@ -62,8 +63,11 @@ pub(crate) fn leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
     let name = params.name()?;
     respond(async move |api, _| {
         let permit = watch::acquire_permit(&api)?;
-        let leaders = api.cluster.election(name).watch()?;
-        Ok(watch::events(permit, stream::unfold(Some(leaders), next_leader)))
+        let leaders = Leaders {
+            watch: api.cluster.election(name).watch()?,
+            memory: WatchMemory::of_caller(&api.admission),
+        };
+        Ok(watch::events(permit, watch::in_pieces(leaders, next_leader)))
     })
 }
 
@@ -92,18 +96,45 @@ fn poll_leader(params: &mut Params<'_>) -> Prepared<LockHolderBody> {
     })
 }
 
-/// Waits for the next text of a watch of the leader.
-async fn next_leader(leaders: Option<ElectionWatch>) -> Option<(Bytes, Option<ElectionWatch>)> {
-    let mut leaders = leaders?;
-    let text = match timeout(KEEP_ALIVE, leaders.next()).await {
-        Err(_) => ":\n\n".to_owned(),
-        Ok(Err(error)) => return Some((watch::end_without_position(&error).into(), None)),
-        Ok(Ok(leader)) => {
-            let leader = leader.as_ref().map(|leader| (leader.token, &leader.value));
-            watch::event("leader", None::<u64>, &holder_body(leader))
+/// Watch of the leader, with the memory of its candidates and of its last text.
+struct Leaders {
+    watch: ElectionWatch,
+    memory: WatchMemory,
+}
+
+impl Leaders {
+    /// Waits for the next text. The error is the last text of the watch.
+    async fn next_text(&mut self) -> Result<String, String> {
+        self.memory.set(0);
+        let text = match timeout(KEEP_ALIVE, self.watch.next()).await {
+            Err(_) => ":\n\n".to_owned(),
+            Ok(Err(error)) => return Err(watch::end_without_position(&error)),
+            Ok(Ok(leader)) => {
+                let leader = leader.as_ref().map(|leader| (leader.token, &leader.value));
+                watch::event("leader", None::<u64>, &holder_body(leader))
+            }
+        };
+        if self.memory.try_set(self.watch.kept_bytes() + text.capacity()) {
+            return Ok(text);
         }
-    };
-    Some((text.into(), Some(leaders)))
+        let end = ErrorBody {
+            code: "overloaded".to_owned(),
+            message: "the watches of this caller have used up their share of the node's memory budget"
+                .to_owned(),
+            remedy: "end the watches that are read slowly, and begin a new watch".to_owned(),
+        };
+        Err(watch::event("end", None::<u64>, &end))
+    }
+}
+
+fn next_leader(mut leaders: Leaders) -> NextText<Leaders> {
+    Pieces::new(async move |mut out: Writer| {
+        let text = leaders.next_text().await;
+        let rest = text.is_ok().then_some(leaders);
+        let (Ok(text) | Err(text)) = text;
+        out.long_text(&text).await;
+        (out.finish(), rest)
+    })
 }
 
 /// Keys of the queue that the path names. The request needs the permission for them.

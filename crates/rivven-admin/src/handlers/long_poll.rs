@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use rivven_cluster::{Consistency, KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom};
 use tokio::time::sleep;
 
-use super::{Api, Params, Prepared, key_json, listing, respond, watch};
+use super::{Api, Params, Prepared, key_json, key_updates::KeyUpdates, listing, respond, watch};
 use crate::{
     api::PolledChangesBody,
     error::{ApiError, ErrorBody},
@@ -73,14 +73,18 @@ pub(crate) fn changes(params: &mut Params<'_>) -> Prepared<PolledChangesBody> {
             let ErrorBody { code, message, .. } = watch::future_revision(current);
             return Err(ApiError::new(StatusCode::NOT_FOUND, &code, message, BEGIN_AGAIN));
         }
-        let mut watch = kv.watch(range, WatchFrom::Revision(from))?;
+        let mut watch = KeyUpdates::new(&api, range, WatchFrom::Revision(from))?;
         let events = Arc::new(match wait.until(&api, watch.next()).await? {
             Some(KvUpdate::Changes { events }) => events,
             _ => Vec::new(),
         });
         let next = watch.next_revision().unwrap_or(from);
-        drop(watch);
-        listing::send(api.listings.clone(), move |out| write(out, events, next)).await
+        let memory = Arc::new(watch.into_memory());
+        let write = async move |out| {
+            let _memory = memory;
+            write(out, events, next).await
+        };
+        listing::send(api.listings.clone(), write).await
     })
 }
 

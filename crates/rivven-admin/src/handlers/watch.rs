@@ -11,13 +11,16 @@ use hyper::{
     header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
 use rivven_cluster::{
-    Cluster, Consistency, KeyRange, KvEvent, KvUpdate, KvWatch, KvWatchError, WatchFrom,
+    Cluster, Consistency, KeyRange, KvEvent, KvUpdate, KvWatchError, WatchFrom,
     transport::{FairLimit, FairPermit, FairShare},
 };
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::{Api, Params, Prepared, Raw, caller, cluster::status_body, key_json, respond, view};
+use super::{
+    Api, Params, Prepared, Raw, caller, cluster::status_body, key_json, key_updates::KeyUpdates, respond,
+    view,
+};
 use crate::{
     api::StatusBody,
     error::{Answer, ApiError, Body, EVENT_STREAM, ErrorBody, JSON},
@@ -75,7 +78,7 @@ pub(crate) fn keys(params: &mut Params<'_>) -> Prepared<Raw> {
                 WatchFrom::Revision(revision)
             }
         };
-        let watch = api.cluster.kv().watch(KeyRange::prefix(prefix), from)?;
+        let watch = KeyUpdates::new(&api, KeyRange::prefix(prefix), from)?;
         Ok(events(permit, in_pieces(watch, next_pieces)))
     })
 }
@@ -220,7 +223,7 @@ pub(super) fn events(
     response
 }
 
-fn next_pieces(mut watch: KvWatch) -> NextText<KvWatch> {
+fn next_pieces(mut watch: KeyUpdates) -> NextText<KeyUpdates> {
     Pieces::new(async move |mut out: Writer| {
         let continues = write_next(&mut out, &mut watch).await;
         // The last piece is never full, because a long wait may follow it.
@@ -230,7 +233,7 @@ fn next_pieces(mut watch: KvWatch) -> NextText<KvWatch> {
 }
 
 /// Waits for the next text of a watch and writes it. Returns `false` if the watch has ended.
-async fn write_next(out: &mut Writer, watch: &mut KvWatch) -> bool {
+async fn write_next(out: &mut Writer, watch: &mut KeyUpdates) -> bool {
     let Ok(update) = tokio::time::timeout(KEEP_ALIVE, watch.next()).await else {
         out.text(keep_alive(watch.next_revision()));
         return true;

@@ -117,8 +117,8 @@ fn declared_as_read() -> ApiError {
 enum Rest {
     /// Head of a response with a complete body.
     Head(response::Parts),
-    /// Whole response of a watch, a long listing or a backup. Such a body is streamed instead of buffered, and is
-    /// limited by a separate permit instead of the memory budget.
+    /// Whole response of a watch, a long listing or a backup. Such a body is streamed instead of buffered. A
+    /// watch reserves memory for each update, and the others are limited by separate permits.
     Streamed(Response<Body>),
 }
 

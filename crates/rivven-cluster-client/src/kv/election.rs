@@ -165,6 +165,16 @@ pub struct ElectionWatch {
 }
 
 impl ElectionWatch {
+    /// Estimate of the memory that the watch keeps alive, in bytes. It holds the values of all candidates.
+    #[must_use]
+    pub fn kept_bytes(&self) -> usize {
+        let entry_bytes = 2 * size_of::<(u64, Bytes)>();
+        self.candidates
+            .values()
+            .map(|value| value.len() + entry_bytes)
+            .sum()
+    }
+
     /// Returns the current leader at the first call, and later waits for another one. `None` means that nobody leads.
     /// Leaders that were replaced before the call are left out.
     ///

@@ -239,6 +239,7 @@ fn announce(node: &Arc<Inner>, members: BTreeSet<NodeId>, join: JoinAs) {
 /// Registers the node's handlers and starts its background tasks. With lease reads the leader's process is not
 /// checked, because an early election would break the lease.
 fn serve(router: &Router, node: &Arc<Inner>, auto_finalize: Option<Duration>) {
+    node.shared.readers.charge_to(router.admission());
     service::register(router, node);
     drop(node.scope.group().spawn(follow_quorum(Arc::downgrade(node))));
     if let Some(after) = auto_finalize {

@@ -16,13 +16,20 @@ use crate::{
     state::{
         applied::Shared,
         erased::typed,
-        readers::feed::{Signal, Subscription, Taken},
+        readers::{
+            feed::{Signal, Subscription, Taken},
+            kept_stores::KeptStore,
+            size::event_bytes,
+        },
     },
     status::StatusSource,
 };
 
 /// Size limit in bytes of keys and values in one part of a [`KvUpdate::Snapshot`], if it has more than one key.
 const SNAPSHOT_BYTES: usize = 1 << 20;
+
+/// Size limit in bytes of one [`KvUpdate::Changes`], if it has more than one revision.
+const CHANGES_BYTES: usize = 1 << 20;
 
 /// Maximum number of changes read in one step. The state is locked meanwhile.
 const MAX_CHANGES_READ: usize = 1_024;
@@ -33,6 +40,10 @@ const MAX_CHANGES_READ: usize = 1_024;
 /// it reads the store's history, and ends with [`KvWatchError::Compacted`] if it falls behind that too. A watch holds no
 /// lock between calls and does not keep the node running. Followers deliver the same changes as the leader, slightly
 /// later.
+///
+/// While a snapshot of several parts is read, the node keeps the values that writers replace. They count against the
+/// node's memory budget. If that has no room for them, the watch can end with [`KvWatchError::Compacted`] in the middle
+/// of its snapshot.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -73,10 +84,11 @@ pub struct KvWatch<S> {
 enum State {
     /// No update has been delivered yet.
     New,
-    /// Clone of the store from the start of the watch, and the last delivered key.
+    /// The snapshot at `revision` has been delivered up to the start of `rest`.
     Snapshot {
-        store: Box<KvStore>,
-        after: Option<String>,
+        revision: u64,
+        rest: KeyRange,
+        kept: KeptStore,
     },
     /// All changes before revision `next` have been delivered.
     Changes { next: u64 },
@@ -168,24 +180,23 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
         loop {
             match (&self.subscription, &mut self.state) {
                 (None, _) | (_, State::New) => {
-                    let range = self.range.clone();
-                    let signal = Arc::clone(&self.signal);
-                    let subscribe = |state: &S| {
-                        let store = state.as_ref();
-                        if matches!(self.state, State::New) {
-                            let store = Box::new(store.clone());
-                            self.state = State::Snapshot { store, after: None };
-                        }
-                        self.subscription = Some(shared.readers.feed.subscribe(store, range, signal, 0));
-                    };
-                    shared.read(subscribe).await;
-                }
-                (_, State::Snapshot { store, after }) => {
-                    let (update, next) = next_part(store, &self.range, after);
-                    if let Some(next) = next {
-                        self.state = State::Changes { next };
+                    let begin = |state: &S| self.begin(&shared, state.as_ref());
+                    if let Some(update) = shared.read(begin).await.0? {
+                        return Ok(Some(update));
                     }
-                    return Ok(Some(update));
+                }
+                (_, State::Snapshot { revision, rest, kept }) => {
+                    let revision = *revision;
+                    let read_history = |state: &S| next_part(state.as_ref(), rest, revision);
+                    let part = match kept.get() {
+                        Some(store) => next_part(&store, rest, revision),
+                        None => shared.read(read_history).await.0,
+                    }?;
+                    match part.rest {
+                        Some(keys) => *rest = keys,
+                        None => self.state = State::Changes { next: revision + 1 },
+                    }
+                    return Ok(Some(part.update));
                 }
                 (Some(subscription), State::Changes { next }) => {
                     let events = changes::<S>(&shared, subscription, next).await?;
@@ -193,6 +204,31 @@ impl<S: StateMachine + AsRef<KvStore>> KvWatch<S> {
                 }
             }
         }
+    }
+
+    /// Subscribes to the changes of the live `store`. Returns the first part of the snapshot, if the watch has one.
+    fn begin(&mut self, shared: &Shared, store: &KvStore) -> Result<Option<KvUpdate>, KvWatchError> {
+        let signal = Arc::clone(&self.signal);
+        self.subscription = Some(
+            shared
+                .readers
+                .feed
+                .subscribe(store, self.range.clone(), signal, 0),
+        );
+        if !matches!(self.state, State::New) {
+            return Ok(None);
+        }
+        let revision = store.revision();
+        let part = next_part(store, &self.range, revision)?;
+        self.state = match part.rest {
+            Some(rest) => State::Snapshot {
+                revision,
+                rest,
+                kept: shared.readers.kept.keep(store),
+            },
+            None => State::Changes { next: revision + 1 },
+        };
+        Ok(Some(part.update))
     }
 
     /// Converts the watch to a stream, which ends after the first error.
@@ -225,14 +261,31 @@ async fn changes<S: StateMachine + AsRef<KvStore>>(
                 .as_ref()
                 .changes(subscription.range(), *next, MAX_CHANGES_READ)
         };
-        let changes = shared.read(read).await.0.map_err(|error| match error {
-            KvReadError::Compacted { oldest } => KvWatchError::Compacted { oldest },
-            _ => KvWatchError::Stopped,
-        })?;
-        *next = changes.next;
+        let mut changes = shared.read(read).await.0.map_err(ended)?;
+        *next = cut_to_size(&mut changes.events).unwrap_or(changes.next);
         if !changes.events.is_empty() {
             return Ok(changes.events);
         }
+    }
+}
+
+/// Removes the revisions that exceed [`CHANGES_BYTES`], but never the first one. Returns the first removed revision.
+fn cut_to_size(events: &mut Vec<KvEvent>) -> Option<u64> {
+    let first = events.first()?.revision;
+    let mut bytes = 0;
+    let beyond = events.iter().find(|event| {
+        bytes += event_bytes(event);
+        bytes > CHANGES_BYTES && event.revision > first
+    });
+    let cut = beyond?.revision;
+    events.retain(|event| event.revision < cut);
+    Some(cut)
+}
+
+const fn ended(error: KvReadError) -> KvWatchError {
+    match error {
+        KvReadError::Compacted { oldest } => KvWatchError::Compacted { oldest },
+        _ => KvWatchError::Stopped,
     }
 }
 
@@ -247,15 +300,17 @@ impl Drop for Progress<'_> {
     }
 }
 
-/// Returns the next part of a snapshot. With the last part comes the revision of the first change to deliver.
-fn next_part(store: &KvStore, range: &KeyRange, after: &mut Option<String>) -> (KvUpdate, Option<u64>) {
-    let from = after.as_deref().unwrap_or(range.start());
-    let mut left = store
-        .range_from(from)
-        .skip_while(|(key, _)| after.as_deref() == Some(*key))
-        .take_while(|(key, _)| range.contains(key))
-        .peekable();
-    let mut entries = Vec::new();
+/// Part of a snapshot.
+struct Part {
+    update: KvUpdate,
+    /// Keys of the later parts; `None` after the last part.
+    rest: Option<KeyRange>,
+}
+
+/// Reads the first keys of `range` at `revision`.
+fn next_part(store: &KvStore, range: &KeyRange, revision: u64) -> Result<Part, KvWatchError> {
+    let mut left = store.range_at(range, revision).map_err(ended)?.peekable();
+    let mut entries: Vec<(String, KvEntry)> = Vec::new();
     let mut bytes = 0;
     while let Some((key, entry)) = left.next_if(|(key, entry)| {
         bytes += key.len() + entry.value.len();
@@ -264,15 +319,13 @@ fn next_part(store: &KvStore, range: &KeyRange, after: &mut Option<String>) -> (
         entries.push((key.to_owned(), entry.clone()));
     }
     let last = left.peek().is_none();
-    drop(left);
-    *after = entries.last().map(|(key, _): &(String, KvEntry)| key.clone());
-    let revision = store.revision();
+    let rest = entries.last().filter(|_| !last).map(|(key, _)| range.after(key));
     let update = KvUpdate::Snapshot {
         revision,
         entries,
         last,
     };
-    (update, last.then_some(revision + 1))
+    Ok(Part { update, rest })
 }
 
 #[cfg(test)]
@@ -280,7 +333,7 @@ mod tests {
     use rivven_raft_proto::{ApplyCtx, KvUpdate};
 
     use super::*;
-    use crate::KvCommand;
+    use crate::{KvCommand, KvOp, KvTxn};
 
     #[test]
     fn a_snapshot_comes_in_bounded_parts_that_together_are_the_range() {
@@ -299,9 +352,9 @@ mod tests {
         let range = KeyRange::from_to("a/00001", "c");
         let mut keys = Vec::new();
         let mut sizes = Vec::new();
-        let mut after = None;
-        loop {
-            let (update, next) = next_part(&store, &range, &mut after);
+        let mut unread = Some(range.clone());
+        while let Some(keys_left) = unread {
+            let Part { update, rest } = next_part(&store, &keys_left, 2_506).unwrap();
             let KvUpdate::Snapshot {
                 revision,
                 entries,
@@ -310,12 +363,10 @@ mod tests {
             else {
                 panic!("{update:?}")
             };
-            assert_eq!((revision, next), (2_506, last.then_some(2_507)));
+            assert_eq!((revision, last), (2_506, rest.is_none()));
             sizes.push(entries.len());
             keys.extend(entries.into_iter().map(|(key, _)| key));
-            if last {
-                break;
-            }
+            unread = rest;
         }
         assert_eq!(sizes, [1_000, 1_000, 499, 1, 1, 1, 1, 1]);
         assert!(
@@ -324,7 +375,24 @@ mod tests {
                 .eq(store.range(&range).map(|(key, _)| key))
         );
         let none = KeyRange::prefix("x");
-        let (update, next) = next_part(&store, &none, &mut None);
-        assert!(matches!(update, KvUpdate::Snapshot { last: true, .. }) && next == Some(2_507));
+        let Part { update, rest } = next_part(&store, &none, 2_506).unwrap();
+        assert!(matches!(update, KvUpdate::Snapshot { last: true, .. }) && rest.is_none());
+    }
+
+    #[test]
+    fn changes_are_cut_between_revisions() {
+        let mut store = KvStore::new();
+        let put = |key: &str, bytes: usize| KvOp::put(key, vec![0; bytes]);
+        for puts in [
+            [put("a", 1 << 20), put("b", 1)],
+            [put("c", 1), put("d", 1)],
+            [put("e", 1), put("f", 1 << 20)],
+        ] {
+            store.execute(KvCommand::Txn(puts.into_iter().fold(KvTxn::new(), KvTxn::then)));
+        }
+        for (from, cut) in [(1, Some(2)), (2, Some(3)), (3, None)] {
+            let mut events = store.changes(&KeyRange::all(), from, usize::MAX).unwrap().events;
+            assert_eq!((cut_to_size(&mut events), events.len()), (cut, 2));
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! Watches and listings of the key-value store in a node's state.
 
 pub(crate) mod feed;
-mod listings;
+pub(crate) mod kept_stores;
 mod range_index;
 pub(crate) mod session;
-mod size;
+pub(crate) mod size;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -12,10 +12,13 @@ use std::{
 };
 
 use rivven_kv::KvStore;
-use rivven_transport_rpc::TaskGroup;
-use tokio::time::{Instant, sleep};
+use rivven_transport_rpc::{
+    TaskGroup,
+    admission::{Admission, WatchMemory},
+};
+use tokio::time::{Instant, timeout};
 
-use self::{feed::Feed, listings::Listings, session::Sessions};
+use self::{feed::Feed, kept_stores::KeptStores, session::Sessions};
 use crate::state::erased::ErasedMachine;
 
 /// Interval at which sessions and listings expire.
@@ -26,8 +29,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Readers {
     /// Changes for all watches.
     pub(crate) feed: Arc<Feed>,
-    /// Stores of long listings.
-    pub(crate) listings: Listings,
+    /// Stores of long listings, and of the snapshots of watches.
+    pub(crate) kept: Arc<KeptStores>,
     /// Watches of clients.
     pub(crate) sessions: Sessions,
     /// Finds the store of a state machine that offers none to clients. Set by its first local watch.
@@ -35,11 +38,18 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
+    /// Counts what the node keeps for its readers against the memory budget of `admission`.
+    pub(crate) fn charge_to(&self, admission: &Admission) {
+        self.feed.charge_to(WatchMemory::of_node(admission, "queues"));
+        self.kept
+            .charge_to(WatchMemory::of_node(admission, "kept stores"));
+    }
+
     /// Must be called after each change of `machine`, before it can be read.
     pub(crate) fn observe(&self, machine: &dyn ErasedMachine) {
         if let Some(store) = self.store(machine) {
             self.feed.observe(store);
-            self.listings.observe(store);
+            self.kept.observe(store);
         }
     }
 
@@ -51,16 +61,15 @@ impl Readers {
 
     /// Store that answers `query`, if it continues a listing whose revision `machine` has dropped.
     pub(crate) fn kept_store(&self, machine: &dyn ErasedMachine, query: &[u8]) -> Option<KvStore> {
-        self.listings
-            .source(machine.queried_store()?, query, Instant::now())
+        self.kept.source(machine.queried_store()?, query, Instant::now())
     }
 
     /// Frees what readers that have gone have left behind. Never returns.
     pub(crate) async fn expire(&self, group: &TaskGroup) {
         loop {
-            sleep(EXPIRY_INTERVAL).await;
+            let _ = timeout(EXPIRY_INTERVAL, self.kept.has_unused.notified()).await;
             self.sessions.expire(Instant::now());
-            let stores = self.listings.expire(Instant::now());
+            let stores = self.kept.expire(Instant::now());
             if !stores.is_empty() {
                 // Fails only if the node ends.
                 let _ = group.blocking(move || drop(stores)).await;

@@ -42,6 +42,7 @@ mod budget;
 mod rates;
 #[cfg(test)]
 mod tests;
+mod watches;
 
 use std::{
     fmt,
@@ -59,7 +60,7 @@ use self::{
 };
 use crate::{Rejection, identity::Principal, method::declaration::Tier, mutex::lock};
 
-pub use self::budget::MemoryPermit;
+pub use self::{budget::MemoryPermit, watches::WatchMemory};
 pub use crate::method::declaration::{Cost, Declaration, Quota};
 
 /// A request or an answer of the core up to this size does not count against the memory budget. This is also the number

@@ -2,6 +2,8 @@
 //!
 //! A watch has a short queue. When that is full, the watch notes the revision and reads on from the history of the
 //! store. So a watch that is up to date does not depend on the history, which a large deletion can empty.
+//!
+//! All queues count against the memory budget. A queue is also full if the budget has no room for it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +12,7 @@ use std::{
 };
 
 use rivven_kv::{KeyRange, KvEvent, KvStore, internal::Answers as _};
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::{admission::WatchMemory, internal::lock};
 use tokio::sync::Notify;
 
 use super::{range_index::RangeIndex, size::event_bytes};
@@ -33,6 +35,8 @@ struct Watches {
     index: RangeIndex,
     next_id: u64,
     queued_bytes: usize,
+    /// Reservation of `queued_bytes`.
+    memory: WatchMemory,
 }
 
 /// All changes of a range from revision `since` on, or only those before `overflow`.
@@ -81,6 +85,11 @@ pub(crate) enum Taken {
 }
 
 impl Feed {
+    /// Counts the queues against `memory`.
+    pub(super) fn charge_to(&self, memory: WatchMemory) {
+        lock(&self.0).memory = memory;
+    }
+
     /// Adds a watch of `range` that raises `signal` with `tag`. Commands must not be applied to `store` meanwhile.
     pub(crate) fn subscribe(
         self: &Arc<Self>,
@@ -116,7 +125,7 @@ impl Feed {
             return;
         }
         let overflown: BTreeSet<u64> = match store.changes(&KeyRange::all(), from, usize::MAX) {
-            Ok(changes) => return changes.events.iter().for_each(|event| watches.distribute(event)),
+            Ok(changes) => return watches.distribute_all(&changes.events),
             Err(_) => match store.oversized_revision().filter(|_| from == watches.revision) {
                 Some(keys) => keys.flat_map(|key| watches.index.containing(key)).collect(),
                 // A snapshot has replaced the store.
@@ -133,7 +142,21 @@ impl Feed {
 }
 
 impl Watches {
-    fn distribute(&mut self, event: &KvEvent) {
+    fn distribute_all(&mut self, events: &[KvEvent]) {
+        let room = self.memory.room().unwrap_or(usize::MAX).min(MAX_QUEUED_BYTES);
+        for event in events {
+            self.distribute(event, room);
+        }
+        self.memory.set(self.queued_bytes);
+    }
+
+    fn release(&mut self, bytes: usize) {
+        self.queued_bytes -= bytes;
+        self.memory.set(self.queued_bytes);
+    }
+
+    /// Queues `event` for the watches of its key, while all queues have at most `room` bytes.
+    fn distribute(&mut self, event: &KvEvent, room: usize) {
         let bytes = event_bytes(event);
         for id in self.index.containing(&event.key) {
             let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.overflow.is_none()) else {
@@ -142,7 +165,7 @@ impl Watches {
             if queue.events.is_empty() {
                 queue.signal.raise(queue.tag);
             }
-            if queue.bytes + bytes > MAX_QUEUE_BYTES || self.queued_bytes + bytes > MAX_QUEUED_BYTES {
+            if queue.bytes + bytes > MAX_QUEUE_BYTES || self.queued_bytes + bytes > room {
                 queue.overflow = Some(event.revision);
                 continue;
             }
@@ -179,11 +202,13 @@ impl Subscription {
         };
         let end = queue.overflow.unwrap_or(watches.revision + 1);
         let mut events = mem::take(&mut queue.events);
-        watches.queued_bytes -= mem::take(&mut queue.bytes);
+        let bytes = mem::take(&mut queue.bytes);
         events.retain(|event| (from..end).contains(&event.revision));
         queue.since = watches.revision + 1;
         let next = from.max(end);
-        if queue.overflow.take().is_some() && events.is_empty() && next < queue.since {
+        let is_behind = queue.overflow.take().is_some() && events.is_empty() && next < queue.since;
+        watches.release(bytes);
+        if is_behind {
             return Taken::Behind(next);
         }
         Taken::Changes { events, next }
@@ -210,7 +235,8 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut watches = lock(&self.feed.0);
         watches.index.remove(&self.range, self.id);
-        watches.queued_bytes -= watches.queues.remove(&self.id).map_or(0, |queue| queue.bytes);
+        let bytes = watches.queues.remove(&self.id).map_or(0, |queue| queue.bytes);
+        watches.release(bytes);
     }
 }
 
@@ -219,6 +245,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::{collection::vec, prelude::*};
     use rivven_kv::{KvCommand, KvOp, KvTxn};
+    use rivven_transport_rpc::admission::Admission;
 
     use super::*;
 
@@ -251,17 +278,22 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_take_nothing_cost_bounded_memory() {
-        let feed = Arc::<Feed>::default();
-        let mut store = KvStore::new();
-        let subscribe = |tag| feed.subscribe(&store, KeyRange::all(), Arc::default(), tag);
-        let watches: Vec<_> = (0..100).map(subscribe).collect();
-        for _ in 0..100 {
-            execute(&feed, &mut store, KvCommand::put("k", vec![0; 10_000]));
+    fn readers_that_take_nothing_cost_bounded_memory_of_the_budget() {
+        for (budget, limit) in [(usize::MAX, MAX_QUEUED_BYTES), (4 << 20, 2 << 20)] {
+            let admission = Admission::default();
+            admission.set_memory_limit(budget);
+            let feed = Arc::<Feed>::default();
+            feed.charge_to(WatchMemory::of_node(&admission, "queues"));
+            let mut store = KvStore::new();
+            let subscribe = |tag| feed.subscribe(&store, KeyRange::all(), Arc::default(), tag);
+            let watches: Vec<_> = (0..100).map(subscribe).collect();
+            for _ in 0..100 {
+                execute(&feed, &mut store, KvCommand::put("k", vec![0; 10_000]));
+            }
+            assert!((limit / 2..=limit).contains(&admission.memory_used()));
+            drop(watches);
+            assert_eq!(admission.memory_used(), 0);
         }
-        assert!((MAX_QUEUED_BYTES / 2..=MAX_QUEUED_BYTES).contains(&lock(&feed.0).queued_bytes));
-        drop(watches);
-        assert_eq!(lock(&feed.0).queued_bytes, 0);
     }
 
     proptest! {

@@ -1,7 +1,8 @@
 //! [`Budget`]: memory that many clients share, in such a way that no client can use it all up.
 //!
-//! Memory is accounted per *holder*. A holder is one combination of a client, a purpose (requests or answers) and a
-//! tier. The two tiers are the core (keys, leases, heartbeats, administration) and the services (such as records).
+//! Memory is accounted per *holder*. A holder is one combination of a client, a purpose (requests, answers or
+//! watches) and a tier. The two tiers are the core (keys, leases, heartbeats, administration) and the services (such as
+//! records).
 //!
 //! Three rules decide whether a holder may reserve memory:
 //!
@@ -31,6 +32,7 @@ use crate::{method::declaration::Tier, mutex::lock};
 pub(super) enum Purpose {
     Requests,
     Answers,
+    Watches,
 }
 
 /// Owner of one share of the budget.
@@ -168,11 +170,7 @@ impl Ledger {
     /// Reserves `bytes` more for `holder`, if the rules of this module allow it. Returns whether the bytes were
     /// reserved.
     fn try_add(&mut self, holder: &Holder, bytes: usize) -> bool {
-        let ceiling = match holder.tier {
-            Tier::Core => self.limit,
-            Tier::Service => self.limit / 4 * 3,
-        };
-        let free = ceiling.saturating_sub(self.used);
+        let free = self.ceiling(holder).saturating_sub(self.used);
         let is_allowed = match self.held.get(holder) {
             None => free > 0,
             Some(held) => free.checked_sub(bytes).is_some_and(|left| held + bytes <= left),
@@ -181,6 +179,14 @@ impl Ledger {
             self.add(holder, bytes);
         }
         is_allowed
+    }
+
+    /// Part of the budget that the tier of `holder` may fill.
+    const fn ceiling(&self, holder: &Holder) -> usize {
+        match holder.tier {
+            Tier::Core => self.limit,
+            Tier::Service => self.limit / 4 * 3,
+        }
     }
 
     fn add(&mut self, holder: &Holder, bytes: usize) {
@@ -238,6 +244,24 @@ impl MemoryPermit {
             self.bytes = bytes;
         }
         has_grown
+    }
+
+    /// Waits for another permit of the same holder, as [`Budget::take`] does.
+    pub(super) async fn another(&self, bytes: usize) -> Self {
+        self.budget.take(self.holder.clone(), bytes).await
+    }
+
+    pub(super) fn another_empty(&self) -> Self {
+        self.budget.empty_permit(self.holder.clone())
+    }
+
+    /// Largest size of this permit at which its holder has at most half of what the other holders leave. `None` if the
+    /// budget has no limit.
+    pub(super) fn room(&self) -> Option<usize> {
+        let ledger = &lock(&self.budget.0).ledger;
+        let held = ledger.held.get(&self.holder).copied().unwrap_or(0);
+        let share = ledger.ceiling(&self.holder).saturating_sub(ledger.used - held) / 2;
+        (ledger.limit != usize::MAX).then(|| share.saturating_sub(held - self.bytes))
     }
 
     pub(super) const fn bytes(&self) -> usize {
