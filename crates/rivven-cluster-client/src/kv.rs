@@ -27,6 +27,7 @@ use bytes::Bytes;
 use rivven_cluster_state::{
     machine::{ClusterState, OpResponse},
     op::Op,
+    transactions,
 };
 use rivven_kv::{KeyRange, KvCommand, KvEntry, KvLease, KvOpResult, KvResponse, KvTxn, LeaseId, Lifetime};
 use rivven_raft_client::{Client, ProposalId, ProposeOptions};
@@ -240,8 +241,16 @@ impl Kv {
     }
 
     /// Executes a transaction atomically.
+    ///
+    /// Refused with `operations-out-of-range` if it has more conditions, or a branch has more operations, than the
+    /// cluster's setting `transaction-operations` allows. The default is 128.
     pub async fn txn(&self, txn: KvTxn) -> Result<KvCommitted, WriteError> {
-        match self.propose(KvCommand::Txn(txn)).await? {
+        let length = transactions::length(&txn);
+        let explain = |error| match error {
+            WriteError::Refused(refusal) => WriteError::Refused(transactions::explain(length, refusal)),
+            other => other,
+        };
+        match self.propose(KvCommand::Txn(txn)).await.map_err(explain)? {
             KvResponse::Txn {
                 revision,
                 succeeded,

@@ -12,6 +12,7 @@ pub mod memory;
 pub mod op;
 pub mod published;
 pub mod states;
+pub mod transactions;
 
 pub use api_tokens::{API_TOKEN_LIFE, ApiToken, ApiTokenRefusal, MAX_API_TOKENS};
 pub use certificates::{Revocation, Revoke, RevokeRefusal};

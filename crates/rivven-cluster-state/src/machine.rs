@@ -15,7 +15,9 @@ use std::{
     sync::Arc,
 };
 
-use rivven_kv::{KvCommand, KvQuotas, KvResponse, KvStore, KvUse, Refusal};
+use rivven_kv::{
+    KvCommand, KvQuotas, KvResponse, KvStore, KvUse, MAX_TXN_OPS, Refusal, internal::check_txn_entries,
+};
 use rivven_partition::{PartitionCommand, PartitionResponse, PartitionState, Quotas, ReplicaCommand};
 use rivven_raft_proto::{ApplyCtx, ClientLimits, RIVVEN_FEATURE, StateMachine};
 use rivven_transport::{
@@ -32,6 +34,7 @@ use crate::{
     op::Op,
     published::Published,
     states::{StateChange, StateList},
+    transactions,
 };
 
 /// Level of the feature `rivven` that commands about API tokens need.
@@ -211,10 +214,16 @@ impl ClusterState {
         }
     }
 
-    /// Applies a command to the keys, within the quotas of its client and the memory of the voters.
+    /// Applies a command to the keys, within the limit of transactions, the quotas of its client and the memory of the
+    /// voters.
     fn apply_kv(&mut self, ctx: &ApplyCtx, client: Option<&str>, command: KvCommand) -> KvResponse {
         let quotas = kv_quotas(&self.quotas);
         let map = self.partitions.map();
+        if let KvCommand::Txn(txn) = &command
+            && let Err(refusal) = transactions::check_setting(transactions::length(txn), map)
+        {
+            return KvResponse::Refused(refusal);
+        }
         let execute = |kv: &mut KvStore, command| match client {
             Some(client) if ctx.of_restricted_client => kv.execute_for_restricted(client, &quotas, command),
             Some(client) => kv.execute_for(client, &quotas, command),
@@ -278,6 +287,10 @@ impl StateMachine for ClusterState {
             return Err(Refusal::new("operations-out-of-range", message));
         }
         command.ops.iter().try_for_each(|op| match op {
+            Op::Kv(KvCommand::Txn(txn)) => {
+                transactions::check_largest(transactions::length(txn))?;
+                check_txn_entries(txn)
+            }
             Op::Kv(command) => KvStore::check(command),
             Op::Partitions(_)
             | Op::Tokens(_)
@@ -298,6 +311,7 @@ impl StateMachine for ClusterState {
             Op::Replicas(_) => ReplicaCommand::LEVEL,
             Op::Memory(_) => MemoryCommand::LEVEL,
             Op::States(_) => StateChange::LEVEL,
+            Op::Kv(KvCommand::Txn(txn)) if transactions::length(txn) > MAX_TXN_OPS => transactions::LEVEL,
             Op::Kv(_) => 0,
         };
         let level = command.ops.iter().map(level).max().filter(|level| *level > 0)?;

@@ -41,6 +41,7 @@ pub use store::KvStore;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        apply::check::check_txn_entries,
         query::{
             Answers,
             predecessor::{Predecessor, PredecessorQuery},

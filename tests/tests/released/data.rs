@@ -7,7 +7,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, HealthState,
+    Cluster, ClusterConfig, Consistency, HealthState, KvOp, KvTxn,
     identity::{CA_FILE, CERT_FILE, CertificateAuthority, KEY_FILE},
     raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
 };
@@ -196,5 +196,34 @@ async fn a_state_of_release_0_1_3_takes_keys_only_once_level_8_is_finalised() {
     words.propose_once("k", "keyed".into()).await.unwrap();
     let all = words.query(Linearizable, ()).await.unwrap();
     assert_eq!(all, ["word 0", "word 1", "plain", "keyed"]);
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_cluster_takes_long_transactions_only_once_level_9_is_finalised() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(include_str!("../../golden/3f11df17-stopped.rows"), dir.path());
+    let store = SegmentStore::open(dir.path().join("records")).unwrap();
+    let log = Log::open(store, LogOptions::default()).unwrap();
+    let builder = Cluster::builder(config(dir.path())).data_plane(log);
+    let node = builder.state("words", Words::default()).start().await.unwrap();
+    node.wait_ready(LIMIT).await.unwrap();
+    node.finalize_feature(RIVVEN_FEATURE, 8).await.unwrap();
+    let raise = async || {
+        let setting = [("transaction-operations".into(), Some("129".into()))];
+        node.partitions().configure(setting.into()).await
+    };
+    let write = async || {
+        let puts = (0..129).map(|key| KvOp::put(key.to_string(), "v"));
+        node.kv().txn(puts.fold(KvTxn::new(), KvTxn::then)).await
+    };
+    assert_eq!(raise().await.unwrap_err().code(), "unknown-setting");
+    let refused = write().await.unwrap_err();
+    assert_eq!(refused.code(), "operations-out-of-range");
+    assert!(refused.to_string().contains("feature level 9"), "{refused}");
+    node.finalize_feature(RIVVEN_FEATURE, 9).await.unwrap();
+    assert_eq!(write().await.unwrap_err().code(), "operations-out-of-range");
+    raise().await.unwrap();
+    assert_eq!(write().await.unwrap().results.len(), 129);
     node.shutdown().await;
 }

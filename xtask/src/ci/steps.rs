@@ -60,6 +60,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("sweeps-of-simulations", Sweep, None, &[SIMULATED_TESTS])),
     (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
+    (Background, ("transaction-time", Plain, None, &[&[TRANSACTION_TIME]])),
     (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
 ];
 
@@ -277,6 +278,10 @@ const INSTALLS: &[Row] = &[
 ];
 
 const MINIMUM_RUST: Row = ("minimum-rust", "xtask minimum-rust");
+const TRANSACTION_TIME: Row = (
+    "transaction-time",
+    "run --release --package rivven-kv --example transaction_time",
+);
 const ARM: Row = ("arm", "xtask arm");
 const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
 

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::keys::KeyBody;
 
 /// Body of `POST /v1/txn`. The operations of one branch take effect together, in order.
+///
+/// Each list has at most as many entries as the setting `transaction-operations` allows, by default 128.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use data_encoding::BASE64;
 use rivven_cluster::{
-    CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, raft::MAX_TXN_OPS,
+    Cluster, CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, raft::MAX_TXN_OPS,
 };
 
 use super::{
@@ -25,7 +25,8 @@ const EMPTY_PREFIX: &str = "an empty `prefix` would delete all keys, locks inclu
 pub(crate) fn run(params: &mut Params<'_>) -> Prepared<TxnDoneBody, TxnBody> {
     let options = WriteOptions::take(&mut params.query)?;
     let record = params.record();
-    answer_to(async move |api, body| {
+    answer_to(async move |api, body: TxnBody| {
+        check_length(&api.cluster, &body)?;
         let txn = transaction(body)?;
         let then = changes(&txn.then);
         let otherwise = changes(&txn.otherwise);
@@ -63,6 +64,23 @@ pub(crate) fn delete_prefix(params: &mut Params<'_>) -> Prepared<DeletedKeysBody
             more: result.more.unwrap_or(false),
         })
     })
+}
+
+/// Refuses lists that are too long. The replicas check that too, but each operation would have an entry in the audit log.
+fn check_length(cluster: &Cluster, body: &TxnBody) -> Result<(), ApiError> {
+    const SETTING: &str = "transaction-operations";
+    let length = body.compare.len().max(body.then.len()).max(body.otherwise.len());
+    let map = cluster.partitions().assignments();
+    let setting = map.settings().get(SETTING).and_then(|text| text.parse().ok());
+    let limit = setting.unwrap_or(MAX_TXN_OPS);
+    if length <= limit {
+        return Ok(());
+    }
+    Err(ApiError::bad_request(
+        "operations-out-of-range",
+        format!("a list of the transaction has {length} entries, the limit is {limit}"),
+        format!("split them, or ask an operator to raise `{SETTING}`"),
+    ))
 }
 
 /// Checks the keys of both branches. Every range is a key or a prefix, so its start stands for it.
@@ -107,15 +125,6 @@ fn each<B, T>(
     list: Vec<B>,
     convert: fn(B) -> Result<T, &'static str>,
 ) -> Result<Vec<T>, ApiError> {
-    // Checked here too, because each operation has an entry in the audit log.
-    if list.len() > MAX_TXN_OPS {
-        let message = format!("`{name}` has {} entries, the limit is {MAX_TXN_OPS}", list.len());
-        return Err(ApiError::bad_request(
-            "operations-out-of-range",
-            message,
-            "split them",
-        ));
-    }
     let converted = list.into_iter().enumerate().map(|(index, entry)| {
         convert(entry).map_err(|fault| {
             ApiError::bad_request(

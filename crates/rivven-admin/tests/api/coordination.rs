@@ -205,8 +205,17 @@ async fn invalid_transactions(admin: Caller<'_>) {
     }
     let long = json!({ "then": vec![json!({ "get": { "key": "a" } }); 129] });
     admin
-        .refused("POST /v1/txn", long, "400 operations-out-of-range")
+        .refused("POST /v1/txn", &long, "400 operations-out-of-range")
         .await;
+    let raised = [("transaction-operations".into(), Some("129".into()))].into();
+    admin.0.cluster.partitions().configure(raised).await.unwrap();
+    assert_eq!(
+        admin.ok("POST /v1/txn", long).await["results"]
+            .as_array()
+            .unwrap()
+            .len(),
+        129
+    );
     for request in [
         "DELETE /v1/kv",
         "DELETE /v1/kv?prefix=",

@@ -396,6 +396,46 @@ fn commands_beyond_the_limits_are_refused_before_they_are_proposed() {
 }
 
 #[test]
+fn a_long_transaction_needs_level_9_and_is_applied_within_the_setting() {
+    let txn = |length: usize| {
+        let mut txn = rivven_kv::KvTxn::new();
+        txn.then = vec![rivven_kv::KvOp::put("k", "v"); length];
+        ClusterCommand::from(Op::Kv(KvCommand::Txn(txn)))
+    };
+    let configure = |value: &str| {
+        let changes = [("transaction-operations".to_owned(), Some(value.to_owned()))].into();
+        ClusterCommand::from(Op::Partitions(PartitionCommand::Configure {
+            topic: None,
+            changes,
+        }))
+    };
+    assert_eq!(ClusterState::requires(&txn(128)), None);
+    assert_eq!(ClusterState::requires(&txn(129)), Some((RIVVEN_FEATURE, 9)));
+    assert_eq!(ClusterState::check(&txn(2_048)), Ok(()));
+    let refusal = ClusterState::check(&txn(2_049)).unwrap_err();
+    assert_eq!(refusal.code, "operations-out-of-range");
+
+    let mut state = state();
+    let steps = [
+        (8, configure("200"), false),
+        (8, txn(128), true),
+        (9, txn(129), false),
+        (9, configure("127"), false),
+        (9, configure("2049"), false),
+        (9, configure("2048"), true),
+        (9, txn(2_048), true),
+        (9, configure("200"), true),
+        (9, txn(200), true),
+        (9, txn(201), false),
+    ];
+    for (index, (level, command, is_applied)) in (1..).zip(steps) {
+        let response = state.apply(&ApplyCtx::new(index, 1).at_level(level), command);
+        assert_eq!(!response.only().unwrap().is_refusal(), is_applied, "step {index}");
+    }
+    assert_eq!(state.kv.revision(), 3);
+}
+
+#[test]
 fn programs_outside_change_and_read_keys_and_nothing_else() {
     let open = |role, ops: &[Op]| {
         let ops = ops.to_vec();

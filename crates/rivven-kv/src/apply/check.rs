@@ -14,6 +14,8 @@ pub const MAX_KEY_BYTES: usize = 4 << 10;
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 
 /// Maximum number of comparisons in a transaction, and of operations in each of its branches.
+///
+/// In a cluster, this is the default of the setting `transaction-operations`, which can allow more.
 pub const MAX_TXN_OPS: usize = 128;
 
 impl KvCommand {
@@ -47,6 +49,14 @@ fn check_txn(txn: &KvTxn) -> Result<(), Refusal> {
             format!("{most} comparisons or operations, the fixed limit is {MAX_TXN_OPS}; split them");
         return Err(Refusal::new("operations-out-of-range", message));
     }
+    check_txn_entries(txn)
+}
+
+/// Checks the static limits of each comparison and operation, but not their number.
+///
+/// # Errors
+/// The limit that an entry exceeds.
+pub fn check_txn_entries(txn: &KvTxn) -> Result<(), Refusal> {
     txn.compare
         .iter()
         .try_for_each(|compare| check_key(&compare.key))?;

@@ -71,6 +71,7 @@ pub(super) const GROUP_RETENTION: &str = "group-retention-time";
 pub(super) const CLIENT_APPENDS: &str = "client-appends-per-second";
 pub(super) const STATE_SIZE: &str = "state-size";
 pub(super) const COPY_RATE: &str = "copy-bytes-per-second";
+const TRANSACTION_OPERATIONS: &str = "transaction-operations";
 
 /// Largest value to which a quota for the number of keys can be set.
 const MAX_KEYS: u64 = 1_000_000_000;
@@ -280,6 +281,14 @@ const TABLE: &[Key] = &[
              20MiB or 1500kB: size that one node sends in a second to replicas that move or catch up",
         default: "auto",
         check: |text| text == "auto" || units::bytes(text).is_some(),
+    },
+    Key {
+        name: TRANSACTION_OPERATIONS,
+        level: 9,
+        scope: Scope::Cluster,
+        values: "128 to 2048: most conditions of a transaction, and most operations in each of its branches",
+        default: "128",
+        check: |text| within(text, 128, 2_048),
     },
 ];
 

@@ -1,6 +1,6 @@
 //! Limits of keys, values and commands.
 
-use rivven_cluster::{KvOp, KvTxn, Lifetime, WriteError};
+use rivven_cluster::{Consistency, KvOp, KvTxn, Lifetime, WriteError};
 
 use super::{HOUR, Limit};
 use crate::operator::healthy_cluster;
@@ -39,6 +39,26 @@ async fn the_largest_key_value_and_transaction_are_written() {
     let limit = Limit::of("operations of a transaction");
     kv.txn(puts(0..limit.value, Lifetime::Unlimited)).await.unwrap();
     limit.refuses(kv.txn(puts(0..=limit.value, Lifetime::Unlimited)).await);
+}
+
+/// Reaches the limit "operations of a transaction, if raised".
+#[tokio::test(start_paused = true)]
+async fn the_longest_transaction_of_a_client_is_applied_on_every_node() {
+    let rig = healthy_cluster(3).await;
+    let limit = Limit::of("operations of a transaction, if raised");
+    let raised = [("transaction-operations".into(), Some(limit.value.to_string()))];
+    rig.node(2).partitions().configure(raised.into()).await.unwrap();
+    let client = rig.client().await;
+    let kv = client.kv();
+    let done = kv.txn(puts(0..limit.value, Lifetime::Unlimited)).await.unwrap();
+    limit.refuses(kv.txn(puts(0..=limit.value, Lifetime::Unlimited)).await);
+    for node in rig.founders() {
+        let kv = rig.node(node).kv();
+        let last = kv
+            .get(&format!("{:08}", limit.value - 1), Consistency::Linearizable)
+            .await;
+        assert_eq!(last.unwrap().unwrap().mod_revision, done.revision);
+    }
 }
 
 /// Reaches the limit "encoded command".

@@ -23,6 +23,8 @@ pub(crate) struct TxnArgs {
     ///
     /// Give `-` instead to read the operations from standard input, one per line.
     ///
+    /// The setting `transaction-operations` limits their number, by default to 128.
+    ///
     /// If a key contains spaces, put both the key and the value in quotes of their own: 'put "my key" "a b"'.
     #[arg(required = true, value_name = "OPERATION")]
     operations: Vec<String>,
