@@ -14,7 +14,8 @@ use crate::{
 /// Buffer size of [`write_anew`] in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// Open file. `Read` and `Write` move its position; [`Self::read_at`] does not.
+/// Open file. `Read` and `Write` move its position; [`Self::read_at`] and [`Self::write_all_at`] do not
+/// use it. On Windows these two move it, so seek before the next `Read` or `Write`.
 #[derive(Debug)]
 pub struct File(Kind);
 
@@ -188,11 +189,7 @@ impl File {
             #[cfg(unix)]
             Kind::Real(file) => std::os::unix::fs::FileExt::write_all_at(file, bytes, offset),
             #[cfg(windows)]
-            Kind::Real(file) => {
-                let mut file = file;
-                file.seek(SeekFrom::Start(offset))?;
-                file.write_all(bytes)
-            }
+            Kind::Real(file) => seek_write_all(file, bytes, offset),
             Kind::Simulated(file) => file.write_at(bytes, offset),
         }
     }
@@ -253,9 +250,14 @@ impl File {
     /// A copy is safer, because a failed sync may also have lost the file's metadata. Holes are preserved. An
     /// interrupted call leaves the file as it was.
     ///
+    /// On Windows the file is always rewritten in place, because only some of its file systems can replace an open file.
+    ///
     /// # Errors
     /// Disk I/O errors. The file cannot be trusted then.
     pub fn renew(&self, path: &Path) -> io::Result<Option<Self>> {
+        if cfg!(windows) && matches!(self.0, Kind::Real(_)) {
+            return self.write_anew().map(|()| None);
+        }
         let new = temporary_path(path);
         remove(&new)?;
         match self.copy_to(&new) {
@@ -320,6 +322,21 @@ impl File {
         let _ = (at, len);
         false
     }
+}
+
+/// Passes the offset with each write. A separate seek would race with the reads and writes of other threads, which move
+/// the position too.
+#[cfg(windows)]
+fn seek_write_all(file: &fs::File, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let written = std::os::windows::fs::FileExt::seek_write(file, bytes, offset)?;
+        if written == 0 {
+            return Err(ErrorKind::WriteZero.into());
+        }
+        offset = offset.saturating_add(written as u64);
+        bytes = bytes.get(written..).unwrap_or_default();
+    }
+    Ok(())
 }
 
 /// Returns whether an error means that the disk or this user's quota is full.
