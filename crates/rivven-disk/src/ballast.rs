@@ -13,8 +13,8 @@ const AMPLE_BYTES: u64 = 16 << 30;
 /// Placeholder file, named `ballast`, that reserves disk space so that other programs cannot take the space. It
 /// is safe to delete the file at any time.
 ///
-/// The file is created only if the disk has less than 16 GiB free. It also requires Linux, and a file system that can
-/// allocate space without writing to it.
+/// The file is created only if the disk has less than 16 GiB free. It also requires Linux, macOS or Windows, and a
+/// file system that can allocate space without writing to it.
 #[derive(Clone, Debug)]
 pub struct Ballast {
     dir: PathBuf,
@@ -66,7 +66,7 @@ impl Ballast {
         fs::metadata(self.path()).map_or(0, |file| file.len().min(allocated(&file)))
     }
 
-    fn grow_to(&self, bytes: u64) -> io::Result<()> {
+    pub(crate) fn grow_to(&self, bytes: u64) -> io::Result<()> {
         match is_simulated(&self.dir) {
             // A simulated file is never sparse, so setting its length allocates the space.
             true => File::update(&self.path(), 0o600)?.set_len(bytes),
@@ -86,14 +86,20 @@ impl Ballast {
     }
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let file = File::update(path, 0o600)?;
     let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from)
 }
 
-#[cfg(not(target_os = "linux"))]
+/// A file on Windows is sparse only on request, so setting its length allocates the space.
+#[cfg(windows)]
+fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+    File::update(path, 0o600)?.set_len(bytes)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos", windows)))]
 fn allocate(_: &Path, _: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -16,8 +16,8 @@ pub struct Space {
 /// Space of the file system that contains `path`.
 ///
 /// # Errors
-/// Disk I/O errors. [`io::ErrorKind::Unsupported`] on a platform other than Unix, and on a simulated disk whose
-/// [volume](crate::SimulatedVolume) has no size.
+/// Disk I/O errors. [`io::ErrorKind::Unsupported`] on a simulated disk whose [volume](crate::SimulatedVolume) has no
+/// size.
 pub fn space(path: &Path) -> io::Result<Space> {
     match simulated::disk_of(path) {
         Some(disk) => simulated_space(&disk?).ok_or_else(|| io::ErrorKind::Unsupported.into()),
@@ -41,7 +41,13 @@ fn real_space(path: &Path) -> io::Result<Space> {
     })
 }
 
-#[cfg(not(unix))]
-fn real_space(_: &Path) -> io::Result<Space> {
-    Err(io::ErrorKind::Unsupported.into())
+#[cfg(windows)]
+fn real_space(path: &Path) -> io::Result<Space> {
+    // Windows names a volume even for a path that does not exist. Unix fails, and callers rely on that.
+    std::fs::metadata(path)?;
+    let system = fs4::statvfs(path)?;
+    Ok(Space {
+        free: system.available_space(),
+        size: system.total_space(),
+    })
 }

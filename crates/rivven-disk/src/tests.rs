@@ -91,7 +91,11 @@ fn a_large_file_survives_only_if_it_is_written_anew() {
 
 /// A log file is longer than its content. Rewriting it must keep the holes, or a nearly full disk could not take it.
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "needs Linux: only there are holes detected"
+)]
 fn what_was_never_stored_takes_no_room_when_a_file_is_written_anew() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().unwrap();
@@ -266,6 +270,57 @@ fn a_released_ballast_returns_its_space_except_the_part_that_is_kept() {
     assert!(!ballast.release(1_000));
     assert!(ballast.release(0));
     assert!(names(disk.path()).unwrap().is_empty());
+}
+
+#[test]
+fn a_real_ballast_is_allocated_and_the_space_of_its_disk_is_known() {
+    let dir = tempfile::tempdir().unwrap();
+    let measured = space(dir.path()).unwrap();
+    assert!(
+        measured.free > 0 && measured.free <= measured.size,
+        "{measured:?}"
+    );
+    assert!(space(&dir.path().join("missing")).is_err());
+    let ballast = Ballast::of(dir.path());
+    // `hold` would do nothing on a disk with ample space.
+    ballast.grow_to(1 << 20).unwrap();
+    assert_eq!(ballast.held(), 1 << 20);
+    assert!(ballast.release(0));
+    assert_eq!(ballast.held(), 0);
+}
+
+/// A node does this with its log at the first start after a kill.
+#[test]
+fn a_real_file_is_renewed_while_it_is_open_and_locked() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let file = File::create_new(&path, 0o600).unwrap();
+    file.try_lock(false).unwrap();
+    file.write_all_at(b"kept", 0).unwrap();
+    let renewed = file.renew(&path).unwrap().unwrap_or(file);
+    assert!(File::open(&path).unwrap().try_lock(false).is_err());
+    renewed.write_all_at(b" and new", 4).unwrap();
+    renewed.unlock().unwrap();
+    assert_eq!(read(&path, 99).unwrap(), b"kept and new");
+}
+
+#[test]
+fn a_write_lands_at_its_offset_while_another_thread_reads_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let file = File::create_new(&path, 0o600).unwrap();
+    let expected = [7; 4_000];
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for (offset, byte) in (0..).zip(expected) {
+                file.write_all_at(&[byte], offset).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            file.read_at(&mut [0], 0).unwrap();
+        }
+    });
+    assert_eq!(read(&path, 9_000).unwrap(), expected);
 }
 
 #[test]

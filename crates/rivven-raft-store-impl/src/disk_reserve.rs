@@ -77,24 +77,30 @@ fn reserve_bytes(usage: DiskUsage) -> u64 {
     BASE_BYTES.min(usage.size / 2).saturating_sub(used).max(used / 2)
 }
 
-#[cfg(unix)]
 fn is_same_volume(one: &Path, other: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt as _;
-
     if rivven_disk::is_simulated(one) {
         // Simulated disks have no device numbers. Compare their total and free space instead: disks on the same volume
         // report the same figures.
         let space = |path: &Path| rivven_disk::space(path).ok();
         return space(one) == space(other);
     }
-    let device = |path: &Path| Some(std::fs::metadata(path).ok()?.dev());
-    device(one).is_some_and(|one| Some(one) == device(other))
+    volume_of(one).is_some_and(|one| Some(one) == volume_of(other))
 }
 
-/// Always `false`, so no space is reserved: free space can be measured only on Unix.
-#[cfg(not(unix))]
-const fn is_same_volume(_: &Path, _: &Path) -> bool {
-    false
+#[cfg(unix)]
+fn volume_of(path: &Path) -> Option<u64> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    Some(std::fs::metadata(path).ok()?.dev())
+}
+
+/// The standard library has no device numbers on Windows. The drive identifies the volume, and the size tells a volume
+/// that is mounted in a folder from that drive.
+#[cfg(windows)]
+fn volume_of(path: &Path) -> Option<(std::ffi::OsString, u64)> {
+    let resolved = std::fs::canonicalize(path).ok()?;
+    let drive = resolved.components().next()?.as_os_str().to_owned();
+    Some((drive, rivven_disk::space(path).ok()?.size))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ impl DiskUsage {
     /// Measures the data directory `dir`. Blocks while its file system does not answer.
     ///
     /// # Errors
-    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a platform other than Unix.
+    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`] on a simulated disk without a size.
     pub fn of(dir: &Path) -> io::Result<Self> {
         Self::with_log_in(dir, dir)
     }
@@ -56,7 +56,7 @@ fn file_bytes(path: &Path) -> u64 {
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -3,7 +3,7 @@
 mod probe;
 mod release;
 
-use std::{path::Path, sync::Mutex, time::Duration};
+use std::{sync::Mutex, time::Duration};
 
 use rivven_cluster_state::{
     machine::ClusterState,
@@ -81,7 +81,7 @@ pub(crate) fn log_cache_bytes(context: &Context) -> Option<usize> {
 fn read(context: &Context) -> Option<Memory> {
     match &context.machine {
         Some(machine) => Some(Memory::new(machine.memory?, Source::Machine)),
-        None => probe::read(Path::new("/")),
+        None => probe::read_process(),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads the memory limit of this process from `/proc` and the cgroup file systems. Other systems than Linux have none.
+//! Reads the memory limit of this process: on Linux from `/proc` and the cgroup file systems. On macOS and Windows the
+//! limit is the memory of the machine.
 
 use std::{
     fs,
@@ -107,6 +108,34 @@ impl Memory {
         // A small state needs little of the reserve, so a small node can hold some.
         ((usable - usable / 8).saturating_sub(RESERVED_BYTES) / 2).max(usable / 16)
     }
+}
+
+/// Limit and use of this process.
+pub(super) fn read_process() -> Option<Memory> {
+    read_machine().or_else(|| read(Path::new("/")))
+}
+
+/// Memory of the machine, and the resident part of this process.
+#[cfg(any(target_os = "macos", windows))]
+fn read_machine() -> Option<Memory> {
+    use sysinfo::{MemoryRefreshKind, Process, ProcessRefreshKind, ProcessesToUpdate, System};
+
+    let pid = sysinfo::get_current_pid().ok()?;
+    let mut system = System::new();
+    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+    let only_memory = ProcessRefreshKind::nothing().with_memory();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, only_memory);
+    let memory = Memory {
+        bytes: system.total_memory(),
+        source: Source::Machine,
+        used: system.process(pid).map_or(0, Process::memory),
+    };
+    (memory.bytes > 0).then_some(memory)
+}
+
+#[cfg(not(any(target_os = "macos", windows)))]
+const fn read_machine() -> Option<Memory> {
+    None
 }
 
 /// Tightest limit of this process, according to the files below `root`.
@@ -283,6 +312,12 @@ mod tests {
         check(&[("proc/self/limits", &no_space)], 2048, Source::Data);
         check(&[("proc/self/limits", &space)], 1024, Source::AddressSpace);
         assert_eq!(Memory::new(1 << 30, Source::Data).capacity() >> 20, 160);
+    }
+
+    #[test]
+    fn this_process_has_a_limit_and_uses_memory() {
+        let memory = read_process().unwrap();
+        assert!(memory.used > 0 && memory.used < memory.bytes, "{memory:?}");
     }
 
     #[test]
