@@ -1,6 +1,15 @@
 //! Port probe: detects a closed port. The operating system reports refused datagrams only to connected sockets.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration, vec::Vec};
+use std::{
+    io::{
+        self,
+        ErrorKind::{ConnectionRefused, ConnectionReset},
+    },
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+    vec::Vec,
+};
 
 use rivven_transport_rpc::{TaskGroup, connect_udp_from};
 use rivven_types::NodeId;
@@ -56,7 +65,8 @@ async fn wait_for_refusal(local: SocketAddr, to: SocketAddr, datagram: &[u8]) ->
     loop {
         // Received data is no proof of anything; only a refusal counts.
         match socket.recv(&mut [0; 1]).await {
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(()),
+            // Windows reports a refused datagram as a reset.
+            Err(error) if matches!(error.kind(), ConnectionRefused | ConnectionReset) => return Ok(()),
             Err(error) => return Err(error),
             Ok(_) => {}
         }

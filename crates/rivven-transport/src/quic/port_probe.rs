@@ -8,7 +8,7 @@
 //! QUIC count too. So a report is cached for a while, and the socket is kept open for late reports.
 
 use std::{
-    io,
+    io::ErrorKind::{ConnectionRefused, ConnectionReset},
     net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
@@ -98,7 +98,8 @@ async fn is_refused(socket: &UdpSocket, time_limit: Duration) -> bool {
         socket.recv(&mut [0; 1]).await
     };
     let told = timeout(time_limit, told).await;
-    told.is_ok_and(|told| told.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
+    // Windows reports a refused packet as a reset.
+    matches!(told, Ok(Err(error)) if matches!(error.kind(), ConnectionRefused | ConnectionReset))
 }
 
 #[cfg(test)]
