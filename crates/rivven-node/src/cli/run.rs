@@ -5,6 +5,8 @@ pub(crate) mod dev;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc;
 pub(crate) mod log;
+#[cfg(unix)]
+mod open_files;
 mod reload;
 
 use std::{io::ErrorKind, path::Path, time::Duration};
@@ -61,23 +63,10 @@ pub(crate) fn run(args: &RunArgs, out: &mut Output) -> Result<(), Failure> {
             stop.watch_stdin()?;
         }
         #[cfg(unix)]
-        raise_open_files();
+        open_files::raise_limit();
         let reload = Reload::new(hangup, args.clone(), loaded, replace_filter);
         serve(config.effective(), stop, reload).await
     })
-}
-
-/// Raises the soft limit of open files to the hard one, because the number of HTTP watches depends on it. The soft
-/// limit is often 1,024 for the sake of `select`, which a node does not use.
-#[cfg(unix)]
-fn raise_open_files() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "cannot raise the limit of open files");
-    }
 }
 
 async fn serve(config: ClusterConfig, mut stop: Stop, reload: Reload) -> Result<(), Failure> {

@@ -69,7 +69,8 @@ impl Contexts {
         }
         // A relative path in XDG_CONFIG_HOME is ignored (XDG Base Directory Specification).
         let configured = variable("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
-        let dir = configured.or_else(|| Some(variable("HOME")?.join(".config")));
+        let home = variable(if cfg!(windows) { "USERPROFILE" } else { "HOME" });
+        let dir = configured.or_else(|| Some(home?.join(".config")));
         let dir = dir.ok_or_else(|| {
             let message = format!(
                 "the environment names no home directory; set {FILE_VARIABLE} to the path of the file"
