@@ -1,7 +1,9 @@
 //! `cargo xtask cross`: checks that no dependency needs a C compiler on any supported target, and compiles the program
 //! for those that the toolchain has.
 
+#[cfg(unix)]
 pub(crate) mod arm;
+#[cfg(unix)]
 pub(crate) mod macos_windows;
 pub(crate) mod minimum_rust;
 

@@ -1,13 +1,21 @@
 //! Commands that check, test and measure this workspace.
 
 #![expect(clippy::print_stdout, reason = "a command-line tool talks to its user")]
+#![cfg_attr(
+    not(unix),
+    allow(dead_code, reason = "some helpers serve only the commands that need Unix")
+)]
 
+#[cfg(unix)]
 mod bench;
+#[cfg(unix)]
 mod census;
 mod ci;
+#[cfg(unix)]
 mod cluster_test;
 mod cross;
 mod dist;
+#[cfg(unix)]
 mod drills;
 mod files;
 mod fuzz;
@@ -21,8 +29,13 @@ mod providers;
 mod publishing;
 mod python;
 mod released_api;
+#[cfg(unix)]
 mod sim;
 mod tidy;
+#[cfg(unix)]
+mod unix;
+#[cfg(unix)]
+mod workflows;
 
 use std::{path::Path, process::ExitCode};
 
@@ -53,11 +66,6 @@ enum Command {
     Alpha(openraft::alpha::Args),
     /// Check which version of openraft each kind of program gets.
     Resolutions,
-    /// Build for 64-bit Arm, and run the tests of the cryptography and a cluster with x86-64 nodes under QEMU. Needs
-    /// Debian and micromamba.
-    Arm,
-    /// Compile the program and the libraries for macOS and Windows, without linking. Needs micromamba.
-    MacosWindows,
     /// Build the workspace and its tests with the minimum Rust version. Needs micromamba.
     MinimumRust,
     /// Check the licences and the sources of all dependencies with cargo-deny. Needs micromamba.
@@ -77,74 +85,18 @@ enum Command {
     Openapi(python::Args),
     /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
     GeneratedClients,
-    /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
-    Kubernetes(drills::kubernetes::Args),
-    /// Run the commands of docs/operating/drills.md on three hosts with systemd. Skipped without systemd.
-    Systemd(drills::systemd::Args),
-    /// Run the programs and commands of docs/tutorial.md, with three hosts. Needs root and systemd.
-    Tutorial,
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
     /// Write the checks that keep the public API of a released commit, into tests/released.
     ReleasedApi(released_api::Args),
-    /// Run scenarios with real rivven-node processes.
-    ClusterTest(cluster_test::Args),
-    /// Age real nodes by churn and moved clocks, remove everything, and fail if anything has grown with history.
-    Census(census::Args),
-    /// Node of the census.
-    #[command(hide = true)]
-    CensusNode(census::NodeArgs),
-    /// Clients of the census.
-    #[command(hide = true)]
-    CensusClients(census::ClientArgs),
-    /// Simulate whole clusters with random faults, and check all answers to clients.
-    Sim(sim::Args),
     /// Fuzz all code that reads untrusted data.
     Fuzz(fuzz::Args),
-    /// Answering process of a benchmark.
-    #[command(hide = true)]
-    BenchPeer(bench::PeerArgs),
-    /// Node of the Raft benchmark.
-    #[command(hide = true)]
-    BenchRaftNode(bench::NodeArgs),
-    /// Process of the Raft benchmark's baseline.
-    #[command(hide = true)]
-    BenchRaftFloor(bench::FloorArgs),
-    /// Node of the benchmark of rivven-log.
-    #[command(hide = true)]
-    BenchLogNode(bench::LogNodeArgs),
-    /// Node with records or states, which the harness starts like `rivven-node run`.
-    #[command(hide = true)]
-    Run(cluster_test::embedding_node::NodeArgs),
-    /// Measure one component against a reference, in the same run.
-    #[command(subcommand)]
-    Bench(Bench),
-}
-
-#[derive(Debug, Subcommand)]
-enum Bench {
-    /// Calls, bulk transfer and handshakes between two processes on loopback, against raw TCP and quinn.
-    Rpc(bench::RpcArgs),
-    /// Three Raft nodes under external load, against three processes that only sync and send.
-    Raft(bench::RaftArgs),
-    /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.
-    Log(bench::LogArgs),
-    /// Backup and restore of records, against `consume` and `produce`.
-    Backup(bench::backup::Args),
-    /// Lookups, builds and balance of the hash ring, against two ring crates.
-    Ring(bench::CommonArgs),
-    /// Rebalance plans, failover and lookups with a million partitions.
-    Plan(bench::CommonArgs),
-    /// The assignor of groups, and the time until a worker's partitions have moved.
-    Group(bench::CommonArgs),
-    /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
-    Scale(bench::ScaleArgs),
-    /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
-    State(bench::StateArgs),
-    /// The Raft log, against bare redb and plain append + fdatasync.
-    Store(bench::StoreArgs),
-    /// Failure detection and gossip in a simulated network, against foca in the same network.
-    Swim(bench::SwimArgs),
+    #[cfg(unix)]
+    #[command(flatten)]
+    Unix(unix::Command),
+    #[cfg(not(unix))]
+    #[command(external_subcommand)]
+    Unix(Vec<String>),
 }
 
 fn main() -> ExitCode {
@@ -159,8 +111,6 @@ fn main() -> ExitCode {
         Command::Cross => cross::main(root).map(|()| true),
         Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
         Command::Resolutions => openraft::resolutions::main(root).map(|()| true),
-        Command::Arm => cross::arm::main(root).map(|()| true),
-        Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
         Command::MinimumRust => cross::minimum_rust::main(root).map(|()| true),
         Command::Licences => licences::main(root).map(|()| true),
         Command::Dist(args) => dist::main(root, &args).map(|()| true),
@@ -170,33 +120,16 @@ fn main() -> ExitCode {
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
         Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
-        Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
-        Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
-        Command::Tutorial => drills::tutorial::main(root).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
-        Command::ClusterTest(args) => cluster_test::main(root, &args),
-        Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
-        Command::Census(args) => census::main(root, &args),
-        Command::CensusNode(args) => census::node(&args).map(|()| true),
-        Command::CensusClients(args) => census::clients(&args).map(|()| true),
-        Command::Sim(args) => sim::main(root, &args),
         Command::Fuzz(args) => fuzz::main(&args),
-        Command::BenchPeer(args) => bench::peer(&args),
-        Command::Bench(Bench::Rpc(args)) => bench::main(root, &args),
-        Command::BenchRaftNode(args) => bench::raft_node(&args),
-        Command::BenchRaftFloor(args) => bench::raft_floor(&args),
-        Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
-        Command::BenchLogNode(args) => bench::log_node(&args),
-        Command::Bench(Bench::Log(args)) => bench::log(root, &args),
-        Command::Bench(Bench::Backup(args)) => bench::backup(root, &args),
-        Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
-        Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
-        Command::Bench(Bench::Group(args)) => bench::group(root, &args),
-        Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
-        Command::Bench(Bench::State(args)) => bench::state(root, &args),
-        Command::Bench(Bench::Store(args)) => bench::store(root, &args),
-        Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),
+        #[cfg(unix)]
+        Command::Unix(command) => unix::main(root, command),
+        #[cfg(not(unix))]
+        Command::Unix(words) => Err(anyhow::anyhow!(
+            "`{}` is no command on Windows; those that run clusters or other systems' tools need Linux, such as WSL",
+            words.join(" ")
+        )),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

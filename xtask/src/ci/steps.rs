@@ -54,6 +54,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
     // It judges which node is slow, so it waits until the background has left the cores alone.
     (Foreground, ("under-load", Plain, Some("macos-windows"), &[UNDER_LOAD])),
+    (Foreground, ("wine", Plain, Some("macos-windows"), &[&[WINE]])),
     (Background, ("optimised", Optimised, None, &[&[OPTIMISED]])),
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
@@ -61,7 +62,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("transaction-time", Plain, None, &[&[TRANSACTION_TIME]])),
-    (Background, ("macos-windows", Plain, None, &[&[MACOS_WINDOWS]])),
+    (Background, ("macos-windows", Plain, None, &[MACOS_WINDOWS])),
 ];
 
 #[rustfmt::skip]
@@ -283,7 +284,12 @@ const TRANSACTION_TIME: Row = (
     "run --release --package rivven-kv --example transaction_time",
 );
 const ARM: Row = ("arm", "xtask arm");
-const MACOS_WINDOWS: Row = ("macos-windows", "xtask macos-windows");
+const WINE: Row = ("wine", "xtask wine");
+
+const MACOS_WINDOWS: &[Row] = &[
+    ("workflows", "xtask workflows"),
+    ("macos-windows", "xtask macos-windows"),
+];
 
 /// Commands of `cargo xtask fix`.
 pub(super) const REWRITES: [&str; 4] = [

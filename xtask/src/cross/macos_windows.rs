@@ -1,12 +1,19 @@
 //! `cargo xtask macos-windows`: compiles the code for these systems on Linux, without linking it.
 
-use std::{path::Path, process::Command};
+mod linker;
+pub(crate) mod wine;
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::program::{self, packages};
 
-const TARGETS: [&str; 2] = ["x86_64-pc-windows-msvc", "aarch64-apple-darwin"];
+const WINDOWS: &str = "x86_64-pc-windows-msvc";
+const MACOS: &str = "aarch64-apple-darwin";
 
 /// A standard library fits only the compiler that has built it.
 const CONDA: [&str; 3] = [
@@ -15,28 +22,53 @@ const CONDA: [&str; 3] = [
     "rust-std-aarch64-apple-darwin=1.94",
 ];
 
-/// Packages that depend on all libraries except the simulator.
-const PACKAGES: [&str; 2] = ["rivven-node", "rivven-state"];
-
+/// Checks all that `cargo run` and `cargo test --workspace` compile, except the examples in the documentation.
 pub(crate) fn main(root: &Path) -> Result<()> {
-    let dir = program::target_directory(root)?.join("cross");
-    let tools = dir.join("tools");
-    packages::unpack(&tools, &CONDA, &[])?;
-    let status = Command::new(tools.join("bin/cargo"))
-        .args(["check", "--quiet", "--locked", "--keep-going"])
-        .args(PACKAGES.iter().flat_map(|package| ["-p", package]))
-        .args(TARGETS.iter().flat_map(|target| ["--target", target]))
-        .env("RUSTC", tools.join("bin/rustc"))
-        .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_TARGET_DIR", &dir)
-        .current_dir(root)
+    let status = Toolchain::install(root)?
+        .cargo("check")
+        .args([
+            "--keep-going",
+            "--workspace",
+            "--lib",
+            "--bins",
+            "--tests",
+            "--examples",
+        ])
+        .args(["--target", WINDOWS, "--target", MACOS])
         .status()
         .context("cannot run the cargo of conda-forge")?;
     ensure!(
         status.success(),
-        "the code does not compile for {}",
-        TARGETS.join(" or ")
+        "the code does not compile for {WINDOWS} or {MACOS}"
     );
-    println!("{} compile for {}", PACKAGES.join(" and "), TARGETS.join(" and "));
+    println!("libraries, programs, examples and the first tier of tests compile for {WINDOWS} and {MACOS}");
     Ok(())
+}
+
+/// Rust of conda-forge, with the standard libraries of both systems.
+struct Toolchain<'a> {
+    root: &'a Path,
+    /// Target directory of the builds.
+    target: PathBuf,
+    dir: PathBuf,
+}
+
+impl<'a> Toolchain<'a> {
+    fn install(root: &'a Path) -> Result<Self> {
+        let target = program::target_directory(root)?.join("cross");
+        let dir = target.join("tools");
+        packages::unpack(&dir, &CONDA, &[])?;
+        Ok(Self { root, target, dir })
+    }
+
+    fn cargo(&self, subcommand: &str) -> Command {
+        let mut cargo = Command::new(self.dir.join("bin/cargo"));
+        cargo
+            .args([subcommand, "--quiet", "--locked"])
+            .env("RUSTC", self.dir.join("bin/rustc"))
+            .env("CARGO_INCREMENTAL", "0")
+            .env("CARGO_TARGET_DIR", &self.target)
+            .current_dir(self.root);
+        cargo
+    }
 }
