@@ -54,6 +54,7 @@ fn costliest(operations: usize, round: usize) -> KvTxn {
 }
 
 /// Each round changes a clone, so that it must copy the nodes of the tree, as it does while a snapshot is written.
+#[expect(clippy::disallowed_methods, reason = "a measurement in real time")]
 fn median(store: &KvStore, txn_of_round: impl Fn(usize) -> KvTxn) -> Duration {
     let origin = Instant::now();
     let clock = || cpu_time().unwrap_or_else(|| origin.elapsed());

@@ -457,10 +457,7 @@ impl QuicTransportBuilder {
             inbound: TaskTracker::new(),
             crowd: crowd::Crowd::default(),
             version_probes: Semaphore::new(limits::MAX_VERSION_PROBES),
-            silence: match self.carrier {
-                Carrier::Quic => self.silence,
-                Carrier::Tcp => self.silence.max(limits::TCP_SILENCE),
-            },
+            silence: silence_limit(self.carrier, self.silence),
             pace,
             ticks,
             standby,
@@ -483,6 +480,14 @@ impl QuicTransportBuilder {
                 .spawn(tcp_listener::listen(Arc::clone(&shared), socket, tls));
         }
         Ok(QuicNetwork { shared, runtime })
+    }
+}
+
+/// Time of silence after which a connection of `carrier` counts as lost.
+fn silence_limit(carrier: Carrier, configured: Duration) -> Duration {
+    match carrier {
+        Carrier::Quic => configured,
+        Carrier::Tcp => configured.max(limits::TCP_SILENCE),
     }
 }
 
