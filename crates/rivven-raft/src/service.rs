@@ -203,7 +203,7 @@ async fn append_entries(
         node.append_order.wait_for_previous(leader, prev, log_end).await;
     }
     let passing = Arc::clone(&node);
-    let earlier = node.unsynced_appends.so_far();
+    let awaited = node.unsynced_appends.oldest().filter(|_| end.is_none());
     let asked = raft.call(|raft| async move {
         let _unsynced = end.map(|_| passing.unsynced_appends.begin());
         let mut appending = pin!(raft.append_entries(request));
@@ -221,8 +221,8 @@ async fn append_entries(
     if let Some(committed) = committed.filter(|_| !matches!(response, WireAppendResponse::HigherVote(_))) {
         node.source.heard_commit(committed);
     }
-    if end.is_none() && matches!(response, WireAppendResponse::Success) {
-        node.unsynced_appends.synced(earlier).await;
+    if let (Some(oldest), WireAppendResponse::Success) = (awaited, &response) {
+        node.unsynced_appends.synced(oldest).await;
     }
     Ok(response)
 }

@@ -1,6 +1,6 @@
 //! Makes the answer to a heartbeat a proof that the follower's disk works.
 //!
-//! A follower answers a heartbeat only after it has synced the entries that it had received before. Three decisions of
+//! A follower with unsynced entries answers a heartbeat only after it has synced the oldest of them. Three decisions of
 //! the leader rely on that: whom to hand over to, which members count as healthy in a change of the membership, and
 //! whether to give way. The rule is part of our protocol, because leaders of earlier releases rely on it too. The stable
 //! openraft by itself would answer at once.
@@ -18,12 +18,6 @@ pub(crate) struct UnsyncedAppends(watch::Sender<Numbers>);
 struct Numbers {
     next: u64,
     unsynced: BTreeSet<u64>,
-}
-
-/// All requests that had begun at some moment.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Earlier {
-    below: u64,
 }
 
 /// Request that counts as unsynced until this is dropped.
@@ -49,18 +43,23 @@ impl UnsyncedAppends {
         }
     }
 
-    pub(crate) fn so_far(&self) -> Earlier {
-        Earlier {
-            below: self.0.borrow().next,
-        }
+    /// Number of the oldest request.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.0.borrow().unsynced.first().copied()
     }
 
-    /// Waits for the `earlier` requests only, so that a steady flow of entries cannot hold a heartbeat up.
-    pub(crate) async fn synced(&self, earlier: Earlier) {
+    /// Waits for the request with this number.
+    ///
+    /// One sync is proof enough. A wait for all requests would take two, and on slow disks the leader's lease would
+    /// then not be renewed for as long as entries arrive.
+    pub(crate) async fn synced(&self, number: u64) {
         let mut watch = self.0.subscribe();
-        let is_synced = |numbers: &Numbers| numbers.unsynced.range(..earlier.below).next().is_none();
         // The sender lives as long as this borrow.
-        drop(watch.wait_for(is_synced).await);
+        drop(
+            watch
+                .wait_for(|numbers| !numbers.unsynced.contains(&number))
+                .await,
+        );
     }
 }
 
@@ -79,15 +78,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_heartbeat_waits_for_all_earlier_requests_and_for_no_later_one() {
+    async fn a_heartbeat_waits_for_the_oldest_request_and_for_no_other() {
         let appends = UnsyncedAppends::default();
+        assert_eq!(appends.oldest(), None);
         let first = appends.begin();
         let second = appends.begin();
-        let earlier = appends.so_far();
-        let _later = appends.begin();
+        let _third = appends.begin();
+        let oldest = appends.oldest().unwrap();
         drop(second);
-        assert!(appends.synced(earlier).now_or_never().is_none());
+        assert!(appends.synced(oldest).now_or_never().is_none());
         drop(first);
-        assert!(appends.synced(earlier).now_or_never().is_some());
+        assert!(appends.synced(oldest).now_or_never().is_some());
     }
 }
