@@ -42,32 +42,41 @@ impl Linker {
     pub(super) fn install(toolchain: &Toolchain<'_>) -> Result<Self> {
         let dir = toolchain.target.join("mingw");
         packages::unpack(&dir, &[], &DEBIAN)?;
-        // rustc asks for `kernel32.lib`, which MinGW calls `libkernel32.a`.
         let libraries = dir.join(LIBRARIES);
+        let alias = |file: &str, name: &str| {
+            let path = libraries.join(format!("{name}.lib"));
+            if path.is_symlink() {
+                Ok(())
+            } else {
+                symlink(file, path)
+            }
+        };
+        // rustc asks for `kernel32.lib`, which MinGW calls `libkernel32.a`.
         for entry in fs::read_dir(&libraries)? {
             let file = entry?.file_name().to_string_lossy().into_owned();
             if let Some(name) = file.strip_prefix("lib").and_then(|rest| rest.strip_suffix(".a")) {
-                let alias = libraries.join(format!("{name}.lib"));
-                if !alias.is_symlink() {
-                    symlink(&file, alias)?;
-                }
+                alias(&file, name)?;
             }
         }
+        // The crate libc asks for Microsoft's library of `printf`.
+        alias("libucrt.a", "legacy_stdio_definitions")?;
         let lld = toolchain
             .dir
             .join("lib/rustlib/x86_64-unknown-linux-gnu/bin/rust-lld");
         Ok(Self { lld, dir })
     }
 
-    /// Writes the program that rustc calls as its linker, and returns its path.
-    pub(super) fn script(&self) -> Result<PathBuf> {
+    /// Writes the program that rustc calls as its linker, and returns its path. The functions of the import library
+    /// `preferred` replace those of the system.
+    pub(super) fn script(&self, preferred: &Path) -> Result<PathBuf> {
+        let preferred = preferred.display();
         let lld = self.lld.display();
         let dir = self.dir.display();
         let aliases = ALIASES.map(|(missing, present)| format!("'-alternatename:{missing}={present}'"));
         let aliases = aliases.join(" ");
         let text = format!(
-            "#!/bin/sh\nexec '{lld}' -flavor link \"$@\" '-libpath:{dir}/{LIBRARIES}' crt2.o '{dir}/{LIBGCC}' \
-             {RUNTIME} {aliases}\n"
+            "#!/bin/sh\nexec '{lld}' -flavor link '{preferred}' \"$@\" '-libpath:{dir}/{LIBRARIES}' crt2.o \
+             '{dir}/{LIBGCC}' {RUNTIME} {aliases}\n"
         );
         let path = self.dir.join("link");
         fs::write(&path, text)?;
@@ -75,7 +84,8 @@ impl Linker {
         Ok(path)
     }
 
-    /// Writes a DLL without code, whose only `export` has the form `Function=library.Function`.
+    /// Writes a DLL without code, whose only `export` has the form `Function=library.Function`, and beside it
+    /// its import library.
     pub(super) fn forwarding_dll(&self, path: &Path, export: &str) -> Result<()> {
         let status = Command::new(&self.lld)
             .args(["-flavor", "link", "-dll", "-noentry", "-machine:x64"])

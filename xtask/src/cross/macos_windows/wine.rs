@@ -15,6 +15,9 @@ use crate::program::packages;
 /// Packages of Debian 12, which has Wine 8.
 const DEBIAN: [&str; 4] = ["wine64", "libwine", "libunwind8", "libz-mingw-w64"];
 
+/// Directory of the DLLs of Windows.
+const SYSTEM: &str = "prefix/drive_c/windows/system32";
+
 /// Time limit of a program in seconds. The first one also waits until Wine has made its drive `C:`.
 const LIMIT_SECONDS: &str = "300";
 
@@ -32,8 +35,11 @@ const QUINN_UDP_EDITS: [(&str, &str); 3] = [
 pub(crate) fn main(root: &Path) -> Result<()> {
     let toolchain = Toolchain::install(root)?;
     let linker = Linker::install(&toolchain)?;
-    let built = build(&toolchain, &linker)?;
     let wine = Wine::install(&toolchain.target.join("wine"), &linker)?;
+    let built = build(
+        &toolchain,
+        &linker.script(&wine.dir.join(SYSTEM).join("unlock.lib"))?,
+    )?;
     wine.check(
         &built.join("rivven-node.exe"),
         &["--version"],
@@ -48,7 +54,7 @@ pub(crate) fn main(root: &Path) -> Result<()> {
 }
 
 /// Builds both programs, and returns their directory.
-fn build(toolchain: &Toolchain<'_>, linker: &Linker) -> Result<PathBuf> {
+fn build(toolchain: &Toolchain<'_>, linker: &Path) -> Result<PathBuf> {
     let quinn_udp = edited_quinn_udp(toolchain)?;
     let status = toolchain
         .cargo("build")
@@ -57,7 +63,7 @@ fn build(toolchain: &Toolchain<'_>, linker: &Linker) -> Result<PathBuf> {
         .args(["--target", WINDOWS])
         // Unlike `patch`, this leaves the lock file alone.
         .args(["--config", &format!("paths=['{}']", quinn_udp.display())])
-        .env("CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_LINKER", linker.script()?)
+        .env("CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_LINKER", linker)
         .status()
         .context("cannot run the cargo of conda-forge")?;
     ensure!(
@@ -117,7 +123,7 @@ impl Wine {
         if script.exists() {
             fs::remove_file(script)?;
         }
-        let system = dir.join("prefix/drive_c/windows/system32");
+        let system = dir.join(SYSTEM);
         fs::create_dir_all(&system)?;
         // Debian copies this DLL only when the package is installed.
         fs::copy(
@@ -127,6 +133,12 @@ impl Wine {
         // Rust takes its randomness from a DLL that Wine 8 lacks.
         let random = system.join("bcryptprimitives.dll");
         linker.forwarding_dll(&random, "ProcessPrng=advapi32.SystemFunction036")?;
+        // Rust unlocks a file twice, and Wine 8 answers the second call with another error than Windows. This function
+        // only returns a value that means success, so a lock lasts until its file is closed.
+        linker.forwarding_dll(
+            &system.join("unlock.dll"),
+            "UnlockFile=kernel32.GetCurrentProcessId",
+        )?;
         let work = tempfile::tempdir_in(dir)?;
         let dir = dir.to_owned();
         Ok(Self { dir, work })
