@@ -25,5 +25,5 @@ add() {
     ctr --namespace k8s.io image import image.tar
     rm image.tar
 }
-add rivven-node:0.1.5 '' libraries docker.io/library/rivven-node:0.1.4
+add rivven-node:0.1.5 '' libraries docker.io/library/rivven-node:0.1.5
 add scratch 'ENTRYPOINT ["/usr/bin/sleep", "infinity"]' pause localhost/pause:1
