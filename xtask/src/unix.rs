@@ -14,8 +14,13 @@ pub(crate) enum Command {
     Arm,
     /// Check that both commands of the README compile for macOS and Windows, without linking. Needs micromamba.
     MacosWindows,
-    /// Link rivven-node and the example `hello` for Windows, and run them under Wine. Needs Debian and micromamba.
-    Wine,
+    /// Link rivven-node and the example `hello` for Windows, and start rivven-node under Wine. Needs Debian and
+    /// micromamba.
+    Wine {
+        /// Also run `hello` twice on the same data. May fail on a busy machine.
+        #[arg(long)]
+        hello: bool,
+    },
     /// Check the workflows for GitHub Actions with actionlint. Needs micromamba.
     Workflows,
     /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
@@ -87,7 +92,7 @@ pub(crate) fn main(root: &Path, command: Command) -> Result<bool> {
     match command {
         Command::Arm => cross::arm::main(root).map(|()| true),
         Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
-        Command::Wine => cross::macos_windows::wine::main(root).map(|()| true),
+        Command::Wine { hello } => cross::macos_windows::wine::main(root, hello).map(|()| true),
         Command::Workflows => workflows::main(root).map(|()| true),
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),

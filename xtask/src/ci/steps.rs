@@ -53,8 +53,8 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("installs", Plain, None, &[INSTALLS])),
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
     // It judges which node is slow, so it waits until the background has left the cores alone.
-    (Foreground, ("under-load", Plain, Some("macos-windows"), &[UNDER_LOAD])),
-    (Foreground, ("wine", Plain, Some("macos-windows"), &[&[WINE]])),
+    (Foreground, ("under-load", Plain, Some("other-systems"), &[UNDER_LOAD])),
+    (Foreground, ("wine", Plain, Some("other-systems"), &[&[WINE]])),
     (Background, ("optimised", Optimised, None, &[&[OPTIMISED]])),
     (Background, ("seeds", Plain, None, &[SEEDS])),
     (Background, ("sick-seeds", Plain, None, &[SICK_SEEDS])),
@@ -62,7 +62,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("transaction-time", Plain, None, &[&[TRANSACTION_TIME]])),
-    (Background, ("macos-windows", Plain, None, &[MACOS_WINDOWS])),
+    (Background, ("other-systems", Plain, None, &[MACOS_WINDOWS])),
 ];
 
 #[rustfmt::skip]

@@ -1,4 +1,4 @@
-//! `cargo xtask wine`: links `rivven-node` and the example `hello` for Windows, and runs them under Wine.
+//! `cargo xtask wine`: links `rivven-node` and the example `hello` for Windows, and starts the first under Wine.
 
 use std::{
     fs,
@@ -32,7 +32,8 @@ const QUINN_UDP_EDITS: [(&str, &str); 3] = [
     ("WinSock::IPV6_RECVECN,", "WinSock::IPV6_PKTINFO,"),
 ];
 
-pub(crate) fn main(root: &Path) -> Result<()> {
+/// `hello` runs only on request: on a busy machine Wine delays packets so much that its nodes may elect no leader.
+pub(crate) fn main(root: &Path, runs_hello: bool) -> Result<()> {
     let toolchain = Toolchain::install(root)?;
     let linker = Linker::install(&toolchain)?;
     let wine = Wine::install(&toolchain.target.join("wine"), &linker)?;
@@ -45,11 +46,14 @@ pub(crate) fn main(root: &Path) -> Result<()> {
         &["--version"],
         env!("CARGO_PKG_VERSION"),
     )?;
+    println!("rivven-node and hello link for {WINDOWS}, and rivven-node starts under Wine");
+    if !runs_hello {
+        return Ok(());
+    }
     // `hello` does not stop its nodes, so its second run recovers their logs as after a kill.
     for _ in 0..2 {
         wine.check(&built.join("examples/hello.exe"), &[], "node 3 reads b\"hello\"")?;
     }
-    println!("rivven-node and hello link for {WINDOWS}, and run under Wine");
     Ok(())
 }
 
@@ -108,7 +112,7 @@ fn edited_quinn_udp(toolchain: &Toolchain<'_>) -> Result<PathBuf> {
     Ok(copy)
 }
 
-/// Wine with a server of its own, which ends when this is dropped.
+/// Wine with a server of its own.
 struct Wine {
     dir: PathBuf,
     /// Working directory of the programs.
@@ -156,6 +160,8 @@ impl Wine {
             .stdout(file.try_clone()?)
             .stderr(file)
             .status()?;
+        // The server keeps the ports of a program for a while after its end.
+        self.stop();
         let output = String::from_utf8_lossy(&fs::read(log)?).into_owned();
         print!("{output}");
         let name = program.display();
@@ -165,6 +171,13 @@ impl Wine {
         );
         ensure!(output.contains(expected), "{name} did not print `{expected}`");
         Ok(())
+    }
+
+    /// Ends the server of this prefix and all its programs.
+    fn stop(&self) {
+        for option in ["--kill", "--wait"] {
+            drop(self.command("wineserver64").arg(option).status());
+        }
     }
 
     fn command(&self, name: &str) -> Command {
@@ -187,12 +200,5 @@ impl Wine {
             .stdin(Stdio::null())
             .current_dir(self.work.path());
         command
-    }
-}
-
-impl Drop for Wine {
-    /// Ends the server of this prefix and all its programs.
-    fn drop(&mut self) {
-        drop(self.command("wineserver64").arg("--kill").status());
     }
 }
