@@ -2,6 +2,8 @@
 
 mod syntax;
 
+use std::io::{self, Write as _};
+
 use clap::Args;
 use rivven_admin::KeyBody;
 use rivven_cluster::{KvCommitted, KvOpResult, KvTxn};
@@ -106,7 +108,25 @@ pub(super) fn run(args: &TxnArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Warnings for the operations that a limit has cut short.
+fn cut_short(results: &[KvOpResult]) -> Vec<String> {
+    let warning = |(number, result): (usize, &KvOpResult)| match result {
+        KvOpResult::Deleted { more: true, .. } => Some(format!(
+            "operation {number} has reached the limit of deleted keys, and left others; repeat it"
+        )),
+        KvOpResult::Range { more: true, .. } => Some(format!(
+            "operation {number} has reached a limit of the answer, and left keys out; read them with `kv get` or `kv list`"
+        )),
+        _ => None,
+    };
+    (1..).zip(results).filter_map(warning).collect()
+}
+
 fn show(done: &KvCommitted, out: &mut Output) {
+    for warning in cut_short(&done.results) {
+        // Standard error, so that JSON stays whole. The transaction is done even if the warning cannot be written.
+        let _ = writeln!(io::stderr(), "warning: {warning}");
+    }
     let results = done.results.iter().map(|result| match result {
         KvOpResult::Deleted { deleted, .. } => ResultBody::Deleted(*deleted),
         KvOpResult::Range { entries, .. } => ResultBody::Entries(
@@ -138,4 +158,21 @@ fn show(done: &KvCommitted, out: &mut Output) {
         "a condition does not hold, so the operations of --else were executed,"
     };
     out.line(format_args!("{which} at revision {}", done.revision));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_operation_that_is_cut_short_gets_a_warning() {
+        let deleted = |more| KvOpResult::Deleted { deleted: 1, more };
+        let read = |more| KvOpResult::Range {
+            entries: Vec::new(),
+            more,
+        };
+        let warnings = cut_short(&[deleted(false), deleted(true), read(false), read(true)]);
+        let named: Vec<_> = warnings.iter().map(|warning| &warning[..11]).collect();
+        assert_eq!(named, ["operation 2", "operation 4"]);
+    }
 }
