@@ -83,7 +83,7 @@ impl TxnArgs {
         txn.otherwise = operations(&self.otherwise)?;
         txn.then = match self.operations.as_slice() {
             [only] if only == "-" => {
-                let text = read_text(std::io::stdin(), MAX_INPUT).map_err(|error| {
+                let text = read_text(io::stdin(), MAX_INPUT).map_err(|error| {
                     format!("cannot read standard input: {error}; send one operation per line, in UTF-8")
                 })?;
                 syntax.lines(&text)?
