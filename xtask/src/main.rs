@@ -83,8 +83,6 @@ enum Command {
     PythonExample,
     /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
     Openapi(python::Args),
-    /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
-    GeneratedClients,
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
     /// Write the checks that keep the public API of a released commit, into tests/released.
@@ -119,7 +117,6 @@ fn main() -> ExitCode {
         Command::Python(args) => python::check(root, args).map(|()| true),
         Command::PythonExample => http_api::example::main(root).map(|()| true),
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
-        Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         Command::Fuzz(args) => fuzz::main(&args),

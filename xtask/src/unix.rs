@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::{bench, census, cluster_test, cross, drills, sim, workflows};
+use crate::{bench, census, cluster_test, cross, drills, http_api, sim, workflows};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -23,6 +23,8 @@ pub(crate) enum Command {
     },
     /// Check the workflows for GitHub Actions with actionlint. Needs micromamba.
     Workflows,
+    /// Generate clients for Go and Python from the OpenAPI document, and run them. Needs Python, Java and micromamba.
+    GeneratedClients,
     /// Run the commands of docs/kubernetes.md on a Kubernetes cluster of one machine. Skipped without its programs.
     Kubernetes(drills::kubernetes::Args),
     /// Run the commands of docs/operating/drills.md on three hosts with systemd. Skipped without systemd.
@@ -94,6 +96,7 @@ pub(crate) fn main(root: &Path, command: Command) -> Result<bool> {
         Command::MacosWindows => cross::macos_windows::main(root).map(|()| true),
         Command::Wine { hello } => cross::macos_windows::wine::main(root, hello).map(|()| true),
         Command::Workflows => workflows::main(root).map(|()| true),
+        Command::GeneratedClients => http_api::clients::main(root).map(|()| true),
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
         Command::Tutorial => drills::tutorial::main(root).map(|()| true),
