@@ -25,6 +25,10 @@ fn check_clean(seed: u64, seconds: u64, nodes: u64, script: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "needs Linux: the simulator replaces its `getrandom`"
+)]
 fn the_same_seed_is_the_same_run_in_every_process() {
     let first = check_clean(1, 3, 3, "raft");
     let again: Vec<_> = (0..1)

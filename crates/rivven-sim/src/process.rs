@@ -45,6 +45,10 @@ const STANDSTILL: Duration = Duration::from_secs(60);
 /// Last events that a failure prints.
 const SHOWN_EVENTS: usize = 40;
 
+/// Error on other systems, whose standard library does not take its randomness from `getrandom`.
+const NEEDS_LINUX: &str = "the simulator needs Linux; on other systems, skip the test with \
+                           `#[cfg_attr(not(target_os = \"linux\"), ignore = \"needs Linux\")]`";
+
 /// Seeds of a [`run`]: a number, or a range.
 #[derive(Clone, Debug)]
 pub struct Seeds(Range<u64>);
@@ -71,7 +75,7 @@ impl From<Range<u64>> for Seeds {
 /// several times, if it makes the same calls in the same order whenever it runs.
 ///
 /// # Panics
-/// A seed fails, or the binary lacks [`seeded_entropy!`](crate::seeded_entropy).
+/// A seed fails, the binary lacks [`seeded_entropy!`](crate::seeded_entropy), or the system is not Linux.
 #[track_caller]
 #[expect(clippy::panic, reason = "it fails a test")]
 pub fn run<F, Fut>(seeds: impl Into<Seeds>, program: F)
@@ -268,12 +272,15 @@ fn watch(seed: u64, running: &OnceLock<Trace>) {
 ///
 /// # Errors
 /// The program lacks [`seeded_entropy!`](crate::seeded_entropy), the simulation panicked, or there is no thread or no
-/// temporary directory for it.
+/// temporary directory for it. [`io::ErrorKind::Unsupported`] if the system is not Linux.
 pub fn simulate<F, Fut>(seed: u64, out: Option<Box<dyn Write + Send>>, program: F) -> io::Result<Trace>
 where
     F: FnOnce(World) -> Fut + Send + 'static,
     Fut: Future<Output = ()> + Send + 'static,
 {
+    if !cfg!(target_os = "linux") {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, NEEDS_LINUX));
+    }
     let scratch = tempfile::Builder::new().prefix("rivven-sim-").tempdir()?;
     let scratch_path = scratch.path().to_path_buf();
     entropy::take_over(seed);

@@ -8,7 +8,6 @@ mod api_secret;
 pub(crate) mod authority;
 mod check;
 #[cfg(test)]
-#[cfg(unix)]
 mod company_tests;
 pub(crate) mod credentials;
 mod error;

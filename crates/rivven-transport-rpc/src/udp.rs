@@ -130,8 +130,8 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: further loopback addresses")]
     async fn a_connected_socket_sends_from_the_given_address_where_it_can() {
         let remote = bind_udp("127.0.0.1:0".parse().unwrap()).unwrap();
         let remote = remote.local_addr().unwrap();

@@ -16,7 +16,7 @@ static STATE: AtomicU64 = AtomicU64::new(0);
 /// randomness, so that a simulation can seed it.
 ///
 /// Write it once, at the top level of a test binary. Outside of [`run`](crate::run) the function returns the operating
-/// system's randomness. Not for a program that runs real nodes.
+/// system's randomness. Not for a program that runs real nodes. On other systems than Linux it defines nothing.
 #[macro_export]
 macro_rules! seeded_entropy {
     () => {
@@ -28,6 +28,7 @@ macro_rules! seeded_entropy {
             unsafe_code,
             reason = "the one hook that a reproducible simulation needs"
         )]
+        #[cfg(target_os = "linux")]
         #[unsafe(no_mangle)]
         unsafe extern "C" fn getrandom(out: *mut u8, len: usize, _flags: u32) -> isize {
             // SAFETY: the caller's promise is that of the C function; bytes may hold any value.

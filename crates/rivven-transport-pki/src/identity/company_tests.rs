@@ -70,6 +70,7 @@ fn assert_outcome(outcome: &Result<NodeIdentity, IdentityError>, obstacle: Optio
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: `sh` and OpenSSL")]
 fn an_authority_with_any_subject_issues_certificates_and_can_be_replaced() {
     for subject in [
         SUBJECT,
@@ -100,6 +101,7 @@ fn an_authority_with_any_subject_issues_certificates_and_can_be_replaced() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: `sh` and OpenSSL")]
 fn an_authority_issues_certificates_or_names_the_obstacle() {
     for (extensions, obstacle) in [
         (&[CLUSTER, "subjectKeyIdentifier=none"][..], None),
@@ -127,6 +129,7 @@ fn an_authority_issues_certificates_or_names_the_obstacle() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: `sh` and OpenSSL")]
 fn keys_that_cannot_issue_are_explained() {
     let company = Company::new();
     company.certify("ca", SUBJECT, "root", &[AUTHORITY, CLUSTER]);
@@ -140,6 +143,7 @@ fn keys_that_cannot_issue_are_explained() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: `sh` and OpenSSL")]
 fn a_certificate_below_an_intermediate_authority_works_or_names_the_obstacle() {
     let in_domain = format!("{NODE},DNS:node1.example.com");
     let constrained = |to| format!("nameConstraints=critical,permitted;{to}");

@@ -201,6 +201,7 @@ async fn the_members_protocol_refuses_callers_without_a_certificate() {
 }
 
 #[tokio::test]
+#[cfg_attr(target_os = "macos", ignore = "macOS has no loopback address but 127.0.0.1")]
 async fn idle_join_connections_do_not_exclude_a_joining_node() {
     let ca = authority();
     let one = open(&ca);
@@ -230,6 +231,7 @@ async fn idle_join_connections_do_not_exclude_a_joining_node() {
 }
 
 #[tokio::test]
+#[cfg_attr(target_os = "macos", ignore = "macOS has no loopback address but 127.0.0.1")]
 async fn violations_of_the_join_protocol_end_the_connection() {
     let ca = authority();
     let one = open(&ca);

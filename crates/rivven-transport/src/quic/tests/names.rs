@@ -67,6 +67,7 @@ async fn discovery_with_a_blocked_resolver_ends_at_its_deadline() {
 
 /// Simulates a service name that resolves to every pod, one of which does not answer.
 #[tokio::test]
+#[cfg_attr(target_os = "macos", ignore = "macOS has no loopback address but 127.0.0.1")]
 async fn each_node_behind_a_shared_name_is_found_and_can_be_called() {
     let ca = authority();
     let at = |ip: &str, port| -> SocketAddr { SocketAddr::new(ip.parse().unwrap(), port) };

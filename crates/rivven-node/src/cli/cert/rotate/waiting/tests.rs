@@ -65,6 +65,8 @@ fn check(rotation: &Rotation, survey: &Survey, expected: &[&str]) {
     let listed = listed(rotation, survey);
     assert_eq!(listed.len(), expected.len(), "{listed:#?}");
     for (line, expected) in listed.iter().zip(expected) {
+        // Paths have backslashes on Windows.
+        let line = line.replace('\\', "/");
         let mut parts = expected.split(" … ");
         assert!(parts.all(|part| line.contains(part)), "{line}: {expected}");
     }
@@ -150,5 +152,5 @@ fn holders_that_the_cluster_has_not_reached_are_named() {
     std::fs::remove_file(ca.join("ca-old.key")).unwrap();
     let rotation = Rotation::open(&ca).unwrap();
     let todo = &waiting(&rotation, &survey)[1].todo;
-    assert!(todo.contains("ca/node-1"), "{todo}");
+    assert!(todo.replace('\\', "/").contains("ca/node-1"), "{todo}");
 }
