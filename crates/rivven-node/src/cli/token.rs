@@ -89,7 +89,7 @@ fn create(args: CreateArgs, out: &mut Output) -> Result<(), Failure> {
         write: args.write,
     };
     // Created first, because a token that cannot be written would be lost.
-    let file = args.out.as_deref().filter(|path| *path != "-");
+    let file = args.out.as_deref().filter(|path| path.as_os_str() != "-");
     let file = file.map(NewFile::create).transpose()?;
     let made = args.ask.ask(async |client| client.create_token(&body).await)?;
     let until = date_text(made.expires_s);
