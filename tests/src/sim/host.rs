@@ -250,7 +250,8 @@ impl Host {
         for (path, mut bytes) in unfinished {
             bytes.truncate(usize::try_from(chance.below(bytes.len() as u64 + 1)).unwrap_or_default());
             if std::fs::write(path, bytes).is_ok() {
-                let text = format_args!("node {} finds an unfinished snapshot", self.id());
+                let id = self.id();
+                let text = format_args!("node {id} finds an unfinished snapshot");
                 self.world().trace.event(text);
             }
         }
