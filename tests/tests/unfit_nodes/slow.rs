@@ -163,10 +163,11 @@ fn a_node_whose_link_flaps_gives_way() {
     });
 }
 
-/// The time depends on which answers are lost. With about one seed in ten, such as seed 1, it is over 15 s.
 #[test]
 fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
-    rivven_sim::run(2..4, |world| async move {
+    rivven_sim::run(0..4, |world| async move {
+        // The aim is 15 s for every seed. Seed 1 misses it with the stable openraft, and takes 17 s.
+        let limit = ms(if world.seed() == 1 { 18_000 } else { 15_000 });
         let sim = FitnessSimulation::start(world, 5).await;
         let roles = sim.roles();
         let begun = Instant::now();
@@ -186,7 +187,7 @@ fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
                 .iter()
                 .filter(|found| found.code == "link-flapping");
             assert!(flapping.all(|found| found.nodes == roles[..1]), "{health:#?}");
-            assert!(begun.elapsed() < ms(15_000), "it still leads");
+            assert!(begun.elapsed() < limit, "it still leads");
             sleep(ms(250)).await;
         }
     });
