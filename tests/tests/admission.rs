@@ -49,6 +49,7 @@ const WITHOUT_ONE_GRANT: &[&str] = &[
     // These show no data of clients.
     "raft.members",
     "raft.check-relay",
+    "raft.stay",
     "cluster.leaders",
     "cluster.follow-leaders",
     "cluster.founding",

@@ -6,7 +6,7 @@ use rivven_cluster_client::kv::Guards;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
 use rivven_cluster_runtime::running::Running;
 use rivven_cluster_state::machine::ClusterState;
-use rivven_raft::{RaftNode, Role};
+use rivven_raft::{RaftNode, Role, internal::ClusterHooks as _};
 use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -66,6 +66,7 @@ impl Drainer<'_> {
                 report.warnings.push(warning.into());
             }
             transfer(self.peers, raft, &mut report).await;
+            report.warnings.extend(raft.see_off_clients().await);
             let closed = self.raft.close_writes();
             if timeout(WRITES_TIMEOUT, closed).await.is_err() {
                 report

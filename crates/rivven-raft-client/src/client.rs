@@ -48,7 +48,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// unknown outcome without applying it twice.
 ///
 /// The client learns of added members, dials its seeds again when no member helps, and goes through a follower while it
-/// cannot reach the leader.
+/// cannot reach the leader. If the leader has many clients, each also keeps a connection to a second member, through
+/// which it reaches the next leader without waiting for a handshake.
 ///
 /// Clones share the connection and its state. When the last one is dropped, proposals in flight have an unknown
 /// outcome.

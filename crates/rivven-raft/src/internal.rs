@@ -33,6 +33,10 @@ pub trait ClusterHooks {
     /// The message of `cause` is printed after the words "node N", and must complete that sentence.
     fn set_abandoned(&self, cause: Option<Refusal>);
 
+    /// Keeps relaying while clients have no connection to another member, and then takes no more proposals of other
+    /// processes. Call it in a shutdown, after the transfer of leadership. Returns warnings.
+    fn see_off_clients(&self) -> impl Future<Output = Vec<String>> + Send;
+
     /// Number of members that count towards the cluster's member limit. The number is updated after each batch of
     /// entries that this node applies.
     fn member_count(&self) -> usize;
@@ -61,6 +65,13 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
 
     fn set_abandoned(&self, cause: Option<Refusal>) {
         self.inner().abandoned.set(cause);
+    }
+
+    async fn see_off_clients(&self) -> Vec<String> {
+        let node = self.inner();
+        // An election leaves a node without a leader only for a moment, and its clients wait for the result here.
+        let has_leader = || node.stop_reason().is_none() && node.no_quorum().is_none();
+        node.departure.run(has_leader).await
     }
 
     fn member_count(&self) -> usize {

@@ -43,7 +43,7 @@ use tokio::sync::{Semaphore, watch};
 
 use self::{
     append_order::AppendOrder,
-    clients::{abandonment::Abandonment, load::ClientLoads, reply_cache::ReplyCache},
+    clients::{abandonment::Abandonment, departure::Departure, load::ClientLoads, reply_cache::ReplyCache},
     cut_off::CutOff,
     divergence::compare_replicas,
     leader_signs::LeaderSigns,
@@ -150,6 +150,7 @@ pub(crate) struct Inner {
     pub(crate) vote_lease: Option<Arc<VoteLease>>,
     pub(crate) snapshot_rate: Arc<SnapshotRate>,
     pub(crate) abandoned: Abandonment,
+    pub(crate) departure: Departure,
     /// Lock of the data directory, released once all writes to it have ended.
     dir: Mutex<Option<Arc<NodeDir>>>,
     /// True once all tasks of the node have ended.
@@ -394,6 +395,7 @@ impl Inner {
             vote_lease: factory.vote_lease.clone(),
             snapshot_rate: Arc::clone(&factory.snapshot_rate),
             abandoned: Abandonment::new(factory.node_id),
+            departure: Departure::default(),
             dir: Mutex::new(match &factory.disk {
                 Disk::Dir { log, .. } => Some(Arc::clone(&log.dir)),
                 Disk::Memory(_) => None,

@@ -26,7 +26,7 @@ use rivven_raft_proto::{
     MemberError,
     system::membership::MemberRefusal,
     watch::wire::PollWatches,
-    wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery},
+    wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery, Stay},
 };
 use rivven_transport_rpc::{Caller, Method, Rejection, Router};
 use rivven_types::NodeId;
@@ -117,6 +117,10 @@ fn register_for_clients(router: &Router, node: &Arc<Inner>) {
     });
     route::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);
+    route::<Stay, _, _>(router, node, |node, _, ()| async move {
+        node.departure.ask_to_stay();
+        Ok(())
+    });
     route::<HeldReply, _, _>(router, node, client::held_reply);
     route::<Members, _, _>(router, node, client::members);
 }

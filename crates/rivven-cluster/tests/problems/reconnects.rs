@@ -1,6 +1,6 @@
 //! Clients of a leader that has thousands of clients keep what they hold when the leader changes.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Mutex, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, net::IpAddr, sync::Mutex, time::Duration};
 
 use bytes::Bytes;
 use cluster_rig::Rig;
@@ -20,9 +20,13 @@ const TTL: Duration = Duration::from_secs(10);
 /// Queue that a node with 5,000 connections announces.
 const QUEUE: Duration = Duration::from_millis(8_192);
 
-/// Network of a client in which every node announces [`QUEUE`], and is connected only once it has answered a call.
+/// Queue that a node with 2,000 connections announces.
+const SHORT_QUEUE: Duration = Duration::from_millis(2_048);
+
+/// Network of a client in which every node announces a queue, and is connected only once it has answered a call.
 struct Crowded {
     inner: Transport,
+    queue: Duration,
     connected: Mutex<BTreeMap<NodeId, Option<PeerIdentity>>>,
 }
 
@@ -55,7 +59,7 @@ impl Network for Crowded {
 
     fn link(&self, node: NodeId) -> Option<LinkEstimate> {
         let mut link = self.inner.link(node)?;
-        link.queue = QUEUE;
+        link.queue = self.queue;
         Some(link)
     }
 
@@ -98,7 +102,7 @@ impl Network for Crowded {
 }
 
 /// Client that is connected to the leader alone, and its transport. `number` decides its random pauses.
-async fn client_of_a_crowd(rig: &Rig, number: u8) -> (Client, Transport) {
+async fn client_of_a_crowd(rig: &Rig, number: u8, queue: Duration) -> (Client, Transport) {
     let local = LocalIdentity {
         cluster: rig.any().status().cluster_id.parse().unwrap(),
         node: 0,
@@ -108,6 +112,7 @@ async fn client_of_a_crowd(rig: &Rig, number: u8) -> (Client, Transport) {
     let leader = leader(rig).await;
     let transport = Transport::new(Crowded {
         inner: rig.network().join_as(local, Role::Client, Router::new()).unwrap(),
+        queue,
         connected: Mutex::default(),
     });
     let client = simulation::connect(transport.clone(), &[rig.quic(leader).into()]).await;
@@ -125,7 +130,7 @@ async fn locks_lost_in(event: impl AsyncFnOnce(&mut Rig)) -> usize {
     let mut rig = healthy_cluster(3).await;
     let mut holders = Vec::new();
     for number in 0..10 {
-        let (client, _) = client_of_a_crowd(&rig, number).await;
+        let (client, _) = client_of_a_crowd(&rig, number, QUEUE).await;
         let guard = client.lock(format!("job-{number}")).lock().await.unwrap();
         holders.push((client, guard));
         // The renewals are spread over their whole interval.
@@ -163,11 +168,67 @@ async fn no_lock_is_lost_when_the_leader_falls_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_without_a_lease_still_spread_their_dials_over_the_queue() {
+async fn no_put_fails_or_waits_for_a_dial_in_a_quick_rolling_restart() {
     let mut rig = healthy_cluster(3).await;
-    let clients = join_all((0..10).map(|number| client_of_a_crowd(&rig, number))).await;
-    sleep(TTL / 3).await;
-    rig.stop(leader(&rig).await).await;
+    let clients = join_all((0..5).map(|number| client_of_a_crowd(&rig, number, SHORT_QUEUE))).await;
+    let longest = Cell::new(Duration::ZERO);
+    let writing = join_all(clients.iter().map(async |(client, _)| {
+        loop {
+            let began = Instant::now();
+            client.kv().put("key", "value").await.unwrap();
+            longest.set(longest.get().max(began.elapsed()));
+            sleep(Duration::from_millis(700)).await;
+        }
+    }));
+    let restarts = async {
+        // The first restart begins before the clients have their spares.
+        sleep(Duration::from_secs(1)).await;
+        for _ in 0..2 {
+            let leader = leader(&rig).await;
+            rig.stop(leader).await;
+            rig.boot(leader).await;
+            rig.wait_ready().await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    };
+    tokio::select! {
+        _ = writing => {}
+        () = restarts => {}
+    }
+    assert!(longest.get() < Duration::from_millis(200), "{longest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_clients_write_soon_after_the_successor_of_a_silent_leader_is_elected() {
+    let rig = healthy_cluster(3).await;
+    let clients = join_all((0..5).map(|number| client_of_a_crowd(&rig, number, SHORT_QUEUE))).await;
+    sleep(5 * SHORT_QUEUE).await;
+    let old = leader(&rig).await;
+    let others = Vec::from_iter((0..=3).filter(|node| *node != old));
+    rig.network().partition(&[old], &others);
+    let puts = join_all(clients.iter().map(
+        async |(client, _)| {
+            while client.kv().put("key", "value").await.is_err() {}
+        },
+    ));
+    let elected = async {
+        while rig.node(others[1]).kv().put("key", "value").await.is_err() {}
+        Instant::now()
+    };
+    let (_, elected) = tokio::join!(puts, elected);
+    assert!(
+        elected.elapsed() < Duration::from_millis(600),
+        "{:?}",
+        elected.elapsed()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_without_a_lease_or_a_spare_still_spread_their_dials_over_the_queue() {
+    let mut rig = healthy_cluster(3).await;
+    let clients = join_all((0..10).map(|number| client_of_a_crowd(&rig, number, QUEUE))).await;
+    sleep(Duration::from_millis(100)).await;
+    rig.kill(leader(&rig).await).await;
     let began = Instant::now();
     let puts = clients.iter().map(async |(client, _)| {
         client
@@ -184,7 +245,7 @@ async fn clients_without_a_lease_still_spread_their_dials_over_the_queue() {
 #[tokio::test(start_paused = true)]
 async fn every_kind_of_lease_limits_the_pauses_of_its_client() {
     let rig = healthy_cluster(3).await;
-    let (client, transport) = client_of_a_crowd(&rig, 0).await;
+    let (client, transport) = client_of_a_crowd(&rig, 0, QUEUE).await;
     let kv = client.kv();
     let seconds = Duration::from_secs;
     let longest_pause = || transport.pause_limit().pause(seconds(100)).as_secs();

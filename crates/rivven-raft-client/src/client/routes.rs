@@ -12,6 +12,7 @@ mod history;
 mod leader_check;
 mod question;
 mod seeds;
+mod spare;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use self::{
     leader_check::{Due, LeaderCheck},
     question::Asked,
     seeds::Seeds,
+    spare::{Fitness, Upkeep},
 };
 
 pub(super) use self::question::{MIN_PAUSE, Question};
@@ -48,6 +50,9 @@ const MIN_SOLE_DIAL_TIME: Duration = Duration::from_secs(3);
 
 /// Pause after a follower has failed to reach the leader.
 const RELAY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Pause after a follower has proven that it reaches the leader, before it is asked again.
+const PROVEN_RELAY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time without a waiting request after which a search has ended, and its answers no longer count.
 const SEARCH_IDLE: Duration = Duration::from_secs(2);
@@ -106,6 +111,9 @@ struct Member {
     /// Whether the latest question to the member needed a new connection.
     was_dialled: bool,
     relay_asked: Asked,
+    /// Whether the member has answered the latest [`Question::Relay`] with a leader.
+    has_relayed: bool,
+    fitness: Fitness,
     /// Start of the first question since its last answer.
     silent_since: Option<Instant>,
 }
@@ -146,6 +154,7 @@ pub(super) struct Routes {
     members: BTreeMap<NodeId, Member>,
     seeds: Seeds,
     dial_backoff: DialBackoff,
+    upkeep: Upkeep,
     /// Random number of this client.
     lot: u64,
     search: Option<Search>,
@@ -170,6 +179,7 @@ impl Routes {
     pub(super) fn new(seeds: &[PeerAddr], lot: u64) -> Self {
         Self {
             dial_backoff: DialBackoff::new(lot),
+            upkeep: Upkeep::new(lot),
             lot,
             seeds: Seeds::new(seeds),
             ..Self::default()
@@ -187,6 +197,19 @@ impl Routes {
             return Vec::new();
         }
         self.last_round = Some(now);
+        let mut questions = match self.route {
+            None => self.ask_spares_for_leader(now, is_connected),
+            Some(route) if !route.is_relayed() && self.leader_check.is_late(self.late_after(), now) => {
+                self.ask_spare_about(route.leader, now, is_connected)
+            }
+            Some(_) => Vec::new(),
+        };
+        questions.extend(self.search_questions(now, is_connected));
+        questions
+    }
+
+    /// Questions to the leader, and to members and seeds that may need a handshake.
+    fn search_questions(&mut self, now: Instant, is_connected: &dyn Fn(NodeId) -> bool) -> Vec<Question> {
         let pause = match (self.route, self.leader_check.due(self.answer_timeout(), now)) {
             (None, _) => (self.continue_search(now) / 16).clamp(MIN_PAUSE, MAX_PAUSE),
             (Some(route), _) if route.is_relayed() => MAX_PAUSE,
@@ -204,7 +227,8 @@ impl Routes {
             Asked::InFlight(since) => now < since + sole_dial_time,
             Asked::Never | Asked::Ended(_) => false,
         };
-        let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
+        let awaits_dial = self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled);
+        let dial = match awaits_dial || (!self.dial_backoff.has_dialled() && self.awaits_spare(now)) {
             true => Dial::Nothing,
             false => self.dial_backoff.take(self.queue, &self.pause_limit, now),
         };
@@ -245,7 +269,7 @@ impl Routes {
     pub(super) fn late_after(&self) -> Duration {
         match self.leader_check.is_silent() {
             true => Duration::ZERO,
-            false => self.answer_timeout(),
+            false => self.time_for_answer(self.short_delay()),
         }
     }
 
@@ -255,7 +279,9 @@ impl Routes {
             .route
             .map(|_| self.leader_check.due(self.answer_timeout(), now))
         {
-            Some(Due::Nothing { until }) => until,
+            Some(Due::Nothing { until }) if self.queue.is_zero() => until,
+            // The spare is asked meanwhile.
+            Some(Due::Nothing { until }) => until.min(now + self.min_pause() / 2),
             Some(Due::AskOthers { pause }) => now + self.pause_limit.pause(pause).max(self.min_pause()) / 2,
             Some(Due::AskLeader) | None => now + self.min_pause(),
         }
@@ -278,19 +304,6 @@ impl Routes {
                 self.dial_backoff.end();
             }
         }
-    }
-
-    /// Questions that keep a relayed route true: whether the relay still works, and whether the leader answers again.
-    pub(super) fn review_relay(&mut self, now: Instant) -> Vec<Question> {
-        let Some(Route { node, leader }) = self.route.filter(|route| route.is_relayed()) else {
-            return Vec::new();
-        };
-        let asked = [node, leader].map(|node| self.ask(node, now, MAX_PAUSE.max(self.queue)));
-        asked
-            .into_iter()
-            .flatten()
-            .chain(self.ask_relay(node, now))
-            .collect()
     }
 
     /// Question to `node`, unless one is in flight or has ended less than `pause` ago.
@@ -361,6 +374,10 @@ impl Routes {
             (member.asked, member.silent_since) = (Asked::Ended(now), None);
             member.is_foreign = false;
             member.is_abandoned = history.is_some_and(|history| history.is_abandoned);
+            member.fitness = match member.is_abandoned || nodes.is_empty() {
+                true => Fitness::Failed(now),
+                false => Fitness::Proven,
+            };
         }
         let before = self.route;
         self.set(node, standing);
@@ -375,6 +392,7 @@ impl Routes {
         if let Some(member) = self.members.get_mut(&node) {
             (member.asked, member.is_abandoned) = (Asked::Ended(now), false);
             member.is_foreign = false;
+            member.fitness = Fitness::Failed(now);
         }
         self.failed(node, cause);
     }
@@ -383,12 +401,16 @@ impl Routes {
     pub(super) fn relay_answered(&mut self, node: NodeId, leader: Result<NodeId, String>, now: Instant) {
         if let Some(member) = self.members.get_mut(&node) {
             member.relay_asked = Asked::Ended(now);
+            member.has_relayed = leader.is_ok();
         }
         match leader {
             Ok(leader) if self.route.is_none_or(|route| route.leader != leader) => {
                 self.set(node, Standing::Names(leader));
                 (self.route, self.search) = (Some(Route { node, leader }), None);
+                self.dial_backoff.end();
+                self.upkeep.restart();
             }
+            Ok(leader) => self.set(node, Standing::Names(leader)),
             Err(cause)
                 if self
                     .route
@@ -396,13 +418,18 @@ impl Routes {
             {
                 self.failed(node, cause);
             }
-            Ok(_) | Err(_) => {}
+            Err(_) => {}
         }
     }
 
     /// Records that `node` has failed a request. It is used again after its next good answer.
     pub(super) fn failed(&mut self, node: NodeId, cause: String) {
         self.set(node, Standing::Unusable(cause));
+    }
+
+    /// Records that the connection to `node` has ended.
+    pub(super) fn connection_lost(&mut self, node: NodeId) {
+        self.failed(node, format!("the connection to node {node} was lost"));
     }
 
     /// Current route to the leader.
@@ -471,15 +498,20 @@ impl Routes {
 
     /// Sets the time that the leader may need if all its clients call at once. The client checks it later and asks less
     /// often, so that the questions of all clients together have about the same rate however many there are.
-    pub(super) const fn expect_queue(&mut self, queue: Duration) {
-        self.queue = queue;
+    pub(super) fn expect_queue(&mut self, queue: Duration) {
+        // A relay has only a part of the crowd.
+        let is_relayed = self.route.is_some_and(Route::is_relayed);
+        self.queue = if is_relayed { self.queue.max(queue) } else { queue };
     }
 
     /// Time that the leader gets for an answer: that of its recent answers, its queue, and the network delay. It gets this
     /// time twice before others are asked.
     fn answer_timeout(&self) -> Duration {
-        let at_leader = self.leader_check.pause() + self.queue.min(MAX_AWAITED_QUEUE) / 2;
-        self.pause_limit.pause(at_leader) + 2 * self.round_trip()
+        self.time_for_answer(self.queue.min(MAX_AWAITED_QUEUE) / 2)
+    }
+
+    fn time_for_answer(&self, queued: Duration) -> Duration {
+        self.pause_limit.pause(self.leader_check.pause() + queued) + 2 * self.round_trip()
     }
 
     /// Time for which a client in a crowd dials no other member, while its handshake with one member is unfinished.
@@ -515,6 +547,7 @@ impl Routes {
             self.leader_check = LeaderCheck::default();
             if self.route.is_some() {
                 self.dial_backoff.end();
+                self.upkeep.restart();
             }
         }
         let member = self.members.get_mut(&node);
@@ -540,9 +573,14 @@ impl Routes {
     }
 
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
-        let asked = &mut self.members.get_mut(&node)?.relay_asked;
-        asked
-            .begin(now, self.pause_limit.pause(RELAY_PAUSE))
+        let member = self.members.get_mut(&node)?;
+        let pause = match member.has_relayed {
+            true => PROVEN_RELAY_PAUSE,
+            false => self.pause_limit.pause(RELAY_PAUSE),
+        };
+        member
+            .relay_asked
+            .begin(now, pause)
             .then_some(Question::Relay(node))
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_raft_proto::wire::{CheckRelay, Members};
+use rivven_raft_proto::wire::{CheckRelay, Members, Stay};
 use rivven_transport_rpc::{
     CallCtx, CallError, PeerStatus, TaskGroup, Transport,
     internal::{TransportParts as _, lock},
@@ -38,9 +38,6 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(6);
 
 /// Time after its promised answer at which a node is checked, in addition to two round trips.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
-
-/// Interval at which a client that uses a relay checks it, and tries the leader again.
-const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which a client asks for the members without a reason, so that an idle one learns of added nodes too.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -102,7 +99,8 @@ impl Search {
             routes: watch::Sender::new(routes),
             spread: Mutex::default(),
         });
-        drop(search.group.spawn(Arc::clone(&search).keep_current()));
+        drop(search.group.spawn(Arc::clone(&search).keep_connections()));
+        drop(search.group.spawn(Arc::clone(&search).keep_members_current()));
         search
     }
 
@@ -145,7 +143,7 @@ impl Search {
 
     /// Connects to `node`, and asks for its address if that is unknown or does not answer.
     pub(super) async fn reach(self: &Arc<Self>, node: NodeId, deadline: Instant) -> Result<(), CallError> {
-        if self.transport.status(node) == PeerStatus::Up {
+        if self.is_up(node) {
             return Ok(());
         }
         if !self.routes.borrow().knows(node) {
@@ -197,8 +195,11 @@ impl Search {
             let next = self.routes.borrow().next_check(Instant::now());
             let _ = timeout_at(next, answers.changed()).await;
         }
-        let round_trip = self.routes.borrow().round_trip();
-        sleep(SUPERSEDED_GRACE + round_trip).await;
+        let delay = {
+            let routes = self.routes.borrow();
+            routes.round_trip() + routes.short_delay()
+        };
+        sleep(SUPERSEDED_GRACE + delay).await;
     }
 
     /// Completes with the reason when `node` no longer answers, or knows no leader and therefore receives no changes.
@@ -269,7 +270,7 @@ impl Search {
 
     /// Whether the client has a connection to `node`. Without one, a route through it ends.
     fn is_connected(&self, node: NodeId) -> bool {
-        let is_connected = self.transport.status(node) == PeerStatus::Up;
+        let is_connected = self.is_up(node);
         if !is_connected
             && self
                 .routes
@@ -277,7 +278,7 @@ impl Search {
                 .route()
                 .is_some_and(|route| route.node == node)
         {
-            self.failed(node, format!("the connection to node {node} was lost"));
+            self.routes.send_modify(|routes| routes.connection_lost(node));
         }
         is_connected
     }
@@ -319,23 +320,31 @@ impl Search {
         }
     }
 
-    /// Checks a relay that is in use, and refreshes the list of members.
-    async fn keep_current(self: Arc<Self>) {
-        let mut refreshed = Instant::now();
+    /// Checks a relay that is in use, and connects to the leader and to a spare.
+    async fn keep_connections(self: Arc<Self>) {
+        let mut answers = self.routes.subscribe();
         loop {
-            sleep(RELAY_INTERVAL).await;
             // This also records the leader's queue time. An idle client must know it before it loses the connection.
-            self.send(Routes::review_relay);
-            if refreshed.elapsed() >= REFRESH_INTERVAL {
-                refreshed = Instant::now();
-                self.refresh(refreshed + ASK_TIMEOUT).await;
-            }
+            self.send(|routes, now| routes.upkeep(now, &|node| self.is_up(node)));
+            let next = answers.borrow_and_update().next_upkeep(Instant::now());
+            let _ = timeout_at(next, answers.changed()).await;
         }
+    }
+
+    async fn keep_members_current(self: Arc<Self>) {
+        loop {
+            sleep(REFRESH_INTERVAL).await;
+            self.refresh(Instant::now() + ASK_TIMEOUT).await;
+        }
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        self.transport.status(node) == PeerStatus::Up
     }
 
     /// Sends the questions that look for the leader.
     fn send_due(self: &Arc<Self>) {
-        self.send(|routes, now| routes.questions(now, &|node| self.transport.status(node) == PeerStatus::Up));
+        self.send(|routes, now| routes.questions(now, &|node| self.is_up(node)));
     }
 
     /// Sends the questions that are `due`, each in a task of its own, so that its answer outlasts the request that
@@ -346,7 +355,9 @@ impl Search {
     {
         let mut questions = Vec::new();
         self.routes.send_if_modified(|routes| {
-            if let Some(link) = routes.route().and_then(|route| self.transport.link(route.node)) {
+            // A node that is shutting down no longer tells its queue.
+            let route = routes.route().filter(|route| self.is_up(route.node));
+            if let Some(link) = route.and_then(|route| self.transport.link(route.node)) {
                 routes.expect_queue(link.queue);
             }
             questions.extend(due(routes, Instant::now()));
@@ -360,6 +371,7 @@ impl Search {
                     Question::Leader(node) => search.ask_leader(node).await,
                     Question::StillLeads(node) => search.ask_still_leads(node).await,
                     Question::Relay(node) => search.ask_relay(node).await,
+                    Question::Stay(node) => search.ask_to_stay(node).await,
                 }
             }));
         }
@@ -389,10 +401,10 @@ impl Search {
 
     async fn ask_leader(&self, node: NodeId) {
         let asked = Instant::now();
-        let was_connected = self.transport.status(node) == PeerStatus::Up;
+        let was_connected = self.is_up(node);
         let connect_until = asked + ASK_TIMEOUT + self.routes.borrow().handshake_delay();
         let answer = loop {
-            let is_connected = self.transport.status(node) == PeerStatus::Up;
+            let is_connected = self.is_up(node);
             let delay = match is_connected {
                 true => self.routes.borrow().answer_delay(),
                 false => Duration::ZERO,
@@ -445,6 +457,14 @@ impl Search {
         let leader = leader.map_err(|error| cause_at(node, &error));
         self.routes
             .send_modify(|routes| routes.relay_answered(node, leader, Instant::now()));
+    }
+
+    async fn ask_to_stay(&self, node: NodeId) {
+        // Nodes before release 0.1.5 do not know the method, and stop at once.
+        let _ = self
+            .transport
+            .call::<Stay>(node, &(), CallCtx::timeout(ASK_TIMEOUT))
+            .await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Clients of a node: their names in the replicated state, their load, and the replies kept for them.
 
 pub(crate) mod abandonment;
+pub(crate) mod departure;
 pub(crate) mod load;
 pub(crate) mod reply_cache;
 

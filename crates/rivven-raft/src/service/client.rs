@@ -36,6 +36,9 @@ use crate::{
 /// Longest delay of an answer.
 const MAX_QUERY_WAIT_MS: u32 = 30_000;
 
+/// Reason why a node that has seen its clients off takes no proposals.
+pub(super) const SHUTTING_DOWN: &str = "the node is shutting down";
+
 /// Part that the caller expects of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Via {
@@ -63,6 +66,10 @@ pub(super) async fn propose_many(
     if let Some(refused) = node.abandoned.response_to(caller.role) {
         return Ok(vec![refused; proposals.len()]);
     }
+    let Some(_running) = node.departure.begin_request() else {
+        let cause = SHUTTING_DOWN.to_owned();
+        return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
+    };
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
     if via == Via::Relay

@@ -11,6 +11,7 @@ use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
+use super::client::SHUTTING_DOWN;
 use crate::node::Inner;
 
 /// Time limit for a relayed read. After it the client looks for another node, instead of waiting here until its
@@ -20,6 +21,9 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Proves that this node reaches a leader with a quorum and applies its entries. Returns the leader.
 pub(super) async fn check(node: Arc<Inner>, caller: Caller, (): ()) -> Result<NodeId, Rejection> {
     let no_leader = |cause: String| Rejection::new("no-leader", cause);
+    if node.departure.begin_request().is_none() {
+        return Err(no_leader(SHUTTING_DOWN.into()));
+    }
     let caught_up = catch_up(&node, caller.deadline).await;
     caught_up.map_err(|error| no_leader(error.to_string()))?;
     let leader = node.leader().ok().flatten();

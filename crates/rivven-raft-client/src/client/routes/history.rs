@@ -10,7 +10,7 @@ use rivven_raft_proto::{
 use rivven_transport_rpc::CallError;
 use rivven_types::NodeId;
 
-use super::{Routes, Standing};
+use super::{Fitness, Routes, Standing};
 
 /// Cause and remedy for a node whose history is older than one that the client has used.
 const EARLIER: &str = "has a history from before the recovery, and this client has used the recovered one; start the \
@@ -38,6 +38,7 @@ impl Routes {
             (self.refoundings, self.route, self.last_round) = (history.refoundings, None, None);
             for member in self.members.values_mut() {
                 member.standing = Standing::Unknown;
+                member.fitness = Fitness::Untried;
             }
         }
         answer

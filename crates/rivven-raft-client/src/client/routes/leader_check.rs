@@ -66,6 +66,11 @@ impl LeaderCheck {
         self.silent_since.is_some()
     }
 
+    /// Whether the leader has answered nothing for `time`.
+    pub(super) fn is_late(&self, time: Duration, now: Instant) -> bool {
+        self.answered.is_none_or(|answered| now >= answered + time)
+    }
+
     /// Returns the next step of a client that gives the leader `answer_timeout` for each answer.
     pub(super) fn due(&self, answer_timeout: Duration, now: Instant) -> Due {
         let since = self.silent_since.or(self.answered);

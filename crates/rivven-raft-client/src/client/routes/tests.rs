@@ -4,7 +4,7 @@ use rivven_raft_proto::wire::WireHistory;
 
 use super::*;
 
-const fn ms(count: u64) -> Duration {
+pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
@@ -16,7 +16,7 @@ fn nodes(count: NodeId) -> BTreeMap<NodeId, PeerAddr> {
     (1..=count).map(|node| (node, addr(node))).collect()
 }
 
-fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
+pub(super) fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
     let nodes = nodes(count);
     let cause = None;
     let history = None;
@@ -199,7 +199,8 @@ fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_lea
     routes.failed(1, "it does not lead".into());
     let now = now + MAX_PAUSE;
     let only_one = |node| node == 1;
-    assert_eq!(routes.questions(now, &only_one), [Question::Leader(1)]);
+    let asked = routes.questions(now, &only_one);
+    assert_eq!(asked, [Question::Relay(1), Question::Leader(1)]);
     routes.answered(1, names(Some(3), 3), ms(0), now);
     assert_eq!(routes.questions(now, &only_one), []);
     let mut later = (1..=8).flat_map(|second| routes.questions(now + ms(1_000) * second, &only_one));

@@ -1,0 +1,287 @@
+//! Keeps a client connected to two members, so that no request waits for a handshake when the leader changes.
+//!
+//! A client of a *crowd* has a leader with so many clients that their handshakes take seconds. Such a client keeps a
+//! connection to a second member, its *spare*. When the leader stops leading, the client sends its requests through the
+//! spare at once. It dials the new leader, or a new spare, after a random pause in which no request waits.
+//!
+//! Until then the client has only one connection. It therefore asks that node to *stay*, which delays the node's
+//! shutdown. Otherwise a rolling restart would overtake the handshakes.
+
+use std::time::Duration;
+
+use rivven_types::{NodeId, internal::SplitMix64};
+use tokio::time::Instant;
+
+use super::{MAX_AWAITED_QUEUE, Member, Question, Route, Routes, Standing, question::Asked};
+
+/// Interval at which a client checks its connections and its relay, and repeats its request to stay.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The dials of a crowd are spread over this many times its queue: 3 ms for each client, which is about twice the
+/// processor time that a node needs for a new connection.
+const SPREAD_QUEUES: u32 = 3;
+
+/// Pause after the first failed dial. It doubles with each further one.
+const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Longest pause between two dials of a spare. A firewall may keep the client from all other members for ever.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Number of dials for which a client asks its node to stay. Waiting for further ones would rarely help.
+const AWAITED_DIALS: u32 = 3;
+
+/// Time for which a client without a route dials nothing, while a spare waits for the next leader.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
+
+/// Fitness of a member as a spare, the fittest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fitness {
+    /// The member has answered on its present connection, from the history that the client uses.
+    Proven,
+    #[default]
+    Untried,
+    /// The member's connection or its answer has failed at this time.
+    Failed(Instant),
+}
+
+/// Schedule of the work that a client does while no request waits for it.
+#[derive(Debug)]
+pub(super) struct Upkeep {
+    random: SplitMix64,
+    review_at: Option<Instant>,
+    dial_at: Option<Instant>,
+    /// Number of dials since the client last had all connections that it wants.
+    dials: u32,
+}
+
+impl Default for Upkeep {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
+impl Upkeep {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            random: SplitMix64::new(seed, 1),
+            review_at: None,
+            dial_at: None,
+            dials: 0,
+        }
+    }
+
+    /// Forgets failed dials, because the client has a new route.
+    pub(super) const fn restart(&mut self) {
+        if self.dials > 0 {
+            self.dial_at = None;
+            self.dials = 0;
+        }
+    }
+
+    /// Returns whether a review is due, and schedules the next. The first has a random time, so that in a crowd some
+    /// client notices a lost spare at once.
+    fn begin_review(&mut self, now: Instant) -> bool {
+        let first = || now + REVIEW_INTERVAL / 2 + self.random.up_to(REVIEW_INTERVAL);
+        let is_due = now >= *self.review_at.get_or_insert_with(first);
+        if is_due {
+            self.review_at = Some(now + REVIEW_INTERVAL);
+        }
+        is_due
+    }
+
+    /// Returns whether a dial is due. Otherwise schedules one, after a failure at most `max_retry_pause` later.
+    fn begin_dial(&mut self, queue: Duration, max_retry_pause: Duration, now: Instant) -> bool {
+        let retry_pause = match self.dials.checked_sub(1) {
+            Some(doublings) => MIN_RETRY_PAUSE.saturating_mul(2_u32.saturating_pow(doublings)),
+            None => Duration::ZERO,
+        };
+        let random_time =
+            || now + retry_pause.min(max_retry_pause) + self.random.up_to(SPREAD_QUEUES * queue);
+        let is_due = now >= *self.dial_at.get_or_insert_with(random_time);
+        if is_due {
+            self.dial_at = None;
+            self.dials = self.dials.saturating_add(1);
+        }
+        is_due
+    }
+}
+
+impl Routes {
+    /// Questions that are due although no request may wait. Call this at [`Self::next_upkeep`], and after each answer.
+    pub(crate) fn upkeep(&mut self, now: Instant, is_connected: &dyn Fn(NodeId) -> bool) -> Vec<Question> {
+        let is_review = self.upkeep.begin_review(now);
+        // A scheduled dial is dropped unless the client still lacks a connection.
+        let dial_at = self.upkeep.dial_at.take();
+        if self.queue.is_zero() {
+            return match is_review {
+                true => self.review_relay(now, &|_| true),
+                false => Vec::new(),
+            };
+        }
+        self.note_lost_connections(now, is_connected);
+        let Some(route) = self.route else {
+            return match is_review {
+                true => self.ask_spares_for_leader(now, is_connected),
+                false => Vec::new(),
+            };
+        };
+        let mut questions = match is_review {
+            true => self.review_relay(now, is_connected),
+            false => Vec::new(),
+        };
+        let has_spare = self.spares().any(|node| node != route.node);
+        let Some(wanted) = self.wanted_connection(route, has_spare, is_connected) else {
+            self.upkeep.dials = 0;
+            return questions;
+        };
+        let is_news = dial_at.is_none() && self.upkeep.dials == 0;
+        if !has_spare && self.upkeep.dials < AWAITED_DIALS && (is_review || is_news) {
+            questions.push(Question::Stay(route.node));
+        }
+        self.upkeep.dial_at = dial_at;
+        questions.extend(self.dial_in_turn(route, wanted, now, is_connected));
+        questions
+    }
+
+    /// Time at which [`Self::upkeep`] has something to do.
+    pub(crate) fn next_upkeep(&self, now: Instant) -> Instant {
+        let review_at = self.upkeep.review_at.unwrap_or(now);
+        self.upkeep
+            .dial_at
+            .map_or(review_at, |dial_at| dial_at.min(review_at))
+    }
+
+    /// Questions of a client without a route to its spares. Each answers as soon as a leader has confirmed its read.
+    pub(super) fn ask_spares_for_leader(
+        &mut self,
+        now: Instant,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Vec<Question> {
+        let spares: Vec<_> = self.spares().filter(|node| is_connected(*node)).collect();
+        let asked = spares.into_iter().map(|node| self.ask_relay(node, now));
+        asked.flatten().collect()
+    }
+
+    /// Questions to one spare about a `leader` whose answers are late. They cost the leader nothing while it still leads.
+    pub(super) fn ask_spare_about(
+        &mut self,
+        leader: NodeId,
+        now: Instant,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Vec<Question> {
+        let Some(spare) = self.spares().find(|node| *node != leader && is_connected(*node)) else {
+            return Vec::new();
+        };
+        let agrees = self.members.get(&spare).and_then(Member::named) == Some(leader);
+        let question = match agrees {
+            true => self.ask(spare, now, self.min_pause()),
+            false => self.ask_relay(spare, now),
+        };
+        Vec::from_iter(question)
+    }
+
+    /// Whether a spare is about to name the next leader, so that a dial would be wasted.
+    pub(super) fn awaits_spare(&self, now: Instant) -> bool {
+        let longest_wait = self.pause_limit.pause(ELECTION_TIME);
+        let mut spares = self.spares().filter_map(|node| self.members.get(&node));
+        spares.any(|spare| matches!(spare.relay_asked, Asked::InFlight(since) if now < since + longest_wait))
+    }
+
+    /// Time by which the other clients may delay an answer before a spare is asked about the leader, or before a replaced
+    /// leader's answer is given up.
+    pub(crate) fn short_delay(&self) -> Duration {
+        self.queue.min(MAX_AWAITED_QUEUE) / 16
+    }
+
+    /// Members that can take requests without a handshake. A client outside a crowd has none, because it dials at once.
+    fn spares(&self) -> impl Iterator<Item = NodeId> {
+        let is_spare = |member: &Member| !self.queue.is_zero() && member.fitness == Fitness::Proven;
+        let spares = self.members.iter().filter(move |(_, member)| is_spare(member));
+        spares.map(|(node, _)| *node)
+    }
+
+    fn note_lost_connections(&mut self, now: Instant, is_connected: &dyn Fn(NodeId) -> bool) {
+        for (node, member) in &mut self.members {
+            if member.fitness == Fitness::Proven && !is_connected(*node) {
+                member.fitness = Fitness::Failed(now);
+            }
+        }
+        if let Some(Route { node, .. }) = self.route.filter(|route| !is_connected(route.node)) {
+            self.connection_lost(node);
+        }
+    }
+
+    /// Member that the client should connect to next: the leader, or else a spare.
+    fn wanted_connection(
+        &self,
+        route: Route,
+        has_spare: bool,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        // A leader that the client could not reach must not keep it from getting a spare.
+        if route.is_relayed() && (has_spare || self.upkeep.dials == 0) {
+            return Some(route.leader);
+        }
+        if has_spare {
+            return None;
+        }
+        // A connection that watches or calls have opened saves a handshake.
+        let rank = |(node, member): (&NodeId, &Member)| {
+            let needs_dial = !is_connected(*node) || matches!(member.standing, Standing::Unusable(_));
+            (
+                needs_dial,
+                member.fitness,
+                SplitMix64::new(self.lot, *node).bits(),
+            )
+        };
+        let others = self.members.iter().filter(|(node, _)| **node != route.node);
+        others.min_by_key(|other| rank(*other)).map(|(node, _)| *node)
+    }
+
+    /// Question that connects to `wanted`, if this client's random time has come.
+    fn dial_in_turn(
+        &mut self,
+        route: Route,
+        wanted: NodeId,
+        now: Instant,
+        is_connected: &dyn Fn(NodeId) -> bool,
+    ) -> Option<Question> {
+        let mut members = self.members.values();
+        if members.any(|member| member.was_dialled && member.asked.is_in_flight()) {
+            self.upkeep.dial_at = None;
+            return None;
+        }
+        let max_retry_pause = match wanted == route.leader {
+            true => REVIEW_INTERVAL,
+            false => MAX_RETRY_PAUSE,
+        };
+        let needs_handshake = !is_connected(wanted);
+        let queue = if needs_handshake {
+            self.queue
+        } else {
+            Duration::ZERO
+        };
+        if !self.upkeep.begin_dial(queue, max_retry_pause, now) {
+            return None;
+        }
+        let question = self.ask(wanted, now, Duration::ZERO)?;
+        self.members.get_mut(&wanted)?.was_dialled = needs_handshake;
+        Some(question)
+    }
+
+    /// Questions that keep a relayed route true: whether the relay still works, and whether the leader answers again.
+    fn review_relay(&mut self, now: Instant, may_ask: &dyn Fn(NodeId) -> bool) -> Vec<Question> {
+        let Some(Route { node, leader }) = self.route.filter(|route| route.is_relayed()) else {
+            return Vec::new();
+        };
+        let nodes = [node, leader].into_iter().filter(|node| may_ask(*node));
+        let mut questions: Vec<_> = nodes
+            .filter_map(|node| self.ask(node, now, super::MAX_PAUSE))
+            .collect();
+        questions.extend(self.ask_relay(node, now));
+        questions
+    }
+}
+
+#[cfg(test)]
+mod tests;
