@@ -79,7 +79,7 @@ fn check_length(cluster: &Cluster, body: &TxnBody) -> Result<(), ApiError> {
     Err(ApiError::bad_request(
         "operations-out-of-range",
         format!("a list of the transaction has {length} entries, the limit is {limit}"),
-        format!("split them; with feature level 9, an operator can raise `{SETTING}` up to 2048"),
+        format!("split them; with feature level 9, an operator can raise `{SETTING}`"),
     ))
 }
 
