@@ -46,14 +46,17 @@ pub(crate) async fn best_first(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId
     if voters.len() < 2 {
         return voters;
     }
-    ranked(peers, voters, None, |_, _| true).await
+    // A late answer only puts a voter last, so a leader that loses answers need not wait long for them.
+    let time_limit = call_back_timeout(&peers.published) * 4 / 3;
+    ranked(peers, voters, None, time_limit, |_, _| true).await
 }
 
 /// Returns the `voters` that are connected to more nodes than this node, the best connected first. A voter with the
 /// same number of connections is left out, because such voters would pass leadership around endlessly.
 pub(crate) async fn better_connected(peers: &Peers, voters: Vec<NodeId>) -> Vec<NodeId> {
     let local = peers.context.local.node;
-    ranked(peers, voters, Some(local), |links, own| links > own).await
+    let time_limit = count_timeout(&peers.published);
+    ranked(peers, voters, Some(local), time_limit, |links, own| links > own).await
 }
 
 /// Returns the `voters` that are connected to at least as many nodes as `leader`, the best connected first. Voters of
@@ -62,7 +65,8 @@ pub(crate) async fn as_well_connected(peers: &Peers, leader: NodeId, voters: Vec
     if voters.is_empty() {
         return voters;
     }
-    ranked(peers, voters, Some(leader), |links, own| {
+    let time_limit = count_timeout(&peers.published);
+    ranked(peers, voters, Some(leader), time_limit, |links, own| {
         links.is_none() || links >= own
     })
     .await
@@ -94,10 +98,11 @@ async fn ranked(
     peers: &Peers,
     voters: Vec<NodeId>,
     leader: Option<NodeId>,
+    time_limit: Duration,
     qualify: fn(Option<u64>, Option<u64>) -> bool,
 ) -> Vec<NodeId> {
-    let ask = |voter| async move { (voter, links_of(peers, voter).await) };
-    let own = async { links_of(peers, leader?).await };
+    let ask = |voter| async move { (voter, links_of(peers, voter, time_limit).await) };
+    let own = async { links_of(peers, leader?, time_limit).await };
     let (own, mut others) = tokio::join!(own, join_all(voters.into_iter().map(ask)));
     others.retain(|&(_, links)| qualify(links, own));
     // Put the best connected voters first, then the voters whose release is too old to count connections, and last the
@@ -108,12 +113,13 @@ async fn ranked(
 
 /// Number of nodes that `node` is connected to. Returns 0 if `node` does not answer, and `None` if its release cannot
 /// count connections.
-async fn links_of(peers: &Peers, node: NodeId) -> Option<u64> {
+async fn links_of(peers: &Peers, node: NodeId, time_limit: Duration) -> Option<u64> {
     if node == peers.context.local.node {
         return Some(count_links(peers).await);
     }
-    let ctx = CallCtx::timeout(call_back_timeout(&peers.published) * 3);
-    match peers.context.transport.call::<CountLinks>(node, &(), ctx).await {
+    let transport = &peers.context.transport;
+    let ctx = CallCtx::timeout(transport.answer_timeout(node, time_limit));
+    match transport.call::<CountLinks>(node, &(), ctx).await {
         Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => None,
         links => Some(links.unwrap_or(0)),
     }
@@ -133,6 +139,11 @@ async fn count_links(peers: &Peers) -> u64 {
 /// calls back. A slower connection counts as broken, because a node could hardly renew its lease over it.
 fn call_back_timeout(published: &Published) -> Duration {
     Limits::current(published).disk / 2
+}
+
+/// Timeout for a count of connections that decides whether a voter may take over.
+fn count_timeout(published: &Published) -> Duration {
+    call_back_timeout(published) * 3
 }
 
 /// For each node that has not been removed, returns the identity of the process that is registered in the partition

@@ -166,8 +166,6 @@ fn a_node_whose_link_flaps_gives_way() {
 #[test]
 fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
     rivven_sim::run(0..4, |world| async move {
-        // The aim is 15 s for every seed. Seed 1 misses it with the stable openraft, and takes 17 s.
-        let limit = ms(if world.seed() == 1 { 18_000 } else { 15_000 });
         let sim = FitnessSimulation::start(world, 5).await;
         let roles = sim.roles();
         let begun = Instant::now();
@@ -187,7 +185,7 @@ fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
                 .iter()
                 .filter(|found| found.code == "link-flapping");
             assert!(flapping.all(|found| found.nodes == roles[..1]), "{health:#?}");
-            assert!(begun.elapsed() < limit, "it still leads");
+            assert!(begun.elapsed() < ms(15_000), "it still leads");
             sleep(ms(250)).await;
         }
     });

@@ -27,6 +27,9 @@ const USUAL_MEMORY: Duration = Duration::from_secs(5);
 /// other therefore count as a single outage of the controller.
 const SAME_OUTAGE: Duration = Duration::from_secs(1);
 
+/// Number of short gaps that count as one outage of the controller, while most voters have such gaps.
+const GAPS_PER_OUTAGE: u32 = 5;
+
 /// The controller's assessment of the speed and reliability of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rank {
@@ -99,6 +102,10 @@ impl Seen {
 /// | the controller's link is full | nobody, except for a single follower that is known to flap |
 /// | the controller's link is much slower than the others | nobody |
 ///
+/// A link that loses most packets seldom causes an outage, because some answer soon gets through. It causes many short
+/// gaps instead, of one follower after the other. So while most voters have such gaps, [`GAPS_PER_OUTAGE`] of them count
+/// as one outage of the controller. They do not count while a voter's disk or process is slow enough to explain them.
+///
 /// # Reasons
 ///
 /// Moving leaders away helps only if another node is better, so every threshold is also relative to the other voters.
@@ -111,6 +118,8 @@ pub(crate) struct Ranking {
     nodes: BTreeMap<NodeId, History>,
     usual_sync: RecentWorst,
     usual_late: RecentWorst,
+    /// Short gaps of followers that have not been counted as an outage of the controller yet.
+    short_gaps: u32,
 }
 
 impl Ranking {
@@ -121,6 +130,7 @@ impl Ranking {
             nodes: BTreeMap::new(),
             usual_sync: RecentWorst::new(now),
             usual_late: RecentWorst::new(now),
+            short_gaps: 0,
         }
     }
 
@@ -144,6 +154,7 @@ impl Ranking {
             history.score *= decay;
         }
         self.observe_outages(limits, voters, seen);
+        self.observe_short_gaps(limits, voters, seen);
 
         let median_sync = median_of_voters(voters, seen, |condition| condition.sync);
         let median_late = median_of_voters(voters, seen, |condition| condition.late);
@@ -189,6 +200,7 @@ impl Ranking {
             .count();
         let own_link = OwnLink::of(seen.get(&local));
         let at_most_one_follower_has_gap = self.followers_with_gap(voters) <= 1;
+        let is_first_observation = self.nodes.is_empty();
 
         let mut ended_outages = Vec::new();
         for (node, seen) in seen {
@@ -211,9 +223,10 @@ impl Ranking {
 
             // A former controller reports `has_flapped` if it has found its own link flapping. Penalise that node based
             // on its report. This controller has not seen those outages itself, because its ranking started empty in
-            // this term.
+            // this term. The former controller is this node itself if it has won the election that its hand-over began.
             let reports_flapping = seen.condition.is_some_and(|condition| condition.has_flapped);
-            if !is_controller && !history.is_high && reports_flapping {
+            let is_from_earlier_term = !is_controller || is_first_observation;
+            if reports_flapping && is_from_earlier_term && !history.is_high {
                 history.score = SLOW;
                 history.returned = Some(Returned {
                     at: now,
@@ -250,16 +263,54 @@ impl Ranking {
             } else {
                 node
             };
-            let history = self.nodes.entry(culprit).or_default();
-            // When the controller is cut off once, it sees one outage for each follower. Count these outages as a
-            // single outage of the controller.
-            let is_counted_already = culprit != node
-                && history
-                    .returned
-                    .is_some_and(|returned| now < returned.at + SAME_OUTAGE);
-            if !is_counted_already {
-                history.add_outage(now, outage);
+            if culprit == node {
+                self.nodes.entry(node).or_default().add_outage(now, outage);
+            } else {
+                self.blame_controller(outage);
             }
+        }
+    }
+
+    /// Adds the outage of a follower to the controller's score.
+    fn blame_controller(&mut self, outage: Gap) {
+        let history = self.nodes.entry(self.local).or_default();
+        // When the controller is cut off once, it sees one outage for each follower. Count these outages as a single
+        // outage of the controller.
+        let is_counted_already = history
+            .returned
+            .is_some_and(|returned| self.now < returned.at + SAME_OUTAGE);
+        if !is_counted_already {
+            history.add_outage(self.now, outage);
+        }
+    }
+
+    /// Counts the short gaps of followers against the controller, while most voters have such gaps.
+    fn observe_short_gaps(
+        &mut self,
+        limits: Limits,
+        voters: &BTreeSet<NodeId>,
+        seen: &BTreeMap<NodeId, Seen>,
+    ) {
+        let now = self.now;
+        let followers = voters.iter().filter(|voter| **voter != self.local);
+        let recent_ends: Vec<Instant> = followers
+            .filter_map(|follower| self.nodes.get(follower)?.last_short_gap)
+            .filter(|ended| now < *ended + MIN_CALM)
+            .collect();
+        let mut conditions = voters.iter().filter_map(|voter| seen.get(voter)?.condition);
+        let is_explained = conditions.any(|condition| {
+            condition.late >= STARVED / FASTER || condition.sync >= limits.slow_sync() / FASTER
+        });
+        if is_explained || recent_ends.len() <= voters.len() / 2 {
+            self.short_gaps = 0;
+            return;
+        }
+        for _ in recent_ends.iter().filter(|ended| **ended == now) {
+            self.short_gaps += 1;
+        }
+        if self.short_gaps >= GAPS_PER_OUTAGE {
+            self.short_gaps = 0;
+            self.blame_controller(Gap::beginning(now, true));
         }
     }
 

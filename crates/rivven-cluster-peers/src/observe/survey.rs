@@ -170,9 +170,11 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         // If a more urgent reason arises, abandon the hand-over in progress and start a new hand-over.
         if let Some(reason) = survey.reason_to_give_way(is_slow && may_give_way)
             && (giving_way.is_terminated() || Some(reason) > attempted)
+            && let successors = survey.judge.successors()
+            && !successors.is_empty()
         {
             attempted = Some(reason);
-            giving_way.set(give_way(peers, reason, survey.judge.successors()).boxed().fuse());
+            giving_way.set(give_way(peers, reason, successors).boxed().fuse());
         }
         // Ask again without waiting for earlier requests, so that a lost request does not hold up later answers. The
         // timeout bounds the number of requests in flight.

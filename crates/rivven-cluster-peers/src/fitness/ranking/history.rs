@@ -107,6 +107,16 @@ pub(super) struct Gap {
     pub(super) is_own_fault: bool,
 }
 
+impl Gap {
+    pub(super) const fn beginning(now: Instant, is_own_fault: bool) -> Self {
+        Self {
+            since: now,
+            length: Duration::ZERO,
+            is_own_fault,
+        }
+    }
+}
+
 /// Time at which a node answered again after its last outage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returned {
@@ -134,6 +144,9 @@ pub(super) struct History {
     pub(super) returned: Option<Returned>,
     /// End of the last period without answers, even if that period was too short to count as an outage.
     pub(super) last_gap: Option<Instant>,
+    /// End of the last period without answers that was shorter than [`LONG_OUTAGE`], and in which another follower has
+    /// answered. Unlike `last_gap`, it includes a period that only a single check has seen.
+    pub(super) last_short_gap: Option<Instant>,
 }
 
 impl History {
@@ -149,23 +162,22 @@ impl History {
     ) -> Option<Gap> {
         match presence {
             Presence::Away { is_own_fault } => {
-                let gap = self.away.get_or_insert(Gap {
-                    since: now,
-                    length: Duration::ZERO,
-                    is_own_fault,
-                });
+                let gap = self.away.get_or_insert(Gap::beginning(now, is_own_fault));
                 gap.length = now - gap.since;
                 gap.is_own_fault &= is_own_fault;
                 None
             }
             Presence::Present => {
+                let gap = self.away.take()?;
                 // Ignore a period of silence that is shorter than two round trips, because network latency alone can
                 // cause it.
-                let counted_lengths = round_trip * 2..=MAX_OUTAGE;
-                let gap = self
-                    .away
-                    .take()
-                    .filter(|gap| counted_lengths.contains(&gap.length))?;
+                let shortest = round_trip * 2;
+                if gap.is_own_fault && (shortest..LONG_OUTAGE).contains(&(now - gap.since)) {
+                    self.last_short_gap = Some(now);
+                }
+                if !(shortest..=MAX_OUTAGE).contains(&gap.length) {
+                    return None;
+                }
                 self.last_gap = Some(now);
                 Some(gap)
             }

@@ -143,6 +143,29 @@ fn outages_of_most_followers_in_turn_count_against_the_controller() {
 }
 
 #[test]
+fn many_short_gaps_of_most_followers_count_against_the_controller() {
+    let one = Flaps(100, 700);
+    let other = Flaps(100, 1_100);
+    assert_eq!(after(&[(12, [Well, one, other])]), (vec![(1, Flapping)], vec![1]));
+    for nodes in [
+        [Well, one, Well],
+        [Well, one, one],
+        [Well, Flaps(100, 4_700), Flaps(100, 5_100)],
+        [Late(15), one, other],
+        [Syncs(100), one, other],
+    ] {
+        assert_eq!(after(&[(300, nodes)]), (vec![], vec![]), "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_controller_that_is_elected_again_remembers_that_it_flaps() {
+    let flapped = [Flapped, Well, Well];
+    assert_eq!(after(&[(1, flapped)]), (vec![(1, Flapping)], vec![1]));
+    assert_eq!(after(&[(30, flapped)]), (vec![], vec![]));
+}
+
+#[test]
 fn a_controller_believes_its_predecessor_that_it_flaps() {
     let told = (1, [Well, Flapped, Well]);
     assert_eq!(after(&[told]), (vec![(2, Flapping)], vec![2]));
