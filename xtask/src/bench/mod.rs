@@ -76,6 +76,9 @@ pub(crate) fn raft(root: &Path, args: &RaftArgs) -> Result<bool> {
 
 /// Runs `cargo xtask bench scale`.
 pub(crate) fn scale(root: &Path, args: &ScaleArgs) -> Result<bool> {
+    if let Some(plan) = &args.run_clients {
+        return scale::run_clients(plan).map(|()| true);
+    }
     optimized(root, || scale::main(root, args))
 }
 

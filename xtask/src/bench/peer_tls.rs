@@ -47,7 +47,13 @@ impl PeerTls {
             );
         }
         let both = [fs::read(dir.join("key.pem"))?, fs::read(dir.join("cert.pem"))?].concat();
-        fs::write(dir.join("both.pem"), &both)?;
+        fs::write(dir.join("both.pem"), both)?;
+        Self::load(dir, protocol)
+    }
+
+    /// Reads the files that [`Self::create`] has written to `dir`.
+    pub(super) fn load(dir: &Path, protocol: Option<&[u8]>) -> Result<Self> {
+        let both = fs::read(dir.join("both.pem"))?;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&fs::read(dir.join("ca.pem"))?)?)?;
         let mut client = ClientConfig::builder_with_provider(Arc::clone(Provider::default().tls()))

@@ -3,9 +3,14 @@
 use std::{fs::File, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, Result};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     process::{Child, Command},
+    time::timeout,
 };
 
 use super::usage;
@@ -13,6 +18,7 @@ use super::usage;
 /// Running process, killed on drop.
 #[derive(Debug)]
 pub(super) struct Process {
+    command: Box<Command>,
     child: Child,
     id: u32,
 }
@@ -20,7 +26,8 @@ pub(super) struct Process {
 impl Process {
     /// Starts a hidden subcommand, and waits for its first line of output.
     pub(super) async fn start(command: &str, args: &[String]) -> Result<(Self, String)> {
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut program = Command::new(std::env::current_exe()?);
+        let mut child = program
             .arg(command)
             .args(args)
             // Kept open: the process ends when its standard input is closed.
@@ -34,13 +41,15 @@ impl Process {
         let id = child
             .id()
             .context("a process ended at once; its message is above")?;
-        Ok((Self { child, id }, line))
+        let command = Box::new(program);
+        Ok((Self { command, child, id }, line))
     }
 
     /// Starts another program, which writes its output to the file `log`.
     pub(super) fn start_program(program: &Path, args: &[String], log: &Path) -> Result<Self> {
         let log = File::create(log)?;
-        let child = Command::new(program)
+        let mut command = Box::new(Command::new(program));
+        let child = command
             .args(args)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -49,7 +58,23 @@ impl Process {
             .spawn()
             .with_context(|| format!("cannot run {}", program.display()))?;
         let id = child.id().context("a process ended at once")?;
-        Ok(Self { child, id })
+        Ok(Self { command, child, id })
+    }
+
+    /// Waits for the end of the process, and starts it with the same arguments.
+    pub(super) async fn start_again(&mut self) -> Result<()> {
+        self.child.wait().await?;
+        self.child = self.command.spawn()?;
+        self.id = self.child.id().context("a process ended at once")?;
+        Ok(())
+    }
+
+    /// Sends SIGTERM, and waits up to `grace` for the end of the process.
+    pub(super) async fn terminate(&mut self, grace: Duration) -> Result<()> {
+        kill(Pid::from_raw(i32::try_from(self.id)?), Signal::SIGTERM)?;
+        let ended = timeout(grace, self.child.wait()).await;
+        ended.with_context(|| format!("a process still runs {grace:?} after SIGTERM"))??;
+        Ok(())
     }
 
     /// Sends SIGKILL, without waiting for the end of the process.

@@ -33,10 +33,13 @@ pub(super) struct Figure {
 impl Figure {
     /// Comparison with the references.
     fn beside(&self) -> String {
-        let each = self.ratio.iter().map(|(name, ratio)| {
-            let base = self.reference.get(name).copied().unwrap_or(f64::NAN);
-            format!("{ratio:.2} x {name} ({})", number(base))
-        });
+        let each = self
+            .reference
+            .iter()
+            .map(|(name, base)| match self.ratio.get(name) {
+                Some(ratio) => format!("{ratio:.2} x {name} ({})", number(*base)),
+                None => format!("{name} (0)"),
+            });
         each.collect::<Vec<_>>().join(", ")
     }
 }
@@ -65,8 +68,9 @@ impl Report {
         (value, unit): (f64, &'static str),
         references: &[(&'static str, f64)],
     ) {
-        // References without a positive result are left out.
-        let shown = |(_, base): &&(&str, f64)| base.is_finite() && *base > 0.0;
+        // References without a positive result are left out. A count, which has no unit, may also be zero.
+        let shown =
+            |(_, base): &&(&str, f64)| base.is_finite() && (*base > 0.0 || (*base == 0.0 && unit.is_empty()));
         let references: Vec<_> = references.iter().filter(shown).copied().collect();
         let figure = Figure {
             bench: self.bench,
@@ -77,6 +81,7 @@ impl Report {
             reference: references.iter().copied().collect(),
             ratio: references
                 .iter()
+                .filter(|(_, base)| *base > 0.0)
                 .map(|(name, base)| (*name, value / base))
                 .collect(),
             error: None,
@@ -154,6 +159,14 @@ mod tests {
             r#""reference":{"raw tcp":100.0},"ratio":{"raw tcp":0.5}}"#
         );
         assert_eq!(serde_json::to_string(&report.figures[0]).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_count_of_zero_is_a_reference_without_a_ratio() {
+        let mut report = Report::new("scale");
+        report.add("leader-kill", "lost locks", (68.0, ""), &[("etcd", 0.0)]);
+        assert_eq!(report.figures[0].beside(), "etcd (0)");
+        assert!(report.figures[0].ratio.is_empty());
     }
 
     #[test]

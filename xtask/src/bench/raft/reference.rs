@@ -119,6 +119,15 @@ impl Reference {
         )
     }
 
+    /// Succeeds if a member of etcd serves requests.
+    pub(in crate::bench) async fn etcd_health(&self, member: SocketAddr) -> Result<(), String> {
+        match ask(self.plain(member), "GET /health HTTP/1.0\r\n\r\n").await {
+            Ok(answer) if answer.contains(r#""health":"true""#) => Ok(()),
+            Ok(answer) => Err(answer),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// Version that a member names.
     pub(in crate::bench) async fn version(&self) -> Result<String> {
         let (question, before) = match self.system {

@@ -3,10 +3,12 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
+    process::Command,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use h2::{RecvStream, SendStream, client::SendRequest};
 use http::Request;
 use rivven_transport::{ByteStream, TaskGroup};
@@ -21,8 +23,15 @@ use crate::bench::{
     },
 };
 
-/// Starts the members with files in `dir`.
-pub(super) fn start(dir: &Path, program: &Path, has_tls: bool) -> Result<Reference> {
+/// Whether `program` can serve HTTP at a port of its own, which [`start`] asks of it with TLS.
+pub(super) fn has_http_port(program: &Path) -> bool {
+    let mut version = Command::new(program);
+    version.args(["--listen-client-http-urls=http://127.0.0.1:0", "--version"]);
+    version.output().is_ok_and(|output| output.status.success())
+}
+
+/// Starts the members with files in `dir`, and with further `flags`.
+pub(super) fn start(dir: &Path, program: &Path, has_tls: bool, flags: &[&str]) -> Result<Reference> {
     let scheme = if has_tls { "https" } else { "http" };
     let url = |port: u16| format!("{scheme}://{}:{port}", Ipv4Addr::LOCALHOST);
     let ports = free_ports::<3>()?;
@@ -47,6 +56,7 @@ pub(super) fn start(dir: &Path, program: &Path, has_tls: bool) -> Result<Referen
             ("initial-cluster", cluster.clone()),
         ];
         let mut args = args.map(|(name, value)| format!("--{name}={value}")).to_vec();
+        args.extend(flags.iter().map(ToString::to_string));
         if let Some(PeerTls {
             authority, identity, ..
         }) = &started.tls
@@ -87,13 +97,24 @@ impl Client {
     }
 
     pub(super) async fn with(stream: Box<dyn ByteStream>, tasks: &TaskGroup) -> Result<Self> {
+        let (client, connection) = Self::handshake(stream).await?;
+        tasks.spawn(connection);
+        Ok(client)
+    }
+
+    /// Returns a client, and the future that drives its connection until that ends.
+    pub(super) async fn handshake(stream: Box<dyn ByteStream>) -> Result<(Self, impl Future<Output = ()>)> {
         let (client, connection) = h2::client::Builder::new()
             // Answers are small, and many wait for their callers.
             .data_frame_budget(1 << 20)
             .handshake(stream)
             .await?;
-        tasks.spawn(connection);
-        Ok(Self(client))
+        Ok((Self(client), connection.map(drop)))
+    }
+
+    /// Fails if the connection has ended, or takes no further calls.
+    pub(super) async fn ready(self) -> Result<Self> {
+        Ok(Self(self.0.ready().await?))
     }
 
     /// Writes a value, and waits for the answer.
@@ -117,6 +138,20 @@ impl Client {
         let is_done = trailers.get("grpc-status").is_some_and(|status| status == "0");
         ensure!(is_done, "etcd refused {method}: {trailers:?}");
         Ok(())
+    }
+
+    /// Calls a method, and returns its answer. A refusal has no answer.
+    pub(super) async fn ask(self, method: &str, request: Message) -> Result<Fields> {
+        let (requests, answers) = self.begin(method, request, true).await?;
+        let mut stream = Stream {
+            requests,
+            answers,
+            buffer: BytesMut::new(),
+        };
+        let answer = stream.next().await?;
+        // Without this, dropping the stream would reset it.
+        while stream.answers.data().await.transpose()?.is_some() {}
+        Ok(answer)
     }
 
     /// Opens a stream of requests and answers, with its first request.
@@ -163,12 +198,19 @@ impl Stream {
 
     /// Waits for the next answer, and discards it.
     pub(super) async fn answered(&mut self) -> Result<()> {
+        self.next_bytes().await.map(drop)
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Fields> {
+        Fields::parse(self.next_bytes().await?.freeze())
+    }
+
+    async fn next_bytes(&mut self) -> Result<BytesMut> {
         loop {
             if let Some([_, length @ ..]) = self.buffer.first_chunk::<5>() {
                 let end = 5 + usize::try_from(u32::from_be_bytes(*length))?;
                 if self.buffer.len() >= end {
-                    self.buffer.advance(end);
-                    return Ok(());
+                    return Ok(self.buffer.split_to(end).split_off(5));
                 }
             }
             let bytes = self.answers.data().await.context("etcd has ended a stream")??;
@@ -224,9 +266,74 @@ impl Message {
     }
 }
 
+/// Answer in the encoding of protocol buffers. An absent field is zero or empty.
+#[derive(Default)]
+pub(super) struct Fields {
+    numbers: Vec<(u64, u64)>,
+    bytes: Vec<(u64, Bytes)>,
+}
+
+impl Fields {
+    pub(super) fn parse(mut message: Bytes) -> Result<Self> {
+        let mut fields = Self::default();
+        while message.has_remaining() {
+            let tag = take_varint(&mut message)?;
+            let value = take_varint(&mut message)?;
+            match tag & 7 {
+                0 => fields.numbers.push((tag >> 3, value)),
+                2 if value <= message.len() as u64 => {
+                    fields.bytes.push((tag >> 3, message.split_to(value.try_into()?)));
+                }
+                _ => bail!("field {} of an answer of etcd cannot be read", tag >> 3),
+            }
+        }
+        Ok(fields)
+    }
+
+    pub(super) fn number(&self, field: u64) -> u64 {
+        let found = self.numbers.iter().find(|(other, _)| *other == field);
+        found.map_or(0, |(_, value)| *value)
+    }
+
+    pub(super) fn bytes(&self, field: u64) -> Bytes {
+        self.all_bytes(field).next().unwrap_or_default()
+    }
+
+    /// Values of a repeated field.
+    pub(super) fn all_bytes(&self, field: u64) -> impl Iterator<Item = Bytes> {
+        let same = self.bytes.iter().filter(move |(other, _)| *other == field);
+        same.map(|(_, value)| value.clone())
+    }
+}
+
+fn take_varint(message: &mut Bytes) -> Result<u64> {
+    let mut value = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = message.try_get_u8()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    bail!("a number in an answer of etcd is too long")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fields_are_read_as_they_were_written() {
+        let message = Message::default()
+            .number(2, u64::MAX)
+            .bytes(11, "a")
+            .bytes(11, "b");
+        let message = message.0.freeze();
+        let fields = Fields::parse(message.clone()).unwrap();
+        assert_eq!([fields.number(2), fields.number(3)], [u64::MAX, 0]);
+        assert_eq!(fields.all_bytes(11).collect::<Vec<_>>(), ["a", "b"]);
+        assert!(Fields::parse(message.slice(..message.len() - 1)).is_err());
+    }
 
     #[test]
     fn a_put_has_the_encoding_of_protocol_buffers() {

@@ -96,10 +96,15 @@ impl Installed {
         self.system.name(self.has_tls)
     }
 
+    /// Returns `false` for an etcd that is too old for the settings that it gets with TLS.
+    pub(super) fn has_settings(&self) -> bool {
+        self.system != System::Etcd || !self.has_tls || etcd::has_http_port(&self.path)
+    }
+
     /// Starts three members with files in `dir`.
     pub(super) async fn start(&self, dir: &Path) -> Result<Reference> {
         if self.system == System::Etcd {
-            return etcd::start(dir, &self.path, self.has_tls);
+            return etcd::start(dir, &self.path, self.has_tls, &[]);
         }
         let started = zookeeper::start(dir, &self.path, self.has_tls)?;
         create_keys(&started).await?;

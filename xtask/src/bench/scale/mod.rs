@@ -3,6 +3,7 @@
 mod connection;
 mod delete;
 mod etcd;
+mod events;
 mod idle;
 mod installed;
 mod nodes;
@@ -25,9 +26,10 @@ use clap::ValueEnum as _;
 use tokio::time::timeout;
 
 use self::{
+    events::{Scene, Summary},
     installed::{Installed, ReferenceArgs},
     requests::{Comparison, Pace, Requests, Shape},
-    trial::{Figures, Setup, Trial, report_beside},
+    trial::{Build, Figures, Setup, Trial, report_beside},
 };
 use super::{
     raft::reference::System,
@@ -35,6 +37,8 @@ use super::{
     usage,
 };
 use crate::{cluster_test::hosts, program};
+
+pub(super) use self::events::run_clients;
 
 /// Time limit for one size of a row on one system, beyond the time in which nothing happens.
 const TRIAL_LIMIT: Duration = Duration::from_secs(420);
@@ -57,9 +61,13 @@ pub(crate) struct Args {
     /// Path of the `rivven-node` program. Default: build it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Another `rivven-node` program, which gets the same puts and reads in turn. Other rows leave it out.
+    /// Another `rivven-node` program, which gets the same puts, reads and events. Other rows leave it out.
     #[arg(long, value_name = "FILE")]
     beside: Option<PathBuf>,
+    /// Another `xtask` program, which runs the clients of the events of `--beside`, and its nodes with a state.
+    /// Default: both builds get the clients of this program.
+    #[arg(long, value_name = "FILE", requires = "beside")]
+    beside_xtask: Option<PathBuf>,
     /// Carrier of our clients: tcp, or quic, which programs of earlier releases need.
     #[arg(long, value_name = "NAME", default_value = "tcp")]
     carrier: rivven_transport::Carrier,
@@ -69,7 +77,7 @@ pub(crate) struct Args {
     /// Also give the puts to openraft alone, without TLS, store or state machine, which is built first.
     #[arg(long)]
     openraft: bool,
-    /// Number of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
+    /// Number of events, or of measurements of puts and reads, whose median counts. With 1, nothing is warmed. Default: 3.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: Option<u32>,
     /// Duration of each measurement under load. The bytes written need 60, to include snapshots. Default: 2.
@@ -78,6 +86,19 @@ pub(crate) struct Args {
     /// Duration for which idle members and clients are measured. Default: 15.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     idle_seconds: Option<u64>,
+    /// Number of processes that share the clients of `rolling-restart` and `leader-kill`, at most one for each client.
+    /// Several processes run at low priority. Default: 1.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    processes: Option<u32>,
+    /// Pause after each restart of an event, and before and after each kill of a leader. Default: 2.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=30))]
+    pause_seconds: Option<u64>,
+    /// In planned restarts, send SIGTERM without `node drain --wait`.
+    #[arg(long)]
+    no_drain: bool,
+    /// Run as a process of clients, with this plan.
+    #[arg(long, hide = true, value_name = "JSON")]
+    pub(super) run_clients: Option<String>,
     #[command(flatten)]
     references: ReferenceArgs,
 }
@@ -125,6 +146,20 @@ enum Row {
     Delete,
     /// The same if every tenth key stays.
     DeleteScattered,
+    /// Pauses and losses of N clients with locks, in a planned restart of each node.
+    RollingRestart,
+    /// The same when the leader is killed.
+    LeaderKill,
+    /// Longest put of N callers in a planned restart of each node.
+    KeyPause,
+    /// The same for appends of records.
+    RecordPause,
+    /// The same for commands to a state.
+    StatePause,
+    /// CPU time of N idle members, and the time until a put after their leader is killed.
+    ManyMembers,
+    /// Latency of puts while a killed follower with N keys of 1,000 B returns.
+    FollowerReturn,
 }
 
 impl Row {
@@ -145,7 +180,25 @@ impl Row {
             Self::Paced => (200, &[2_000], "per second"),
             Self::Overload => (4, &[256], "clients"),
             Self::Delete | Self::DeleteScattered => (1_000, &[100_000, 1_000_000], "keys"),
+            Self::RollingRestart | Self::LeaderKill => (10, &[2_000], "clients"),
+            Self::KeyPause | Self::RecordPause | Self::StatePause => (1, &[1], "callers"),
+            Self::ManyMembers => (6, &[128], "members"),
+            Self::FollowerReturn => (1_000, &[1_000_000], "keys"),
         }
+    }
+
+    /// Events of a row about restarts and kills.
+    const fn scene(self) -> Option<Scene> {
+        Some(match self {
+            Self::RollingRestart => Scene::RollingRestart,
+            Self::LeaderKill => Scene::LeaderKill,
+            Self::KeyPause => Scene::KeyPause,
+            Self::RecordPause => Scene::RecordPause,
+            Self::StatePause => Scene::StatePause,
+            Self::ManyMembers => Scene::ManyMembers,
+            Self::FollowerReturn => Scene::FollowerReturn,
+            _ => return None,
+        })
     }
 
     /// Load of a row of puts and reads.
@@ -178,7 +231,7 @@ impl Row {
         }
     }
 
-    /// Measures a row without a [shape](Self::shape).
+    /// Measures a row without a [shape](Self::shape) or a [scene](Self::scene).
     async fn measure(self, trial: &mut Trial<'_>) -> Result<()> {
         match self {
             Self::Idle => idle::members(trial).await,
@@ -230,29 +283,14 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     let openraft = args
         .openraft
         .then(|| program::build_with_feature(root, ("bare-openraft", "bare"), Some(bare_profile)));
-    let isolated = hosts::isolate();
-    if let Err(reason) = &isolated {
-        println!("packets and bytes are not counted without a network namespace: {reason:#}");
+    // Before the mounts are left, after which the system may not find this program's path.
+    let mut setup = setup(args, binary, openraft.transpose()?)?;
+    match hosts::isolate() {
+        Ok(()) => setup.is_isolated = true,
+        Err(reason) => println!("packets and bytes are not counted without a network namespace: {reason:#}"),
     }
-    let (settle_ms, idle_s, load_ms, reclaim_s) = if args.common.quick {
-        (500, 1, 500, 1)
-    } else {
-        (8_000, 15, 2_000, 60)
-    };
     let mut bench = Bench {
-        setup: Setup {
-            binary,
-            carrier: args.carrier,
-            beside: args.beside.as_ref().map(std::path::absolute).transpose()?,
-            openraft: openraft.transpose()?,
-            rounds: args.rounds.unwrap_or(if args.common.quick { 1 } else { 3 }),
-            is_isolated: isolated.is_ok(),
-            connections: args.references.connections,
-            settle: Duration::from_millis(settle_ms),
-            idle: Duration::from_secs(args.idle_seconds.unwrap_or(idle_s)),
-            load: Duration::from_millis(args.load_seconds.map_or(load_ms, |seconds| seconds * 1_000)),
-            reclaim: Duration::from_secs(reclaim_s),
-        },
+        setup,
         peers,
         comparison: None,
         report: Report::new("scale"),
@@ -279,6 +317,34 @@ pub(super) fn main(root: &Path, args: &Args) -> Result<()> {
     Ok(())
 }
 
+fn setup(args: &Args, binary: PathBuf, openraft: Option<PathBuf>) -> Result<Setup> {
+    let is_quick = args.common.quick;
+    let time = |seconds: Option<u64>, quick_ms, full_ms| {
+        let default = Duration::from_millis(if is_quick { quick_ms } else { full_ms });
+        seconds.map_or(default, Duration::from_secs)
+    };
+    let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
+    Ok(Setup {
+        binary,
+        xtask: std::env::current_exe()?,
+        carrier: args.carrier,
+        beside: absolute(&args.beside)?,
+        beside_xtask: absolute(&args.beside_xtask)?,
+        openraft,
+        rounds: args.rounds.unwrap_or(if is_quick { 1 } else { 3 }),
+        // A quick run checks that clients can be spread over processes.
+        processes: args.processes.unwrap_or(if is_quick { 2 } else { 1 }),
+        drains: !args.no_drain,
+        pause: time(args.pause_seconds, 200, 2_000),
+        is_isolated: false,
+        connections: args.references.connections,
+        settle: time(None, 500, 8_000),
+        idle: time(args.idle_seconds, 1_000, 15_000),
+        load: time(args.load_seconds, 500, 2_000),
+        reclaim: time(None, 1_000, 60_000),
+    })
+}
+
 struct Bench {
     setup: Setup,
     peers: Vec<Installed>,
@@ -301,9 +367,10 @@ impl Bench {
         let mut first: Option<Figures> = None;
         for &size in sizes {
             let case = format!("{name}, {size} {}", row.sizes().2);
-            let ended = match row.shape(size) {
-                Some(shape) => self.in_turn(shape, &case).await,
-                None => self.on_new_processes((row, size), &case, &mut first).await,
+            let ended = match (row.shape(size), row.scene()) {
+                (Some(shape), _) => self.in_turn(shape, &case).await,
+                (None, Some(scene)) => self.events(scene, size, &case).await,
+                (None, None) => self.on_new_processes((row, size), &case, &mut first).await,
             };
             if let Err(error) = ended {
                 self.report.add_failure(case, &error);
@@ -331,6 +398,47 @@ impl Bench {
             .unwrap_or_else(|_| Err(anyhow!("not finished after {limit:?}")))
     }
 
+    /// Reports events on the nodes, beside those on another build and on etcd.
+    async fn events(&mut self, scene: Scene, size: u32, case: &str) -> Result<()> {
+        self.comparison = None;
+        let setup = &self.setup;
+        let build = Build {
+            node: setup.binary.clone(),
+            xtask: setup.xtask.clone(),
+        };
+        // The nodes with a state are the program `xtask`, so another `rivven-node` alone changes nothing for them.
+        let differs = scene != Scene::StatePause || setup.beside_xtask.is_some();
+        let other_build = setup.beside.clone().filter(|_| differs).map(|node| Build {
+            node,
+            xtask: setup.beside_xtask.as_ref().unwrap_or(&build.xtask).clone(),
+        });
+        let etcds = self.peers.iter().filter(|peer| peer.system == System::Etcd);
+        let etcds = etcds.filter(|etcd| scene.applies_to_etcd() && etcd.has_settings());
+        let etcd = etcds.max_by_key(|etcd| etcd.has_tls);
+        let others = [
+            other_build.as_ref().map(|other| ("other build", None, other)),
+            etcd.map(|etcd| (etcd.name(), Some(etcd), &build)),
+        ];
+        println!("{case}: ours");
+        let (ours, ended) = events(Trial::new(setup, None, size), scene, &build).await;
+        let mut beside = Vec::new();
+        for (name, peer, build) in others.into_iter().flatten() {
+            println!("{case}: {name}");
+            let (theirs, ended) = events(Trial::new(setup, peer, size), scene, build).await;
+            if let Err(error) = ended {
+                self.report.add_failure(format!("{case}, {name}"), &error);
+            }
+            beside.push((name, theirs));
+        }
+        for (summary, suffix) in Summary::ALL {
+            let theirs = beside.iter().map(|(name, figures)| (*name, summary.of(figures)));
+            let theirs: Vec<_> = theirs.collect();
+            let case = format!("{case}{suffix}");
+            report_beside(&mut self.report, &case, &summary.of(&ours), &theirs);
+        }
+        ended
+    }
+
     /// Reports another row beside etcd, and beside the figures of its `first` size.
     async fn on_new_processes(
         &mut self,
@@ -354,6 +462,14 @@ impl Bench {
         first.get_or_insert(ours);
         ended
     }
+}
+
+/// Measures all events of a row on one system. Returns the figures of each event, also those before a failure.
+async fn events(mut trial: Trial<'_>, scene: Scene, build: &Build) -> (Figures, Result<()>) {
+    let limit = TRIAL_LIMIT * (trial.setup.rounds + 1) + trial.setup.idle;
+    let ended = timeout(limit, Box::pin(events::measure(&mut trial, scene, build))).await;
+    let ended = ended.unwrap_or_else(|_| Err(anyhow!("not finished after {limit:?}")));
+    (trial.finish(), ended)
 }
 
 /// Measures one size on new processes. Returns the figures, also those before a failure.

@@ -43,12 +43,18 @@ impl Nodes {
             Profile::Lan,
         )
         .await?;
-        for id in FOUNDERS + 1..=count {
-            let joined = nodes.join(id.into()).await;
-            joined.with_context(|| format!("member {id} cannot join"))?;
-            sleep(JOIN_PAUSE * id).await;
-        }
+        nodes.grow(count, JOIN_PAUSE).await?;
         Ok(nodes)
+    }
+
+    /// Adds nodes to the founders until there are `count`. After each join, waits `pause` for each member.
+    pub(super) async fn grow(&mut self, count: u32, pause: Duration) -> Result<()> {
+        for id in FOUNDERS + 1..=count {
+            let joined = self.join(id.into()).await;
+            joined.with_context(|| format!("member {id} cannot join"))?;
+            sleep(pause * id).await;
+        }
+        Ok(())
     }
 
     /// Starts the founders of a prepared harness, for clients over QUIC.
@@ -56,7 +62,8 @@ impl Nodes {
         Self::found_for(Carrier::Quic, harness, profile).await
     }
 
-    async fn found_for(carrier: Carrier, harness: Harness, profile: Profile) -> Result<Self> {
+    /// Starts the founders of a prepared harness.
+    pub(super) async fn found_for(carrier: Carrier, harness: Harness, profile: Profile) -> Result<Self> {
         let mut nodes = Self {
             carrier,
             harness,
@@ -155,6 +162,21 @@ impl Nodes {
     /// Connects a client as a program of its own does.
     pub(super) async fn connect(&self, certificate: u32) -> Result<Client> {
         Ok(Client::connect(self.client_config(certificate)?).await?)
+    }
+
+    /// Runs `rivven-node` as an operator, with the words of `command`.
+    pub(super) async fn operate(&self, command: &str) -> Result<()> {
+        let seeds: Vec<_> = self.seeds.iter().map(ToString::to_string).collect();
+        let output = tokio::process::Command::new(self.harness.binary())
+            .args(command.split(' '))
+            .args(["--server", &seeds.join(","), "--tls-dir"])
+            .arg(self.certificate("operator", "bench")?)
+            .kill_on_drop(true)
+            .output()
+            .await?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "`{command}` has failed: {said}");
+        Ok(())
     }
 
     /// Directory of a certificate, which is issued at its first use.

@@ -39,16 +39,33 @@ pub(super) async fn ended(task: &mut Task) -> Result<()> {
     task.await?.context("the task was aborted")?
 }
 
+/// Programs of one build.
+pub(super) struct Build {
+    pub(super) node: PathBuf,
+    /// Program that runs the clients of events, and the nodes that have a state.
+    pub(super) xtask: PathBuf,
+}
+
 /// Settings of a whole run.
 pub(super) struct Setup {
     pub(super) binary: PathBuf,
+    /// This program.
+    pub(super) xtask: PathBuf,
     pub(super) carrier: rivven_transport::Carrier,
-    /// Another build, which gets the same puts and reads.
+    /// Another build, which gets the same puts, reads and events.
     pub(super) beside: Option<PathBuf>,
+    /// Program `xtask` of the other build.
+    pub(super) beside_xtask: Option<PathBuf>,
     /// Program `bare-openraft`, which gets the same puts.
     pub(super) openraft: Option<PathBuf>,
-    /// Number of measurements of puts and reads on each system.
+    /// Number of measurements of puts and reads, or of events, on each system.
     pub(super) rounds: u32,
+    /// Number of processes that share the clients that hold locks.
+    pub(super) processes: u32,
+    /// Whether a node is drained before a planned restart.
+    pub(super) drains: bool,
+    /// Pause after each restart of an event, and before and after each kill of a leader.
+    pub(super) pause: Duration,
     /// Whether the run has a network namespace of its own.
     pub(super) is_isolated: bool,
     /// Maximum number of connections that clients share.
