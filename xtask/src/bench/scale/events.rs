@@ -23,7 +23,7 @@ use self::{
 };
 use super::{
     nodes::{FOUNDERS, Nodes, follower},
-    trial::{Build, Trial},
+    trial::{Build, Setup, Trial},
 };
 use crate::bench::usage;
 
@@ -32,6 +32,9 @@ pub(super) use self::figures::Summary;
 
 /// Pause after a join, for each member.
 const JOIN_PAUSE: Duration = Duration::from_millis(6);
+
+/// Interval of the writes of a caller whose longest pause is measured.
+const CALLER_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Time before a kill at which the benchmark asks for the leader.
 const LEADER_LOOKUP: Duration = Duration::from_millis(100);
@@ -56,19 +59,19 @@ impl Scene {
         !matches!(self, Self::RecordPause | Self::StatePause | Self::ManyMembers)
     }
 
-    const fn load(self, size: u32) -> Load {
-        let (clients, write, interval_ms) = match self {
-            Self::RollingRestart | Self::LeaderKill => (size, Write::Put, 1_000),
-            Self::KeyPause => (size, Write::Put, 5),
-            Self::RecordPause => (size, Write::Append, 5),
-            Self::StatePause => (size, Write::Command, 5),
-            Self::ManyMembers => (1, Write::Put, 1_000),
-            Self::FollowerReturn => (50, Write::Put, 50),
+    const fn load(self, setup: &Setup, size: u32) -> Load {
+        let (clients, write, interval) = match self {
+            Self::RollingRestart | Self::LeaderKill => (size, Write::Put, setup.put_interval),
+            Self::KeyPause => (size, Write::Put, CALLER_INTERVAL),
+            Self::RecordPause => (size, Write::Append, CALLER_INTERVAL),
+            Self::StatePause => (size, Write::Command, CALLER_INTERVAL),
+            Self::ManyMembers => (1, Write::Put, setup.put_interval),
+            Self::FollowerReturn => (50, Write::Put, Duration::from_millis(50)),
         };
         Load {
             clients,
             write,
-            interval: Duration::from_millis(interval_ms),
+            interval,
             holds_locks: matches!(self, Self::RollingRestart | Self::LeaderKill),
         }
     }
@@ -84,7 +87,7 @@ struct Event {
 pub(super) async fn measure(trial: &mut Trial<'_>, scene: Scene, build: &Build) -> Result<()> {
     raise_open_files();
     let setup = trial.setup;
-    let load = scene.load(trial.size);
+    let load = scene.load(setup, trial.size);
     let mut cluster = match trial.peer {
         Some(etcd) => Cluster::of_etcd(etcd).await?,
         None => Cluster::of_nodes(trial, build, load).await?,
@@ -135,7 +138,7 @@ pub(super) async fn measure(trial: &mut Trial<'_>, scene: Scene, build: &Build) 
 async fn restart_all(trial: &Trial<'_>, cluster: &mut Cluster, crowd: &mut Crowd) -> Result<Event> {
     let mut waiting: Vec<NodeId> = (1..=FOUNDERS.into()).collect();
     let mut changes = Vec::new();
-    for prefers_leader in [true, false, true] {
+    for prefers_leader in [true, false, true].into_iter().take(trial.setup.restarts) {
         let leader = cluster.leader().await?;
         let preferred = waiting.iter().position(|id| (*id == leader) == prefers_leader);
         let member = waiting.remove(preferred.unwrap_or_default());

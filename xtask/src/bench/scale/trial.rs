@@ -62,6 +62,10 @@ pub(super) struct Setup {
     pub(super) rounds: u32,
     /// Number of processes that share the clients that hold locks.
     pub(super) processes: u32,
+    /// Interval of the puts of each of these clients.
+    pub(super) put_interval: Duration,
+    /// Number of nodes that an event of planned restarts covers.
+    pub(super) restarts: usize,
     /// Whether a node is drained before a planned restart.
     pub(super) drains: bool,
     /// Pause after each restart of an event, and before and after each kill of a leader.
