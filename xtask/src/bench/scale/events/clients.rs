@@ -148,7 +148,7 @@ async fn journal(observed: &watch::Sender<Observed>, after: Duration) -> Result<
 struct Observed {
     journal: Journal,
     /// For each duty, the time at which its last successful write was sent. A holder has the maximum while it holds,
-    /// and zero otherwise.
+    /// and otherwise the time of its loss. So holders that keep losing do not hold up the journal for ever.
     succeeded: Vec<Duration>,
     last_error: Option<String>,
 }
@@ -224,7 +224,7 @@ impl Duty {
             let name = format!("held-{}-{attempt}", self.client);
             let acquired = || self.note(Duration::MAX, |_| {});
             match Box::pin(self.caller.hold(held, &name, acquired)).await {
-                Ok(()) => self.note(Duration::ZERO, |journal| journal.losses.push(held)),
+                Ok(()) => self.note(now(), |journal| journal.losses.push(held)),
                 Err(error) => self.pause_after(&error).await,
             }
         }

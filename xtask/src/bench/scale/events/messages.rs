@@ -65,7 +65,7 @@ pub(super) enum Write {
 /// Request for the [`Journal`] of a process.
 ///
 /// The process answers when each of its clients has completed a write that it sent after `after`, its watch has
-/// delivered such a write, and it holds again what it has lost. If that takes too long, the answer is an error.
+/// delivered such a write, and it holds again what it had lost by then. If that takes too long, the answer is an error.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) after: Duration,
