@@ -30,6 +30,9 @@ const GAIN: f64 = 1.03;
 const STEADY_LOADS: u32 = 4;
 const MAX_WARM_LOADS: u32 = 40;
 
+/// Longest duration of such a load, so that long measurements do not multiply the time of the warm-up.
+const MAX_WARM_LOAD_TIME: Duration = Duration::from_secs(2);
+
 /// Fewest loads of ZooKeeper's warm-up, about a minute. Its rate can rest for a while as Java compiles.
 const MIN_JAVA_LOADS: u32 = 24;
 
@@ -138,6 +141,7 @@ impl Entrant {
     async fn warm(&self, setup: &Setup) -> Result<()> {
         let sessions = Sessions::open(&self.servers, Shape::WARM_UP, setup.connections).await?;
         sessions.write_all_keys().await?;
+        let load = setup.load.min(MAX_WARM_LOAD_TIME);
         let mut best = 0.0;
         let mut steady = 0;
         let mut loads = 0;
@@ -146,7 +150,7 @@ impl Entrant {
             Some(System::Etcd | System::Floor) | None => 0,
         };
         while setup.rounds > 1 && (steady < STEADY_LOADS || loads < min_loads) && loads < MAX_WARM_LOADS {
-            let rate = closed_loop(&sessions, Shape::WARM_UP, setup.load)
+            let rate = closed_loop(&sessions, Shape::WARM_UP, load)
                 .await?
                 .per_second();
             (best, steady) = if rate > best * GAIN {
@@ -156,7 +160,7 @@ impl Entrant {
             };
             loads += 1;
         }
-        let seconds = ((setup.load + setup.load / WARM_UP) * loads).as_secs();
+        let seconds = ((load + load / WARM_UP) * loads).as_secs();
         println!(
             "{}: {}, warmed for {seconds} s",
             self.name,
