@@ -61,15 +61,10 @@ methods! {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
     };
     /// Notice that the caller is connected to no other member yet. A node that is shutting down keeps serving for
-    /// [`Stay::TIME`].
-    pub Stay = 0x011e, "raft.stay", Client, 64 => 64, () => (), OUTSIDERS, {
+    /// this many milliseconds.
+    pub Stay = 0x011e, "raft.stay", Client, 64 => 64, u32 => (), OUTSIDERS, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
-}
-
-impl Stay {
-    /// Time for which one notice holds. Clients repeat it every 2 s.
-    pub const TIME: std::time::Duration = std::time::Duration::from_secs(3);
 }
 
 impl ProposeMany {

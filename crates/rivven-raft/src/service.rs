@@ -15,6 +15,7 @@ use std::{
     pin::pin,
     sync::{Arc, Weak},
     task::Poll,
+    time::Duration,
 };
 
 use futures_util::poll;
@@ -117,8 +118,8 @@ fn register_for_clients(router: &Router, node: &Arc<Inner>) {
     });
     route::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);
-    route::<Stay, _, _>(router, node, |node, _, ()| async move {
-        node.departure.ask_to_stay();
+    route::<Stay, _, _>(router, node, |node, _, time_ms| async move {
+        node.departure.stay_for(Duration::from_millis(time_ms.into()));
         Ok(())
     });
     route::<HeldReply, _, _>(router, node, client::held_reply);

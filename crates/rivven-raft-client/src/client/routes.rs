@@ -45,6 +45,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longest queue by which a client delays its check of the leader. Clients rarely all call at once.
 const MAX_AWAITED_QUEUE: Duration = Duration::from_secs(2);
 
+/// Time for which a client expects a crowd that no node announces any more.
+const CROWD_MEMORY: Duration = Duration::from_secs(30);
+
 /// [`Routes::sole_dial_time`] for the smallest crowd.
 const MIN_SOLE_DIAL_TIME: Duration = Duration::from_secs(3);
 
@@ -111,8 +114,8 @@ struct Member {
     /// Whether the latest question to the member needed a new connection.
     was_dialled: bool,
     relay_asked: Asked,
-    /// Whether the member has answered the latest [`Question::Relay`] with a leader.
-    has_relayed: bool,
+    /// Whether the latest [`Question::Relay`] on the present connection has failed.
+    cannot_relay: bool,
     fitness: Fitness,
     /// Start of the first question since its last answer.
     silent_since: Option<Instant>,
@@ -168,6 +171,8 @@ pub(super) struct Routes {
     round_trip: Option<Duration>,
     /// Time that the last leader may need if all its clients call at once.
     queue: Duration,
+    /// Time at which a node has last announced `queue`.
+    queue_noted: Option<Instant>,
     /// Limit that the leases of this client set for its pauses.
     pause_limit: PauseLimit,
     /// Latest refusal of the client's certificate as revoked.
@@ -204,7 +209,9 @@ impl Routes {
             }
             Some(_) => Vec::new(),
         };
-        questions.extend(self.search_questions(now, is_connected));
+        if !self.awaits_spare(now) {
+            questions.extend(self.search_questions(now, is_connected));
+        }
         questions
     }
 
@@ -227,8 +234,7 @@ impl Routes {
             Asked::InFlight(since) => now < since + sole_dial_time,
             Asked::Never | Asked::Ended(_) => false,
         };
-        let awaits_dial = self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled);
-        let dial = match awaits_dial || (!self.dial_backoff.has_dialled() && self.awaits_spare(now)) {
+        let dial = match self.dial_backoff.has_dialled() && self.members.iter().any(is_dialled) {
             true => Dial::Nothing,
             false => self.dial_backoff.take(self.queue, &self.pause_limit, now),
         };
@@ -374,6 +380,7 @@ impl Routes {
             (member.asked, member.silent_since) = (Asked::Ended(now), None);
             member.is_foreign = false;
             member.is_abandoned = history.is_some_and(|history| history.is_abandoned);
+            member.cannot_relay &= member.fitness == Fitness::Proven;
             member.fitness = match member.is_abandoned || nodes.is_empty() {
                 true => Fitness::Failed(now),
                 false => Fitness::Proven,
@@ -401,14 +408,13 @@ impl Routes {
     pub(super) fn relay_answered(&mut self, node: NodeId, leader: Result<NodeId, String>, now: Instant) {
         if let Some(member) = self.members.get_mut(&node) {
             member.relay_asked = Asked::Ended(now);
-            member.has_relayed = leader.is_ok();
+            member.cannot_relay = leader.is_err();
         }
         match leader {
             Ok(leader) if self.route.is_none_or(|route| route.leader != leader) => {
                 self.set(node, Standing::Names(leader));
                 (self.route, self.search) = (Some(Route { node, leader }), None);
-                self.dial_backoff.end();
-                self.upkeep.restart();
+                self.route_found();
             }
             Ok(leader) => self.set(node, Standing::Names(leader)),
             Err(cause)
@@ -498,10 +504,17 @@ impl Routes {
 
     /// Sets the time that the leader may need if all its clients call at once. The client checks it later and asks less
     /// often, so that the questions of all clients together have about the same rate however many there are.
-    pub(super) fn expect_queue(&mut self, queue: Duration) {
-        // A relay has only a part of the crowd.
-        let is_relayed = self.route.is_some_and(Route::is_relayed);
-        self.queue = if is_relayed { self.queue.max(queue) } else { queue };
+    pub(super) const fn expect_queue(&mut self, queue: Duration) {
+        self.queue = queue;
+    }
+
+    /// Records the queue that the node in use announces. A relay or a new leader has only a part of the crowd at first, so
+    /// a shorter queue counts only after [`CROWD_MEMORY`].
+    pub(super) fn note_queue(&mut self, queue: Duration, now: Instant) {
+        if queue >= self.queue || self.queue_noted.is_none_or(|noted| now >= noted + CROWD_MEMORY) {
+            self.expect_queue(queue);
+            self.queue_noted = Some(now);
+        }
     }
 
     /// Time that the leader gets for an answer: that of its recent answers, its queue, and the network delay. It gets this
@@ -546,8 +559,7 @@ impl Routes {
         if self.route != before {
             self.leader_check = LeaderCheck::default();
             if self.route.is_some() {
-                self.dial_backoff.end();
-                self.upkeep.restart();
+                self.route_found();
             }
         }
         let member = self.members.get_mut(&node);
@@ -555,6 +567,11 @@ impl Routes {
         if changed.map(|member| member.standing = standing).is_some() || self.route != before {
             self.last_round = None;
         }
+    }
+
+    fn route_found(&mut self) {
+        self.upkeep.restart(self.dial_backoff.has_dialled());
+        self.dial_backoff.end();
     }
 
     /// Returns the time searched so far. A new search forgets which nodes were usable.
@@ -574,9 +591,9 @@ impl Routes {
 
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
         let member = self.members.get_mut(&node)?;
-        let pause = match member.has_relayed {
-            true => PROVEN_RELAY_PAUSE,
-            false => self.pause_limit.pause(RELAY_PAUSE),
+        let pause = match member.cannot_relay {
+            true => self.pause_limit.pause(RELAY_PAUSE),
+            false => PROVEN_RELAY_PAUSE,
         };
         member
             .relay_asked

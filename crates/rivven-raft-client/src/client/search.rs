@@ -358,7 +358,7 @@ impl Search {
             // A node that is shutting down no longer tells its queue.
             let route = routes.route().filter(|route| self.is_up(route.node));
             if let Some(link) = route.and_then(|route| self.transport.link(route.node)) {
-                routes.expect_queue(link.queue);
+                routes.note_queue(link.queue, Instant::now());
             }
             questions.extend(due(routes, Instant::now()));
             false
@@ -371,7 +371,7 @@ impl Search {
                     Question::Leader(node) => search.ask_leader(node).await,
                     Question::StillLeads(node) => search.ask_still_leads(node).await,
                     Question::Relay(node) => search.ask_relay(node).await,
-                    Question::Stay(node) => search.ask_to_stay(node).await,
+                    Question::Stay { node, time } => search.ask_to_stay(node, time).await,
                 }
             }));
         }
@@ -459,11 +459,12 @@ impl Search {
             .send_modify(|routes| routes.relay_answered(node, leader, Instant::now()));
     }
 
-    async fn ask_to_stay(&self, node: NodeId) {
+    async fn ask_to_stay(&self, node: NodeId, time: Duration) {
+        let time_ms = u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         // Nodes before release 0.1.5 do not know the method, and stop at once.
         let _ = self
             .transport
-            .call::<Stay>(node, &(), CallCtx::timeout(ASK_TIMEOUT))
+            .call::<Stay>(node, &time_ms, CallCtx::timeout(ASK_TIMEOUT))
             .await;
     }
 }

@@ -334,7 +334,7 @@ fn setup(args: &Args, binary: PathBuf, openraft: Option<PathBuf>) -> Result<Setu
         rounds: args.rounds.unwrap_or(if is_quick { 1 } else { 3 }),
         // A quick run checks that clients can be spread over processes.
         processes: args.processes.unwrap_or(if is_quick { 2 } else { 1 }),
-        put_interval: time(None, 200, 1_000),
+        put_interval: time(None, 200, 4_000),
         restarts: if is_quick { 1 } else { 3 },
         drains: !args.no_drain,
         pause: time(args.pause_seconds, 200, 2_000),

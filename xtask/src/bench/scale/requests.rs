@@ -150,9 +150,7 @@ impl Entrant {
             Some(System::Etcd | System::Floor) | None => 0,
         };
         while setup.rounds > 1 && (steady < STEADY_LOADS || loads < min_loads) && loads < MAX_WARM_LOADS {
-            let rate = closed_loop(&sessions, Shape::WARM_UP, load)
-                .await?
-                .per_second();
+            let rate = closed_loop(&sessions, Shape::WARM_UP, load).await?.per_second();
             (best, steady) = if rate > best * GAIN {
                 (rate, 0)
             } else {

@@ -19,8 +19,8 @@ pub(crate) enum Question {
     StillLeads(NodeId),
     /// Asks a follower to prove that it can relay.
     Relay(NodeId),
-    /// Asks the only connected node to delay its shutdown. It needs no result.
-    Stay(NodeId),
+    /// Asks the only connected node not to stop within `time`. It needs no result.
+    Stay { node: NodeId, time: Duration },
 }
 
 /// Progress of a recurring question.

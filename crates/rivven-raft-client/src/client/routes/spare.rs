@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{MAX_AWAITED_QUEUE, Member, Question, Route, Routes, Standing, question::Asked};
 
-/// Interval at which a client checks its connections and its relay, and repeats its request to stay.
+/// Interval at which a client checks its connections and its relay.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The dials of a crowd are spread over this many times its queue: 3 ms for each client, which is about twice the
@@ -26,6 +26,9 @@ const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Longest pause between two dials of a spare. A firewall may keep the client from all other members for ever.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Time that a client allows for its dial when it asks its node to stay.
+const DIAL_TIME: Duration = Duration::from_millis(1_500);
 
 /// Number of dials for which a client asks its node to stay. Waiting for further ones would rarely help.
 const AWAITED_DIALS: u32 = 3;
@@ -52,6 +55,10 @@ pub(super) struct Upkeep {
     dial_at: Option<Instant>,
     /// Number of dials since the client last had all connections that it wants.
     dials: u32,
+    /// Time until which the client has asked its node to stay.
+    stays_until: Option<Instant>,
+    /// Whether the client has needed a handshake to find its route. Others may still wait for theirs, and go first.
+    yields: bool,
 }
 
 impl Default for Upkeep {
@@ -67,21 +74,31 @@ impl Upkeep {
             review_at: None,
             dial_at: None,
             dials: 0,
+            stays_until: None,
+            yields: false,
         }
     }
 
-    /// Forgets failed dials, because the client has a new route.
-    pub(super) const fn restart(&mut self) {
-        if self.dials > 0 {
+    /// Forgets failed dials, because the client has a new route. `was_dialled` says whether that took a handshake.
+    pub(super) const fn restart(&mut self, was_dialled: bool) {
+        if self.dials > 0 || was_dialled {
             self.dial_at = None;
             self.dials = 0;
+            self.stays_until = None;
         }
+        self.yields |= was_dialled;
+    }
+
+    /// Returns the time for which the client's only node should stay, unless it has been told already.
+    fn begin_stay(&mut self, now: Instant) -> Option<Duration> {
+        let until = self.dial_at.filter(|_| self.dials < AWAITED_DIALS)? + DIAL_TIME;
+        (self.stays_until.replace(until) != Some(until)).then(|| until - now)
     }
 
     /// Returns whether a review is due, and schedules the next. The first has a random time, so that in a crowd some
-    /// client notices a lost spare at once.
+    /// client notices a lost spare at once, and asks its node to stay.
     fn begin_review(&mut self, now: Instant) -> bool {
-        let first = || now + REVIEW_INTERVAL / 2 + self.random.up_to(REVIEW_INTERVAL);
+        let first = || now + self.random.up_to(REVIEW_INTERVAL);
         let is_due = now >= *self.review_at.get_or_insert_with(first);
         if is_due {
             self.review_at = Some(now + REVIEW_INTERVAL);
@@ -95,8 +112,12 @@ impl Upkeep {
             Some(doublings) => MIN_RETRY_PAUSE.saturating_mul(2_u32.saturating_pow(doublings)),
             None => Duration::ZERO,
         };
-        let random_time =
-            || now + retry_pause.min(max_retry_pause) + self.random.up_to(SPREAD_QUEUES * queue);
+        let spread = SPREAD_QUEUES * queue;
+        let pause = match std::mem::take(&mut self.yields) {
+            true => spread,
+            false => retry_pause.min(max_retry_pause),
+        };
+        let random_time = || now + pause + self.random.up_to(spread);
         let is_due = now >= *self.dial_at.get_or_insert_with(random_time);
         if is_due {
             self.dial_at = None;
@@ -125,21 +146,26 @@ impl Routes {
                 false => Vec::new(),
             };
         };
-        let mut questions = match is_review {
+        // Thousands of clients use a relay for a few seconds. Their checks would cost more than their requests, so only a
+        // client that has failed to reach the leader makes them.
+        let mut questions = match is_review && self.upkeep.dials > 0 {
             true => self.review_relay(now, is_connected),
             false => Vec::new(),
         };
         let has_spare = self.spares().any(|node| node != route.node);
         let Some(wanted) = self.wanted_connection(route, has_spare, is_connected) else {
             self.upkeep.dials = 0;
+            self.upkeep.yields = false;
             return questions;
         };
-        let is_news = dial_at.is_none() && self.upkeep.dials == 0;
-        if !has_spare && self.upkeep.dials < AWAITED_DIALS && (is_review || is_news) {
-            questions.push(Question::Stay(route.node));
-        }
         self.upkeep.dial_at = dial_at;
         questions.extend(self.dial_in_turn(route, wanted, now, is_connected));
+        // The reviews of a crowd have random times, so these requests do not add to the load at a change of leader.
+        if is_review && !has_spare {
+            let node = route.node;
+            let time = self.upkeep.begin_stay(now);
+            questions.extend(time.map(|time| Question::Stay { node, time }));
+        }
         questions
     }
 
@@ -157,7 +183,17 @@ impl Routes {
         now: Instant,
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Question> {
-        let spares: Vec<_> = self.spares().filter(|node| is_connected(*node)).collect();
+        let mut spares: Vec<_> = self.spares().filter(|node| is_connected(*node)).collect();
+        // The node that has just refused a request may be about to stop, so it is asked only if no other can help.
+        let is_promising = |node: &NodeId| {
+            let member = self.members.get(node);
+            member.is_some_and(|member| {
+                !member.cannot_relay && !matches!(member.standing, Standing::Unusable(_))
+            })
+        };
+        if !self.is_spare_late(now) && spares.iter().any(is_promising) {
+            spares.retain(is_promising);
+        }
         let asked = spares.into_iter().map(|node| self.ask_relay(node, now));
         asked.flatten().collect()
     }
@@ -180,11 +216,24 @@ impl Routes {
         Vec::from_iter(question)
     }
 
-    /// Whether a spare is about to name the next leader, so that a dial would be wasted.
+    /// Whether a spare is about to name the next leader, so that any other question would be wasted.
     pub(super) fn awaits_spare(&self, now: Instant) -> bool {
-        let longest_wait = self.pause_limit.pause(ELECTION_TIME);
-        let mut spares = self.spares().filter_map(|node| self.members.get(&node));
-        spares.any(|spare| matches!(spare.relay_asked, Asked::InFlight(since) if now < since + longest_wait))
+        self.spare_deadlines().any(|deadline| now < deadline)
+    }
+
+    fn is_spare_late(&self, now: Instant) -> bool {
+        self.spare_deadlines().any(|deadline| now >= deadline)
+    }
+
+    /// Times by which the spares that have been asked for the next leader should answer.
+    fn spare_deadlines(&self) -> impl Iterator<Item = Instant> {
+        let spares = self.spares().filter_map(|node| self.members.get(&node));
+        spares.filter_map(|spare| match spare.relay_asked {
+            Asked::InFlight(since) if !spare.cannot_relay => {
+                Some(since + self.pause_limit.pause(ELECTION_TIME))
+            }
+            Asked::InFlight(_) | Asked::Never | Asked::Ended(_) => None,
+        })
     }
 
     /// Time by which the other clients may delay an answer before a spare is asked about the leader, or before a replaced

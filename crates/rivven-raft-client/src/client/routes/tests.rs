@@ -199,13 +199,15 @@ fn a_client_in_a_crowd_asks_over_its_connections_at_once_and_dials_the_named_lea
     routes.failed(1, "it does not lead".into());
     let now = now + MAX_PAUSE;
     let only_one = |node| node == 1;
-    let asked = routes.questions(now, &only_one);
-    assert_eq!(asked, [Question::Relay(1), Question::Leader(1)]);
+    assert_eq!(routes.questions(now, &only_one), [Question::Relay(1)]);
+    routes.relay_answered(1, Err("it does not reach the leader".into()), now);
+    let now = now + MIN_PAUSE;
+    assert_eq!(routes.questions(now, &only_one), [Question::Leader(1)]);
     routes.answered(1, names(Some(3), 3), ms(0), now);
     assert_eq!(routes.questions(now, &only_one), []);
     let mut later = (1..=8).flat_map(|second| routes.questions(now + ms(1_000) * second, &only_one));
     assert_eq!(
-        later.find(|question| *question != Question::Leader(1)),
+        later.find(|question| !matches!(question, Question::Leader(1) | Question::Relay(1))),
         Some(Question::Leader(3))
     );
 }
@@ -276,6 +278,9 @@ fn a_restarted_node_that_is_named_as_the_leader_is_dialled_at_once_but_only_once
         assert_eq!(questions, [Question::Leader(3)]);
         routes.answered(3, names(Some(restarted), 3), ms(0), now);
         let only_three = |node| node == 3;
+        assert_eq!(routes.questions(now, &only_three), [Question::Relay(3)]);
+        routes.relay_answered(3, Err("it does not reach the leader".into()), now);
+        let now = now + MIN_PAUSE;
         let dial = Question::Leader(restarted);
         assert!(
             routes.questions(now, &only_three).contains(&dial),

@@ -2,7 +2,6 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_raft_proto::wire::Stay;
 use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
@@ -11,6 +10,9 @@ use tokio::{
 
 /// Longest time for which clients can delay a shutdown.
 const MAX_STAY: Duration = Duration::from_secs(10);
+
+/// Longest time for which one request of a client counts. The dials of 8,000 clients are spread over 25 s.
+const MAX_REQUESTED_STAY: Duration = Duration::from_secs(30);
 
 /// Time limit for the results of the proposals that this node has accepted.
 const PROPOSALS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,8 +26,8 @@ const PERMITS: u32 = 1 << 24;
 /// Clients and requests that a node waits for before it stops.
 #[derive(Debug)]
 pub(crate) struct Departure {
-    /// Time at which a client has last asked this node to stay.
-    asked_to_stay: Mutex<Option<Instant>>,
+    /// Latest time until which a client has asked this node to stay.
+    needed_until: Mutex<Option<Instant>>,
     /// Each request with proposals holds a permit. A departure takes them all.
     requests: Semaphore,
 }
@@ -33,15 +35,18 @@ pub(crate) struct Departure {
 impl Default for Departure {
     fn default() -> Self {
         Self {
-            asked_to_stay: Mutex::default(),
+            needed_until: Mutex::default(),
             requests: Semaphore::new(PERMITS as usize),
         }
     }
 }
 
 impl Departure {
-    pub(crate) fn ask_to_stay(&self) {
-        *lock(&self.asked_to_stay) = Some(Instant::now());
+    /// Records that a client needs this node for `time`.
+    pub(crate) fn stay_for(&self, time: Duration) {
+        let until = Instant::now() + time.min(MAX_REQUESTED_STAY);
+        let mut needed_until = lock(&self.needed_until);
+        *needed_until = needed_until.max(Some(until));
     }
 
     /// Makes a departure wait until the permit is dropped. `None` once this node takes no more requests.
@@ -53,7 +58,7 @@ impl Departure {
     /// results of the others. Returns a warning for each wait that has reached its limit.
     pub(crate) async fn run(&self, has_leader: impl Fn() -> bool) -> Vec<String> {
         let mut warnings = Vec::new();
-        let is_needed = || lock(&self.asked_to_stay).is_some_and(|asked| asked.elapsed() < Stay::TIME);
+        let is_needed = || lock(&self.needed_until).is_some_and(|until| Instant::now() < until);
         let staying = async {
             while is_needed() && has_leader() {
                 sleep(CHECK_INTERVAL).await;
@@ -93,7 +98,7 @@ mod tests {
             let departure = Departure::default();
             let asking = async {
                 for _ in 0..notices {
-                    departure.ask_to_stay();
+                    departure.stay_for(Duration::from_secs(3));
                     sleep(Duration::from_secs(2)).await;
                 }
                 std::future::pending().await

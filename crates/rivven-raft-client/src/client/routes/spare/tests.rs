@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Runs the upkeep for `time`, while the `reachable` nodes follow `leader`. Returns the time and node of each dial, and
-    /// the times of the requests to stay.
+    /// the times until which the client has asked its node to stay.
     fn idle(
         &mut self,
         time: Duration,
@@ -64,7 +64,7 @@ impl Client {
             }
             for question in questions {
                 match question {
-                    Question::Stay(_) => stays.push(now - began),
+                    Question::Stay { time, .. } => stays.push(now - began + time),
                     Question::Relay(node) => self.routes.relay_answered(node, Ok(leader), now),
                     Question::Leader(node) => {
                         dials.extend((!self.connected.contains(&node)).then_some((now - began, node)));
@@ -94,11 +94,11 @@ fn a_crowd_dials_its_spares_evenly_and_asks_the_leader_to_stay_until_then() {
         };
         per_second[usize::try_from(dialled.as_secs()).unwrap()] += 1;
         per_node[usize::try_from(spare).unwrap()] += 1;
-        let times = Vec::from_iter(stays.iter().copied().chain([dialled]));
-        assert_eq!(times[0], ms(0));
-        let is_covered =
-            |pair: &[Duration]| (pair[0]..=pair[0] + rivven_raft_proto::wire::Stay::TIME).contains(&pair[1]);
-        assert!(times.windows(2).all(is_covered), "{times:?}");
+        let is_held = stays == [dialled + DIAL_TIME];
+        assert!(
+            is_held || (stays.is_empty() && dialled < REVIEW_INTERVAL),
+            "{stays:?}"
+        );
     }
     assert!(
         per_second.iter().all(|count| (60..140).contains(count)),
@@ -123,16 +123,12 @@ fn a_client_that_loses_its_leader_goes_through_the_spare_and_moves_to_the_next_l
         assert_eq!(client.questions(), [Question::Relay(2)]);
         for _ in 0..9 {
             client.now += ms(100);
-            let dials = |question: &Question| *question != Question::Leader(2);
-            assert!(
-                !client.questions().iter().any(dials),
-                "the election needs no handshake"
-            );
+            assert_eq!(client.questions(), [], "one question covers the election");
         }
         client.routes.relay_answered(2, Ok(3), client.now);
         assert_eq!(client.routes.route(), Some(Route { node: 2, leader: 3 }));
-        let (dials, stays) = client.idle(ms(60_000), 3, &[2, 3]);
-        assert!(matches!(dials[..], [(_, 3)]) && !stays.is_empty(), "{dials:?}");
+        let (dials, _) = client.idle(ms(60_000), 3, &[2, 3]);
+        assert!(matches!(dials[..], [(_, 3)]), "{dials:?}");
         assert_eq!(client.routes.route(), Some(Route::to(3)));
     }
 }
@@ -188,4 +184,42 @@ fn a_member_of_an_earlier_history_is_no_spare() {
     client.routes.connection_lost(3);
     let relays = |question: &Question| matches!(question, Question::Relay(_));
     assert!(!client.questions().iter().any(relays));
+}
+
+#[test]
+fn a_client_that_has_needed_a_handshake_lets_the_others_have_theirs_before_it_makes_a_second() {
+    for lot in 0..20 {
+        let mut client = Client::new(lot);
+        client.connected.clear();
+        client.routes.connection_lost(1);
+        let dialled = loop {
+            client.now += ms(10);
+            if let [Question::Leader(node)] = client.questions()[..] {
+                break node;
+            }
+        };
+        let leader = 5 - dialled;
+        client.connected.insert(dialled);
+        client
+            .routes
+            .answered(dialled, names(Some(leader), 3), ms(0), client.now);
+        assert_eq!(client.questions(), [Question::Relay(dialled)]);
+        client.routes.relay_answered(dialled, Ok(leader), client.now);
+        let (dials, _) = client.idle(ms(60_000), leader, &[2, 3]);
+        let [(after, node)] = dials[..] else {
+            panic!("{dials:?}")
+        };
+        assert!(node == leader && after >= SPREAD_QUEUES * QUEUE, "{dials:?}");
+    }
+}
+
+#[test]
+fn a_crowd_is_remembered_while_it_moves_to_a_new_leader() {
+    let mut client = Client::new(7);
+    for (seconds, announced, expected) in [(0, 2_048, 2_048), (29, 64, 2_048), (30, 64, 64), (31, 128, 128)] {
+        client
+            .routes
+            .note_queue(ms(announced), client.now + ms(seconds * 1_000));
+        assert_eq!(client.routes.queue, ms(expected));
+    }
 }
