@@ -8,6 +8,8 @@ mod checks;
 mod groups;
 #[path = "world/requesters.rs"]
 mod requesters;
+#[path = "world/restarts.rs"]
+mod restarts;
 #[path = "../examples/simulate.rs"]
 mod simulate;
 #[path = "world/stock.rs"]

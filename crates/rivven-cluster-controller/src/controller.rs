@@ -5,7 +5,7 @@
 //! controller continues where the previous one stopped.
 
 pub(crate) mod lease;
-mod pace;
+pub(crate) mod pace;
 mod reports;
 
 use std::{

@@ -1,8 +1,10 @@
 //! Draining: moves leaderships away from a node, so that it can be stopped without an interruption.
 //!
 //! The replicated mark [`NodeStatus::Draining`] does most of the work: the controller moves partition leaders,
-//! singletons move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark.
+//! singletons move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark,
+//! and then also leaves the in-sync sets (`in_sync`).
 
+mod in_sync;
 mod led_partitions;
 mod local;
 mod status;

@@ -1,4 +1,4 @@
-//! Moves leaderships away from a node that shuts down.
+//! Moves leaderships away from a node that shuts down, and takes it out of the in-sync sets.
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use crate::{data_plane::host::PlaneHost, drain::Drainer, singleton::JOB_GRACE};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for leaving the in-sync sets.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit for the jobs of singletons to end and to be released.
 const JOBS_TIMEOUT: Duration = JOB_GRACE.saturating_add(Duration::from_secs(1));
@@ -41,7 +44,7 @@ pub struct ShutdownReport {
 
 impl Drainer<'_> {
     /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
-    /// of Raft. Then accepts no more writes, and waits for the results of the others.
+    /// of Raft. In between it leaves the in-sync sets. Then accepts no more writes, and waits for the results of the others.
     pub async fn hand_over_all(
         self,
         jobs: &Running,
@@ -57,6 +60,8 @@ impl Drainer<'_> {
                     "the job of a singleton has not ended in time; another node starts it after this one has";
                 report.warnings.push(warning.into());
             }
+            // Precedes the release, which ends the calls of `follow`: until then the replicas keep up.
+            report.warnings.extend(leave(self, raft).await);
             if let Some(plane) = plane {
                 report.warnings.extend(plane.release().await);
             }
@@ -130,6 +135,15 @@ async fn drained(drainer: Drainer<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Leaves the in-sync sets that can do without this node. Returns a warning if that fails.
+async fn leave(drainer: Drainer<'_>, raft: &RaftNode<ClusterState>) -> Option<String> {
+    let left = timeout(LEAVE_TIMEOUT, drainer.leave_in_sync_sets(raft, LEAVE_TIMEOUT)).await;
+    let cause = left.unwrap_or_else(|late| Err(late.to_string())).err()?;
+    Some(format!(
+        "this node has not left the in-sync sets, so writes wait until the others notice its stop: {cause}"
+    ))
 }
 
 /// Transfers Raft leadership to the live voter with most links that accepts it. Drained voters come last.

@@ -16,14 +16,14 @@ const TARGET: Duration = Duration::from_millis(200);
 
 /// Size of the next entry, from the commits of consecutive rounds.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     changes: usize,
     /// Fastest commit. Round trips and syncs take their time at any size, so twice as long is always allowed.
     fastest: Duration,
 }
 
 impl Pace {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             changes: MIN_CHANGES,
             fastest: Duration::MAX,
@@ -31,7 +31,7 @@ impl Pace {
     }
 
     /// Commits `command` in parts, up to the first error. Each change is valid without the others.
-    pub(super) async fn propose<T, E, F: Future<Output = Result<T, E>>>(
+    pub(crate) async fn propose<T, E, F: Future<Output = Result<T, E>>>(
         &mut self,
         command: PartitionCommand,
         commit: impl Fn(PartitionCommand) -> F,

@@ -17,7 +17,7 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
@@ -29,6 +29,10 @@ use super::{
 
 /// Minimum interval at which a leader is told of late replicas.
 const LATE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time for which a leader is not told of a late replica on a draining node. Such a node may have left the in-sync set
+/// because it is about to stop.
+const DRAINING_HOLD: Duration = Duration::from_secs(1);
 
 /// Leadership of a partition. Clones share their state.
 #[doc = include_str!("lead.md")]
@@ -238,41 +242,49 @@ impl Lead {
     /// leadership is over.
     ///
     /// Send them everything, then [`report`](Self::report) them. Returns at most every 50 ms, so that a loop can try
-    /// again.
+    /// again. If all of them are on draining nodes, it returns a second later, because a node leaves the in-sync sets
+    /// before it stops.
     pub async fn late(&self) -> Option<Vec<Start>> {
         sleep(LATE_INTERVAL).await;
         let assignments = &self.0.assignments;
-        let (topic, partition) = self.0.replica.key();
         let mut changes = assignments.published.subscribe();
+        let mut held_until = None;
         loop {
-            let in_sync = self.in_sync();
-            let late = assignments.published.read(|state| {
-                let map = state.map();
-                let found = map.partition_of(topic, partition)?;
-                let leads = found.leader_epoch() == self.0.epoch && found.leader_start() == Some(self.me());
-                let leads = leads && !self.0.flags.has_failed();
-                let usable = found
-                    .replicas()
-                    .filter(|node| found.failed().all(|failed| failed != *node));
-                let nodes = usable.filter_map(|node| map.node(node));
-                let running = nodes.filter(|node| node.status != NodeStatus::Down);
-                let starts = running.map(|node| node.registration.start());
-                leads.then(|| {
-                    starts
-                        .filter(|start| !in_sync.contains(start))
-                        .collect::<Vec<_>>()
-                })
-            })?;
-            if !late.is_empty() {
-                return Some(late);
+            let late = self.late_replicas()?;
+            let until = held_until.unwrap_or_else(|| Instant::now() + DRAINING_HOLD);
+            let is_due = |status| status != NodeStatus::Draining || Instant::now() >= until;
+            if late.iter().any(|(_, status)| is_due(*status)) {
+                return Some(late.into_iter().map(|(start, _)| start).collect());
             }
+            held_until = (!late.is_empty()).then_some(until);
             let mut stage = assignments.stage.clone();
             tokio::select! {
                 biased;
                 _ = stage.wait_for(|stage| *stage == Stage::Stopped) => return None,
                 changed = changes.changed() => changed.ok()?,
+                () = sleep_until(until), if held_until.is_some() => {}
             }
         }
+    }
+
+    /// Replicas on running nodes that are neither in sync nor failed, each with the status of its node. `None` once this
+    /// leadership is over.
+    fn late_replicas(&self) -> Option<Vec<(Start, NodeStatus)>> {
+        let (topic, partition) = self.0.replica.key();
+        let in_sync = self.in_sync();
+        self.0.assignments.published.read(|state| {
+            let map = state.map();
+            let found = map.partition_of(topic, partition)?;
+            let leads = found.leader_epoch() == self.0.epoch && found.leader_start() == Some(self.me());
+            let leads = leads && !self.0.flags.has_failed();
+            let usable = found
+                .replicas()
+                .filter(|node| found.failed().all(|failed| failed != *node));
+            let nodes = usable.filter_map(|node| map.node(node));
+            let running = nodes.filter(|node| node.status != NodeStatus::Down);
+            let starts = running.map(|node| (node.registration.start(), node.status));
+            leads.then(|| starts.filter(|(start, _)| !in_sync.contains(start)).collect())
+        })
     }
 
     /// Reports the in-sync replicas: those that have all acknowledged data, each with the start under which they

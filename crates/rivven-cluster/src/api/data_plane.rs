@@ -1,8 +1,9 @@
-//! Methods with which a data plane reports its faults, and learns the time.
+//! Methods with which a data plane reports its faults, and learns the time and whether its node stops.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
 use rivven_cluster_controller::{ReportError, duty};
+use rivven_cluster_runtime::status::Stage;
 use rivven_partition::TopicId;
 
 use crate::{HealthState, ProblemKind, WeakCluster};
@@ -50,6 +51,16 @@ impl WeakCluster {
             let message = (kind.state() == state).then(|| message.to_owned());
             cluster.0.context.problems.note(kind, message);
         }
+    }
+
+    /// Whether the node has begun to shut down, or has ended.
+    ///
+    /// A stopping node leaves the in-sync sets. Its replicas should then refuse to catch up, or their leaders admit them
+    /// again and wait for them after the stop.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.upgrade()
+            .is_none_or(|cluster| cluster.0.context.stage() != Stage::Up)
     }
 
     /// Time by the median of the members' clocks, in milliseconds since 1970, for decisions that one wrong clock must

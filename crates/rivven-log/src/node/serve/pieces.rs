@@ -66,7 +66,10 @@ fn copy(node: &Arc<Node>, map: &PartitionMap, addressed: Addressed) -> oneshot::
         map.partition_of(topic, partition)
             .is_some_and(|known| known.partition_epoch() >= version)
     };
-    let is_mine = to == node.cluster.me() && version.is_none_or(knows);
+    // Only a follower that is out of sync is sent a version. A stopping node has left the in-sync set on purpose, and its
+    // answer would let the leader admit it again.
+    let may_catch_up = |version| knows(version) && !node.cluster.is_stopping();
+    let is_mine = to == node.cluster.me() && version.is_none_or(may_catch_up);
     let (answer, answered) = oneshot::channel();
     let Some(replica) = node.replicas.get(key).filter(|_| is_mine) else {
         return answered;
