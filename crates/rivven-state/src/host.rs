@@ -1,6 +1,7 @@
 //! [`Host`]: the service that runs the states of a node.
 
 mod calls;
+mod redirect;
 mod relay;
 mod replicas;
 mod report;
@@ -19,7 +20,7 @@ use rivven_cluster::{
 use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
 use tokio::time::timeout;
 
-use self::{replicas::Replicas, watches::Watches};
+use self::{redirect::Redirect, replicas::Replicas, watches::Watches};
 use crate::{
     local::{Clock, Common, Level},
     replica::{Declared, Pace, Replica},
@@ -58,6 +59,7 @@ impl Host {
             node: Arc::clone(&node),
             level: common.level,
             watches: Watches::default(),
+            redirect: Redirect::default(),
         });
         let weak = Arc::downgrade(&replicas);
         calls::register(&node.router, &weak);
@@ -101,21 +103,16 @@ impl Service for Host {
     }
 
     fn hand_over(&self) -> BoxFuture<'_, Vec<String>> {
-        let leave = |(name, replica): (&String, &Arc<Replica>)| {
-            let name = name.clone();
-            let replica = Arc::clone(replica);
-            async move {
-                let handed_over = replica.group.hand_over().await;
-                // Without this sync, the replica would have to replay the latest commands after the restart.
-                drop(timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)).await);
-                handed_over
-                    .err()
-                    .map(|cause| format!("the leadership of state {name} was not handed over: {cause}"))
-            }
-        };
-        join_all(self.replicas.all.iter().map(leave))
-            .map(|warnings| warnings.into_iter().flatten().collect())
-            .boxed()
+        async move {
+            let replicas = || self.replicas.all.values();
+            let warnings = join_all(Vec::from_iter(replicas().map(|replica| hand_over(replica)))).await;
+            self.replicas.redirect.begin().await;
+            // Without this sync, a replica would have to replay the latest commands after the restart.
+            let syncs = replicas().map(|replica| timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)));
+            join_all(Vec::from_iter(syncs)).await;
+            warnings.into_iter().flatten().collect()
+        }
+        .boxed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -131,4 +128,13 @@ impl Service for Host {
         });
         join_all(closed.collect::<Vec<_>>()).map(drop).boxed()
     }
+}
+
+/// Hands over the leadership of one state, if this node has it. Returns a warning if that fails.
+async fn hand_over(replica: &Replica) -> Option<String> {
+    let cause = replica.group.hand_over().await.err()?;
+    let name = &replica.local.name;
+    Some(format!(
+        "the leadership of state {name} was not handed over: {cause}"
+    ))
 }

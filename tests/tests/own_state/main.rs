@@ -17,6 +17,7 @@ mod migrations;
 mod old_copies;
 mod operations;
 mod replays;
+mod restarts;
 mod scheduled;
 mod shrinking;
 mod state_simulation;

@@ -97,7 +97,7 @@ impl Plan {
     pub(super) fn is_settled(&self, own_version: u32) -> bool {
         let has_same_nodes = self.cluster.nodes.keys().eq(self.group.nodes.keys())
             && !self.group.nodes.keys().any(|node| self.is_gone(*node));
-        let leads_both = self.controller == Some(self.me) && !self.is_leaving;
+        let leads_both = self.controller == Some(self.me);
         has_same_nodes
             && self.cluster.configs == self.group.configs
             && leads_both
@@ -197,7 +197,10 @@ impl Plan {
     }
 
     fn better_leader(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let is_unfit = self.is_leaving || !self.serves(self.me) || !voters.contains(&self.me);
+        // A leaving node that still leads the cluster waits for its successor there. Any other voter would give the
+        // group back to it, or pass it on, and each change of the leader pauses the commands.
+        let must_leave = self.is_leaving && self.controller != Some(self.me);
+        let is_unfit = must_leave || !self.serves(self.me) || !voters.contains(&self.me);
         self.successor()
             .filter(|next| self.is_founded && (is_unfit || Some(*next) == self.controller))
     }
@@ -344,6 +347,19 @@ mod tests {
                 .next(),
                 expected
             );
+        }
+    }
+
+    #[test]
+    fn a_leaving_leader_hands_over_only_once_the_cluster_has_another_leader() {
+        for (controller, nodes, expected) in [(1, "sss", None), (2, "sss", Some(2)), (2, "srs", Some(3))] {
+            let three = || members(&[1, 2, 3], &[]);
+            let plan = Plan {
+                is_leaving: true,
+                controller: Some(controller),
+                ..plan(three(), three(), nodes)
+            };
+            assert_eq!(plan.next(), expected.map(Step::HandOver), "{nodes}");
         }
     }
 

@@ -14,6 +14,7 @@ use rivven_cluster::{
 use rivven_cluster_runtime::bootstrap::Locate;
 
 use super::{
+    redirect::{self, AtStop},
     relay::{Here, Routed},
     replicas::Replicas,
 };
@@ -34,17 +35,22 @@ pub(super) fn register(router: &Router, host: &Weak<Replicas>) {
 }
 
 fn register_commands(router: &Router, host: &Weak<Replicas>) {
-    serve::<Propose, _>(router, host, propose);
-    serve::<Submit, _>(router, host, submit);
-    serve::<ProposeJson, _>(router, host, |host, caller, mut request| async move {
-        request.body.caller = name_of(&caller, request.body.caller.take());
-        let mut routed = Routed::new(request, caller.deadline);
-        routed.may_repeat = routed.request.body.key.is_some();
-        let served = route::<ProposeJson, _, _>(&host, routed, |replica, command, deadline| {
-            replica.propose_json(command.clone(), deadline).boxed()
-        });
-        served.await
-    });
+    serve_until_stop::<Propose, _>(router, host, AtStop::Finish, propose);
+    serve_until_stop::<Submit, _>(router, host, AtStop::Finish, submit);
+    serve_until_stop::<ProposeJson, _>(
+        router,
+        host,
+        AtStop::Finish,
+        |host, caller, mut request| async move {
+            request.body.caller = name_of(&caller, request.body.caller.take());
+            let mut routed = Routed::new(request, caller.deadline);
+            routed.may_repeat = routed.request.body.key.is_some();
+            let served = route::<ProposeJson, _, _>(&host, routed, |replica, command, deadline| {
+                replica.propose_json(command.clone(), deadline).boxed()
+            });
+            served.await
+        },
+    );
     serve::<FetchAnswers, _>(router, host, |host, caller, request| async move {
         let routed = Routed::new(request, caller.deadline);
         let served = route::<FetchAnswers, _, _>(&host, routed, |replica, indexes, _| {
@@ -111,8 +117,12 @@ fn name_of(caller: &Caller, claimed: Option<String>) -> Option<String> {
 }
 
 fn register_queries(router: &Router, host: &Weak<Replicas>) {
-    serve::<Locate, _>(router, host, |host, _, ()| async move { host.me() });
-    serve::<Query, _>(router, host, |host, caller, request| async move {
+    let located = Weak::clone(host);
+    router.register::<Locate, _, _>(move |_, ()| {
+        let host = located.upgrade().ok_or_else(stopped);
+        ready(host.and_then(|host| host.contact().ok_or_else(redirect::rejection)))
+    });
+    serve_until_stop::<Query, _>(router, host, AtStop::Reject, |host, caller, request| async move {
         let routed = Routed::new(request, caller.deadline);
         let served = route::<Query, _, _>(&host, routed, |replica, body, deadline| {
             let asked = replica.query(body.freshness, body.query.clone(), Hashing::Off, deadline);
@@ -122,7 +132,7 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
         });
         served.await
     });
-    serve::<Read, _>(router, host, |host, caller, request| async move {
+    serve_until_stop::<Read, _>(router, host, AtStop::Reject, |host, caller, request| async move {
         let client = Principal::current().filter(|_| request.body.may_wait);
         let hold = |client: Arc<Principal>| {
             let quotas = host.node.published.read(|state| state.map().effective().quotas());
@@ -136,7 +146,7 @@ fn register_queries(router: &Router, host: &Weak<Replicas>) {
         });
         served.await
     });
-    serve::<QueryJson, _>(router, host, |host, caller, request| async move {
+    serve_until_stop::<QueryJson, _>(router, host, AtStop::Reject, |host, caller, request| async move {
         let routed = Routed::new(request, caller.deadline);
         let served = route::<QueryJson, _, _>(&host, routed, |replica, body, deadline| {
             replica
@@ -216,6 +226,32 @@ fn serve<M: Method, F>(
     router.register::<M, _, _>(move |caller, request| {
         let answer = host.upgrade().map(|host| handler(host, caller, request));
         async move { Ok(answer.ok_or_else(stopped)?.await) }
+    });
+}
+
+/// Like [`serve`], for a method that waits for a replica. A stopping node redirects the callers of other processes.
+fn serve_until_stop<M: Method, F>(
+    router: &Router,
+    host: &Weak<Replicas>,
+    at_stop: AtStop,
+    handler: fn(Arc<Replicas>, Caller, M::Request) -> F,
+) where
+    F: Future<Output = M::Response> + Send + 'static,
+{
+    let host = Weak::clone(host);
+    router.register::<M, _, _>(move |caller, request| {
+        let call = host.upgrade().map(|host| {
+            let is_local = caller.peer.node == host.me();
+            // Boxed, because each future that it passes through would hold a copy.
+            let answer = Box::pin(handler(Arc::clone(&host), caller, request));
+            async move {
+                match is_local {
+                    true => Ok(answer.await),
+                    false => host.redirect.guard(at_stop, answer).await,
+                }
+            }
+        });
+        async move { call.ok_or_else(stopped)?.await }
     });
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use rivven_cluster::NodeId;
 use rivven_cluster_runtime::bootstrap::HostParts;
 
-use super::watches::Watches;
+use super::{redirect::Redirect, watches::Watches};
 use crate::{
     error::{StateError, StateErrorKind},
     local::Level,
@@ -19,11 +19,23 @@ pub(super) struct Replicas {
     /// Replicas by the name of their state.
     pub(super) all: BTreeMap<String, Arc<Replica>>,
     pub(super) watches: Watches,
+    pub(super) redirect: Redirect,
 }
 
 impl Replicas {
     pub(super) fn me(&self) -> NodeId {
         self.node.context.local.node
+    }
+
+    /// Node that a client should talk to: this one, or the leader of a state once this node redirects its callers.
+    pub(super) fn contact(&self) -> Option<NodeId> {
+        if !self.redirect.has_begun() {
+            return Some(self.me());
+        }
+        let groups = self.all.values().filter_map(|replica| replica.group.raft());
+        groups
+            .filter_map(|raft| raft.watch().leadership().leader)
+            .find(|leader| *leader != self.me())
     }
 
     /// Whether the cluster must not remove `member` yet, because it is up and still votes in the Raft group of some

@@ -1,0 +1,115 @@
+//! [`Redirect`]: sends the callers of a stopping node to another node.
+//!
+//! A stop ends the tasks that apply commands. A call that still waits for them gets no answer, and its caller needs half
+//! a second to notice that. So the node ends all calls of other processes first. Its own program may use the states
+//! until the end.
+
+use std::time::Duration;
+
+use rivven_cluster::transport::Rejection;
+use rivven_cluster_runtime::running::Running;
+use tokio::{sync::watch, time::timeout};
+
+/// Time that the commands in progress get to finish. Without a quorum they never do.
+const COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Treatment of a call that is in progress when the node begins to redirect its callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AtStop {
+    /// The call may change the state. The node finishes it, so that the caller learns the outcome.
+    Finish,
+    /// The call only reads, and may wait for long. The node rejects it at once.
+    Reject,
+}
+
+/// Calls that other processes make to the states of this node.
+#[derive(Debug, Default)]
+pub(super) struct Redirect {
+    has_begun: watch::Sender<bool>,
+    commands: Running,
+}
+
+impl Redirect {
+    /// Rejects all further calls, and waits for the commands in progress.
+    pub(super) async fn begin(&self) {
+        self.has_begun.send_replace(true);
+        drop(timeout(COMMANDS_TIMEOUT, self.commands.ended()).await);
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        *self.has_begun.borrow()
+    }
+
+    /// Runs `call`, unless the node stops.
+    pub(super) async fn guard<T>(
+        &self,
+        at_stop: AtStop,
+        call: impl Future<Output = T>,
+    ) -> Result<T, Rejection> {
+        match at_stop {
+            AtStop::Finish => {
+                // Counted first, so that `begin` waits for every command that passes the check.
+                let _running = self.commands.begin();
+                if self.has_begun() {
+                    return Err(rejection());
+                }
+                Ok(call.await)
+            }
+            AtStop::Reject => {
+                let mut has_begun = self.has_begun.subscribe();
+                tokio::select! {
+                    biased;
+                    _ = has_begun.wait_for(|has_begun| *has_begun) => Err(rejection()),
+                    answer = call => Ok(answer),
+                }
+            }
+        }
+    }
+}
+
+/// Rejection after which the clients of all releases ask for another node, and repeat the call there.
+pub(super) fn rejection() -> Rejection {
+    Rejection::new("shutting-down", "this node is stopping; call another node")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_finishes_commands_and_rejects_reads_and_later_calls() {
+        let redirect = Redirect::default();
+        let began = Instant::now();
+        let command_time = COMMANDS_TIMEOUT / 2;
+        let (command, read, waited) = tokio::join!(
+            biased;
+            redirect.guard(AtStop::Finish, sleep(command_time)),
+            redirect.guard(AtStop::Reject, pending::<()>()),
+            async {
+                redirect.begin().await;
+                began.elapsed()
+            }
+        );
+        assert!(command.is_ok() && read.is_err());
+        assert_eq!(waited, command_time);
+        for at_stop in [AtStop::Finish, AtStop::Reject] {
+            assert!(redirect.guard(at_stop, ready(())).await.is_err());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_without_a_quorum_does_not_block_the_stop() {
+        let redirect = Redirect::default();
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            _ = redirect.guard(AtStop::Finish, pending::<()>()) => {}
+            () = redirect.begin() => {}
+        }
+        assert_eq!(began.elapsed(), COMMANDS_TIMEOUT);
+    }
+}
