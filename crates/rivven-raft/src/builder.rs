@@ -311,6 +311,7 @@ impl<S: StateMachine> RaftBuilder<S> {
         let machine = self.machine.ok_or(StartError::NoStateMachine)?;
         let features = Features::supporting(self.settings.features.clone());
         let shared = Shared::new(machine, features, self.settings.snapshots).feeding(self.consumer);
+        shared.growth().stagger(self.settings.config.node_id);
         Ok(RaftNode::owned(self.settings.start(shared).await?))
     }
 }

@@ -5,9 +5,14 @@
 //!
 //! A quiet log also gets a single snapshot long before its space matters, because a node holds the entries in memory and
 //! applies them again at each start.
+//!
+//! All nodes apply the same log, so their snapshots would be due at the same moment, and no quorum would be left that is
+//! not busy with one. Each node therefore has its own [`Phase`]. It shortens the first interval after a start, and the
+//! later ones of equal length keep the nodes apart. It also delays the snapshots that are due by time.
 
 use std::time::Duration;
 
+use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout, timeout_at},
@@ -51,6 +56,26 @@ const MIN_FREED_BYTES: u64 = 16 << 10;
 
 /// Shortest time between two reports of such small losses, because each postpones the return of memory.
 const FREED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Rate from which the delays of the phases are computed, in bytes per second. It is a quarter of the rate at which a
+/// snapshot is typically written, so that three nodes can write theirs one after the other.
+const PHASE_BYTES_PER_SECOND: u64 = 24 << 20;
+
+/// Position of a node's snapshots among those of the other nodes, as a fraction of 2^16.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Phase(u16);
+
+impl Phase {
+    /// Multiplies the id by the golden ratio, which spreads any number of consecutive ids evenly (Fibonacci hashing).
+    const fn of(node: NodeId) -> Self {
+        let [high, low, ..] = node.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        Self(u16::from_be_bytes([high, low]))
+    }
+
+    fn share_of(self, amount: u64) -> u64 {
+        amount.saturating_mul(self.0.into()) >> u16::BITS
+    }
+}
 
 /// Rule for taking snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +131,9 @@ struct Counts {
     memory_peak: u64,
     freed_at: Option<Instant>,
     reclaim: Option<Reclaim>,
+    phase: Phase,
+    /// Whether the last snapshot was due by the growth of the log, so that the other nodes took theirs at other positions.
+    is_staggered: bool,
 }
 
 /// Snapshots that replace those of a larger state.
@@ -124,9 +152,24 @@ impl Counts {
         match rule {
             SnapshotRule::Entries(_) => false,
             SnapshotRule::Growth { most } => {
-                self.uncovered() >= bound(self.last, most) || self.quiet_at > self.covered
+                self.uncovered() >= self.interval(most) || self.quiet_at > self.covered
             }
         }
+    }
+
+    /// Growth of the log after which this node's next snapshot is due.
+    fn interval(&self, most: u64) -> u64 {
+        let bound = bound(self.last, most);
+        match self.is_staggered {
+            true => bound,
+            false => bound - self.phase.share_of(bound / 2),
+        }
+    }
+
+    /// Delay of this node's snapshots that are due by time.
+    fn phase_delay(&self) -> Duration {
+        let longest_ms = self.last / (PHASE_BYTES_PER_SECOND / 1_000);
+        Duration::from_millis(self.phase.share_of(longest_ms))
     }
 
     /// Bytes of log since the newest snapshot.
@@ -162,10 +205,12 @@ impl Counts {
         }
     }
 
-    fn kept(&mut self, upto: AppliedBytes, bytes: u64) {
+    fn kept(&mut self, rule: SnapshotRule, upto: AppliedBytes, bytes: u64) {
         // Snapshots may finish in any order; the one that covers more counts.
         if upto >= self.covered {
             self.between = upto.0 - self.covered.0;
+            self.is_staggered =
+                matches!(rule, SnapshotRule::Growth { most } if self.between >= self.interval(most));
             (self.covered, self.last) = (upto, bytes);
         }
         if let Some(reclaim) = self.reclaim.take_if(|reclaim| upto >= reclaim.from) {
@@ -211,9 +256,10 @@ impl Counts {
             from: self.applied,
             left: RECLAIM_SNAPSHOTS,
             // Further deletes do not postpone it.
-            at: self
-                .reclaim
-                .map_or_else(|| Instant::now() + RECLAIM_DELAY, |known| known.at),
+            at: self.reclaim.map_or_else(
+                || Instant::now() + RECLAIM_DELAY + self.phase_delay(),
+                |known| known.at,
+            ),
         });
     }
 }
@@ -226,6 +272,11 @@ impl LogGrowth {
             counts: watch::Sender::default(),
             freed: Notify::new(),
         }
+    }
+
+    /// Gives the snapshots the phase of `node`.
+    pub(crate) fn stagger(&self, node: NodeId) {
+        self.counts.send_modify(|counts| counts.phase = Phase::of(node));
     }
 
     /// Declares that the state has data outside the snapshots, so that a short log is worth keeping.
@@ -315,7 +366,7 @@ impl LogGrowth {
     pub(crate) fn kept(&self, upto: AppliedBytes, bytes: u64) {
         // No receiver waits for a snapshot to be no longer due.
         self.counts.send_if_modified(|counts| {
-            counts.kept(upto, bytes);
+            counts.kept(self.rule, upto, bytes);
             false
         });
     }
@@ -349,7 +400,8 @@ impl LogGrowth {
                 Some(reclaim) => drop(timeout_at(reclaim.at, counts.changed()).await),
                 None if awaits_quiet => {
                     let before = self.reach();
-                    let has_waited = timeout(QUIET_TIME, counts.changed()).await.is_err();
+                    let quiet_time = QUIET_TIME + counts.borrow().phase_delay();
+                    let has_waited = timeout(quiet_time, counts.changed()).await.is_err();
                     if has_waited && self.reach().0 - before.0 <= QUIET_BYTES {
                         self.counts.send_modify(Counts::found_quiet);
                     }

@@ -205,3 +205,46 @@ async fn a_compacted_history_frees_memory_and_a_full_one_does_not() {
     };
     assert_eq!([16_000, 15_000, 0].map(frees_at), [false, false, true]);
 }
+
+fn of_node(node: NodeId, state_bytes: u64) -> LogGrowth {
+    let growth = by_growth();
+    growth.stagger(node);
+    growth.restored(state_bytes);
+    growth
+}
+
+#[tokio::test]
+async fn nodes_that_apply_the_same_log_take_their_snapshots_apart_and_no_more_often() {
+    let mut all = Vec::new();
+    for node in 1..=3 {
+        let growth = of_node(node, 1 << 30);
+        let mut positions_mib = Vec::new();
+        for mib in 1..=10 * 256 {
+            growth.add(0, 1 << 20);
+            if is_due(&growth) {
+                growth.kept(growth.reach(), 1 << 30);
+                positions_mib.push(mib);
+            }
+        }
+        assert_eq!(positions_mib.len(), 10);
+        assert!(positions_mib.is_sorted_by(|one, next| next - one == 256));
+        all.extend(positions_mib);
+    }
+    all.sort_unstable();
+    assert!(all.is_sorted_by(|one, next| next - one >= 30), "{all:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_replace_the_snapshots_of_a_large_state_one_after_the_other() {
+    let mut delays = Vec::new();
+    for node in 1..=3 {
+        let growth = of_node(node, 1 << 30);
+        let began = Instant::now();
+        growth.resized(1 << 30);
+        growth.resized(700 << 20);
+        growth.due().await;
+        delays.push(began.elapsed().as_secs());
+    }
+    delays.sort_unstable();
+    assert!(delays.is_sorted_by(|one, next| next - one >= 9), "{delays:?}");
+}
