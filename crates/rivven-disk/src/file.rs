@@ -14,6 +14,10 @@ use crate::{
 /// Buffer size of [`write_anew`] in bytes.
 const CHUNK: usize = 64 << 10;
 
+/// Bytes of a rewritten file between two syncs. With a single sync at the end, the syncs of other processes on the same
+/// disk would wait for the whole file. Smaller steps delay them no less, and triple the time of the rewrite.
+const REWRITE_STEP: usize = 4 << 20;
+
 /// Open file. `Read` and `Write` move its position; [`Self::read_at`] and [`Self::write_all_at`] do not
 /// use it. On Windows these two move it, so seek before the next `Read` or `Write`.
 #[derive(Debug)]
@@ -286,7 +290,8 @@ impl File {
         drop(copy.try_lock(false));
         copy.set_len(len)?;
         let read = |at, out: &mut [u8]| self.read_exact_at(out, at).map(|()| !is_zero(out));
-        write_chunks(len, &read, &|at, bytes| copy.write_all_at(bytes, at))?;
+        let write = |at, bytes: &[u8]| copy.write_all_at(bytes, at);
+        write_chunks(len, &read, &write, &|| copy.sync_data())?;
         #[cfg(unix)]
         if let (Some(from), Some(to)) = (self.real(), copy.real()) {
             crate::owner::copy_access(from, to)?;
@@ -350,7 +355,8 @@ fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// Rewrites the first `len` bytes of a file in place, so that `sync` writes them to the disk even if an earlier sync
-/// failed. `read` returns whether the bytes must be written; bytes in a hole need not be.
+/// failed. `read` returns whether the bytes must be written; bytes in a hole need not be. A large file is also synced in
+/// between.
 ///
 /// An interrupted call leaves each byte as it was on the disk or in the cache.
 ///
@@ -362,21 +368,29 @@ pub fn write_anew(
     write: impl Fn(u64, &[u8]) -> io::Result<()>,
     sync: impl Fn() -> io::Result<()>,
 ) -> io::Result<()> {
-    let attempt = || write_chunks(len, &read, &write).and_then(|()| sync());
+    let attempt = || write_chunks(len, &read, &write, &sync).and_then(|()| sync());
     // Retry once: the first sync may report a failed write of an earlier process.
     attempt().or_else(|_| attempt())
 }
 
+/// Writes the chunks that `read` selects, and syncs after each [`REWRITE_STEP`]. The caller syncs the rest.
 fn write_chunks(
     len: u64,
     read: &impl Fn(u64, &mut [u8]) -> io::Result<bool>,
     write: &impl Fn(u64, &[u8]) -> io::Result<()>,
+    sync: &impl Fn() -> io::Result<()>,
 ) -> io::Result<()> {
+    let mut unsynced = 0;
     let mut chunk = vec![0; usize::try_from(len).unwrap_or(CHUNK).min(CHUNK)];
     for at in (0..len).step_by(CHUNK) {
         chunk.truncate(usize::try_from(len - at).unwrap_or(CHUNK));
         if read(at, &mut chunk)? {
             write(at, &chunk)?;
+            unsynced += chunk.len();
+        }
+        if unsynced >= REWRITE_STEP {
+            sync()?;
+            unsynced = 0;
         }
     }
     Ok(())

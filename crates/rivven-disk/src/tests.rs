@@ -230,6 +230,24 @@ fn a_full_disk_is_called_by_its_name_and_left_as_it_was() {
 }
 
 #[test]
+fn a_large_file_is_rewritten_in_steps() {
+    let syncs_of = |mib: usize, rewrite: fn(&File, &Path)| {
+        let disk = SimulatedFiles::mount(1);
+        let path = disk.path().join("large");
+        let file = File::create_new(&path, 0o600).unwrap();
+        file.write_all_at(&vec![7; mib << 20], 0).unwrap();
+        let before = disk.counts().syncs;
+        rewrite(&file, &path);
+        disk.counts().syncs - before
+    };
+    let by_copy: fn(&File, &Path) = |file, path| assert!(file.renew(path).unwrap().is_some());
+    let in_place: fn(&File, &Path) = |file, _| file.write_anew().unwrap();
+    for rewrite in [by_copy, in_place] {
+        assert_eq!(syncs_of(9, rewrite), syncs_of(1, rewrite) + 2);
+    }
+}
+
+#[test]
 fn a_large_file_is_synced_in_steps() {
     let disk = SimulatedFiles::mount(1);
     let file = File::create_new(&disk.path().join("large"), 0o600).unwrap();
