@@ -169,6 +169,10 @@ impl Machine {
         (joined <= most).then(|| Self::with_program(&this.environment, id, founders, program))
     }
 
+    pub(crate) fn is_founder(&self) -> bool {
+        self.system().founders.contains(&self.id())
+    }
+
     fn observed(&self) -> Option<Arc<Observed>> {
         lock(&self.system().observed).clone()
     }

@@ -34,6 +34,15 @@ use crate::{
 /// Maximum number of founders of a cluster.
 const MAX_FOUNDERS: u64 = 9;
 
+/// Number of founders of a cluster that has more nodes than [`MAX_FOUNDERS`].
+const FOUNDERS_OF_LARGE: u64 = 5;
+
+/// Maximum number of nodes that a cluster begins with, which is the limit of members.
+const MAX_NODES: u64 = 128;
+
+/// Maximum number of addresses that a client gets.
+const MAX_SEEDS: usize = 16;
+
 /// Maximum number of nodes that join later. The certificates of all nodes are made in advance.
 const MAX_JOINERS: u64 = 2;
 
@@ -189,12 +198,14 @@ impl World {
         *lock(&self.0.environment.profile) = profile;
     }
 
-    /// Starts a cluster of `count` nodes, at most nine, and waits until each is ready. `start` starts the program of a
+    /// Starts a cluster of `count` nodes, at most 128, and waits until each is ready. `start` starts the program of a
     /// node, whenever its machine boots, and calls [`Cluster::start_with`](rivven_cluster::Cluster::start_with) with
     /// [`Node::config`].
     ///
+    /// Up to nine nodes found the cluster together. A larger cluster is founded by five, and the others join it.
+    ///
     /// # Panics
-    /// More than nine nodes, or a second cluster in one world.
+    /// More than 128 nodes, or a second cluster in one world.
     pub async fn cluster<T, E, F, Fut>(&self, count: u64, start: F) -> Vec<Host<T>>
     where
         T: Send + Sync + 'static,
@@ -203,16 +214,21 @@ impl World {
         Fut: Future<Output = Result<T, E>> + Send + 'static,
     {
         assert!(
-            (1..=MAX_FOUNDERS).contains(&count),
-            "a cluster is founded by one to nine nodes"
+            (1..=MAX_NODES).contains(&count),
+            "a cluster has 1 to {MAX_NODES} nodes"
         );
         assert!(self.machines().is_empty(), "a world has one cluster");
         self.issue_certificates(count);
         let program = Program::new(start);
-        let founders: Vec<_> = (1..=count).collect();
-        for id in &founders {
+        let last_founder = if count > MAX_FOUNDERS {
+            FOUNDERS_OF_LARGE
+        } else {
+            count
+        };
+        let founders: Vec<_> = (1..=last_founder).collect();
+        for id in 1..=count {
             let machine =
-                Machine::with_program(&self.0.environment, *id, founders.clone(), Arc::clone(&program));
+                Machine::with_program(&self.0.environment, id, founders.clone(), Arc::clone(&program));
             self.lock_machines().push(machine);
         }
         self.found().await;
@@ -264,14 +280,18 @@ impl World {
 
     /// Boots all machines, waits until they are ready, and starts the clients of keys.
     async fn found(&self) {
-        let machines = self.machines();
-        let booting: Vec<_> = machines
+        let (founders, joiners): (Vec<_>, Vec<_>) =
+            self.machines().into_iter().partition(Machine::is_founder);
+        let booting: Vec<_> = founders
             .iter()
             .cloned()
             .map(|machine| self.0.tasks.spawn(async move { machine.boot().await }))
             .collect();
         for boot in booting {
             let _ = boot.await;
+        }
+        if !joiners.is_empty() {
+            self.settle_among(&founders).await;
         }
         self.settle().await;
         for number in 1..=KEY_CLIENTS {
@@ -325,6 +345,7 @@ impl World {
         let addrs: Vec<_> = self
             .machines()
             .iter()
+            .take(MAX_SEEDS)
             .map(|machine| quic_addr(machine.id()).into())
             .collect();
         let transport = self
@@ -343,20 +364,23 @@ impl World {
 
     /// Ends all faults, restarts every machine that is off, and waits until every node is ready and all agree.
     pub async fn settle(&self) {
+        self.settle_among(&self.machines()).await;
+    }
+
+    async fn settle_among(&self, machines: &[Machine]) {
         self.0.environment.network.heal();
         self.0.environment.network.default_link(CALM);
-        let machines = self.machines();
         let ready = timeout(READY_TIME, async {
-            for machine in &machines {
+            for machine in machines {
                 machine.recover().await;
             }
-            while let Some(reason) = self.0.oracle.unsettled(&machines) {
+            while let Some(reason) = self.0.oracle.unsettled(machines) {
                 self.0.oracle.waits_for(reason);
                 sleep(Duration::from_millis(20)).await;
             }
         });
         if ready.await.is_err() {
-            let reason = self.0.oracle.unsettled(&machines).unwrap_or_default();
+            let reason = self.0.oracle.unsettled(machines).unwrap_or_default();
             self.violation(format!(
                 "the cluster has not settled after {READY_TIME:?}: {reason}"
             ));

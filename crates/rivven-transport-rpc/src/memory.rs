@@ -16,8 +16,10 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod usage;
 
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, Mutex},
 };
@@ -185,5 +187,24 @@ impl MemoryNetwork {
     #[must_use]
     pub fn stats(&self) -> MemoryStats {
         lock(&self.0).stats
+    }
+
+    /// Number of calls that the member `node` has started to other nodes, by the name of the method. Calls that found no
+    /// connection count too.
+    #[must_use]
+    pub fn calls_of(&self, node: NodeId) -> BTreeMap<&'static str, u64> {
+        let hub = lock(&self.0);
+        let usage = hub.usage.get(&node);
+        usage.map(|usage| usage.calls.clone()).unwrap_or_default()
+    }
+
+    /// Number of connections that the member `node` would have dialled on the real network.
+    ///
+    /// A connection carries calls in one direction. It ends with the process at either end, and after 30 s without a
+    /// call. Connections that a cut ends are not counted again. Handshakes take no time here.
+    #[must_use]
+    pub fn handshakes_of(&self, node: NodeId) -> u64 {
+        let hub = lock(&self.0);
+        hub.usage.get(&node).map_or(0, |usage| usage.handshakes)
     }
 }

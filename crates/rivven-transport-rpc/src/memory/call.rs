@@ -23,6 +23,7 @@ use super::{
     link::{Frame, Kind, SendResult},
     serve::send,
     transfer,
+    usage::Usage,
 };
 use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
@@ -83,6 +84,13 @@ impl MemoryTransport {
         self.endpoint.identity.node
     }
 
+    /// Updates the counts of this node, if it is a member. Other callers share an id.
+    fn count(&self, update: impl FnOnce(&mut Usage)) {
+        if self.endpoint.role.is_member() {
+            update(lock(&self.network).usage.entry(self.node()).or_default());
+        }
+    }
+
     /// Waits until the connection to a peer is usable, at most until the deadline.
     async fn connect(&self, to: NodeId, deadline: Instant) -> Result<Arc<Endpoint>, CallError> {
         loop {
@@ -128,11 +136,13 @@ impl MemoryTransport {
         ctx: CallCtx,
     ) -> Result<Bytes, CallError> {
         let deadline = ctx.deadline;
+        self.count(|usage| *usage.calls.entry(method.name).or_default() += 1);
         self.connect(to, deadline).await?;
         let limits = self.call_limits(to, method.class);
         let _permits = limits.acquire((method.id, body.len()), deadline).await?;
         // The connection may have been lost while the call waited for its permits.
         let peer = self.connect(to, deadline).await?;
+        self.count(|usage| usage.connect(&self.endpoint, &peer, method.class));
         let mut call = Call::start(self, &peer, method, body, ctx);
         let result = call.wait(self, &peer, deadline).await;
         // After a timeout, dropping the call cancels it at the peer.
@@ -365,6 +375,7 @@ impl Network for MemoryTransport {
     ) -> BoxFuture<'_, Result<TransferPipe, CallError>> {
         async move {
             let peer = self.connect(to, until).await?;
+            self.count(|usage| usage.connect(&self.endpoint, &peer, Class::Bulk));
             Ok(transfer::open(&self.network, &self.endpoint, &peer, spec, until))
         }
         .boxed()

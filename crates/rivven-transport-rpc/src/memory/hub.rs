@@ -15,6 +15,7 @@ use super::{
     inbox::Inbox,
     limits::IDLE_TIMEOUT,
     link::{Frame, Kind, Link, LinkProfile, MemoryStats, SendResult},
+    usage::Usage,
 };
 
 /// Reason why a node cannot join a [`MemoryNetwork`](super::MemoryNetwork).
@@ -53,6 +54,8 @@ pub(super) struct Hub {
     pub(super) stats: MemoryStats,
     /// Bytes of the frames from and to each node.
     pub(super) traffic: BTreeMap<NodeId, u64>,
+    /// Calls and handshakes of each member.
+    pub(super) usage: BTreeMap<NodeId, Usage>,
     /// Time of the first frame, the start of the trace.
     began: Option<Instant>,
 }
