@@ -221,7 +221,7 @@ impl Lead {
     }
 }
 
-/// Source of the duties of one node. Renews the lease of its leaderships from the first use on.
+/// Source of the duties of one node. From the first use on, it renews the lease while the node leads partitions.
 #[derive(Debug)]
 pub struct DutySource {
     pub(crate) raft: Arc<RaftHandle>,

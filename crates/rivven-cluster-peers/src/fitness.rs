@@ -10,6 +10,7 @@
 
 pub(crate) mod disk;
 pub(crate) mod judge;
+pub(crate) mod lead_load;
 pub(crate) mod limits;
 pub(crate) mod ranking;
 pub(crate) mod renewals;

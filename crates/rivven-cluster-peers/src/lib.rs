@@ -13,5 +13,6 @@ mod links;
 pub mod observe;
 pub mod peers;
 mod reach;
+pub mod renewal_timer;
 pub mod report;
 mod shared_rate;

@@ -1,12 +1,13 @@
 //! Chooses the next Raft leader by the number of nodes that each candidate is connected to. The number matters because
 //! a node that cannot reach the leader cannot serve.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_cluster_state::published::Published;
 use rivven_partition::{NodeStatus, Start};
-use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
+use rivven_transport::{CallCtx, CallError, PeerStatus, Rejection, Router, methods};
 use rivven_types::NodeId;
 
 use crate::{
@@ -131,8 +132,54 @@ async fn count_links(peers: &Peers) -> u64 {
     let others = registered(&peers.published)
         .into_iter()
         .filter(|start| start.node != context.local.node);
-    let linked = join_all(others.map(|start| probe::is_linked(context, start.node, within))).await;
-    1 + linked.into_iter().map(u64::from).sum::<u64>()
+    let others: Vec<NodeId> = others.map(|start| start.node).collect();
+    let voters = peers
+        .raft
+        .get()
+        .map(|raft| raft.status().voters)
+        .unwrap_or_default();
+    let is_connected = |node| context.transport.status(node) == PeerStatus::Up;
+    let plan = CountPlan::new(others, &voters, is_connected);
+    let tests = plan
+        .tested
+        .iter()
+        .map(|node| probe::is_linked(context, *node, within));
+    let linked = join_all(tests).await.into_iter().filter(|is_linked| *is_linked);
+    (1 + plan.trusted + linked.count()) as u64
+}
+
+/// Way in which a voter counts its links.
+///
+/// A test of a link needs a connection that the voter has dialled. In a large cluster only the leader has these, so
+/// each other voter would make a handshake with every learner. Every learner calls each voter regularly, though,
+/// and its connection ends if either direction fails. So in a large cluster, it replaces the test.
+#[derive(Debug, PartialEq, Eq)]
+struct CountPlan {
+    /// Nodes whose links are tested by calls.
+    tested: Vec<NodeId>,
+    /// Number of learners that count because they are connected.
+    trusted: usize,
+}
+
+impl CountPlan {
+    fn new(others: Vec<NodeId>, voters: &BTreeSet<NodeId>, is_connected: impl Fn(NodeId) -> bool) -> Self {
+        if others.len() < MAX_CALLING_MEMBERS {
+            return Self {
+                tested: others,
+                trusted: 0,
+            };
+        }
+        let (mut tested, learners): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|node| voters.contains(node));
+        let (connected, unconnected): (Vec<_>, Vec<_>) =
+            learners.into_iter().partition(|node| is_connected(*node));
+        // Some learners may not have dialled a restarted voter yet.
+        tested.extend(unconnected.into_iter().take(MAX_CALLING_MEMBERS));
+        Self {
+            tested,
+            trusted: connected.len(),
+        }
+    }
 }
 
 /// Timeout for testing whether a connection works in both directions. In the test, this node calls a peer, and the peer
@@ -156,4 +203,22 @@ pub(crate) fn registered(published: &Published) -> Vec<Start> {
             .filter(|node| node.status != NodeStatus::Removed);
         nodes.map(|node| node.registration.start()).collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_of_a_large_cluster_tests_only_the_voters_and_a_few_learners_without_a_connection() {
+        let plan = |members, connected_up_to| {
+            let others = (2..=members).collect();
+            let plan = CountPlan::new(others, &[1, 2, 3].into(), |node| node <= connected_up_to);
+            (plan.tested.len(), plan.trusted)
+        };
+        assert_eq!(plan(9, 9), (8, 0));
+        assert_eq!(plan(128, 128), (2, 125));
+        assert_eq!(plan(128, 127), (3, 124));
+        assert_eq!(plan(128, 3), (11, 0));
+    }
 }

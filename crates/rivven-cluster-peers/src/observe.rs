@@ -85,7 +85,12 @@ pub async fn own_node(peers: Arc<Peers>, tasks: TaskGroup) {
         sample(&peers, &node),
         bandwidth::measure::watch(&peers, &node),
         files::watch(context, &tasks, is_open),
-        disk.probe(|| Limits::current(published).disk, &node, &tasks),
+        disk.probe(
+            || Limits::current(published).disk,
+            &node,
+            &tasks,
+            context.transport.ticks()
+        ),
         rehearsal::rehearse(&peers, &node)
     );
 }

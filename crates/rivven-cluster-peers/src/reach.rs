@@ -3,15 +3,21 @@
 pub(crate) mod probe;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 /// Maximum number of concurrent checks; further nodes wait until one ends.
 const MAX_CHECKS: usize = 64;
+
+/// Number of silent nodes from which they are a *crowd*. A cluster in which all members call each other never has one.
+const CROWD: usize = MAX_CALLING_MEMBERS;
 
 /// Number of calls that a probe makes before it gives up on a silent host. Even a bad link rarely loses so many packets
 /// in a row.
@@ -148,6 +154,8 @@ pub(crate) struct Check {
     pub(crate) node: NodeId,
     /// Time for the node to answer if its host is silent too.
     pub(crate) silent_timeout: Duration,
+    /// Whether the other voters probe the node too.
+    pub(crate) asks_voters: bool,
 }
 
 /// Conclusion about a node.
@@ -194,7 +202,16 @@ struct Observed {
 /// | it answers only another voter, or too few voters report | [`Reach::Unreachable`] | after [`Timing::silent_timeout`] |
 /// | most voters, and at least two, fail to reach it, and none succeeds | [`Reach::Lost`] | after [`RECHECK`] |
 ///
+/// In a large cluster, the controller probes a learner that gossip holds to be alive without the other voters:
+///
+/// - at its first check, if it has not been heard in this term;
+/// - while a [`CROWD`] of nodes is silent and not lost. Fewer than `CROWD` such checks run at a time.
+///
 /// # Reason
+///
+/// Many learners are silent at once when the controller is new or busy. Each other voter would have to dial each of
+/// them, and these handshakes would delay the controller further. If many learners have really failed, gossip soon
+/// suspects them.
 ///
 /// Heartbeats show a failure long before gossip does, but the controller alone cannot tell a dead node from a broken
 /// link. The other voters can. Gossip reaches the same result later, and decides where a check cannot.
@@ -229,8 +246,13 @@ impl FailureDetector {
         }
     }
 
-    /// Next node to check. Report the result with [`Self::handle_finding`].
-    pub(crate) fn poll_check(&mut self, now: Instant) -> Option<Check> {
+    /// Next node to check. Report the result with [`Self::handle_finding`]. `is_live_learner` tells whether a node is
+    /// a learner that gossip holds to be alive.
+    pub(crate) fn poll_check(
+        &mut self,
+        now: Instant,
+        is_live_learner: impl Fn(NodeId) -> bool,
+    ) -> Option<Check> {
         let running = self
             .nodes
             .values()
@@ -244,17 +266,26 @@ impl FailureDetector {
             return None;
         }
         let timing = self.timing;
-        let due = self.nodes.iter_mut().filter(|(_, observed)| {
+        let is_silent =
+            |observed: &&Observed| !matches!(observed.judge(now, timing), Reach::Answers | Reach::Lost);
+        let is_crowd = self.nodes.values().filter(is_silent).count() >= CROWD;
+        let is_large = self.nodes.len() >= CROWD;
+        let learners_wait = is_crowd && running + 1 >= CROWD;
+        let due = self.nodes.iter_mut().filter(|(node, observed)| {
             !observed.is_checking
                 && !observed.is_heard(now, timing)
                 && observed.next_check.is_none_or(|next| next <= now)
+                && !(learners_wait && is_live_learner(**node))
         });
         // First checks come first, so that many lost nodes cannot hide the loss of another one.
         let (node, observed) = due.min_by_key(|(_, observed)| observed.next_check)?;
         observed.is_checking = true;
         let has_lost_the_lead = observed.heard.is_none() && self.predecessor == Some(*node);
+        let is_first_check = observed.heard.is_none() && observed.finding.is_none();
+        let is_alone = (is_crowd || (is_large && is_first_check)) && is_live_learner(*node);
         Some(Check {
             node: *node,
+            asks_voters: !is_alone,
             silent_timeout: match has_lost_the_lead {
                 true => timing.predecessor_timeout,
                 false => timing.silent_timeout,

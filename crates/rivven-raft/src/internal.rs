@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_kv::{KvStore, Refusal};
 use rivven_raft_client::session::Submitter;
-use rivven_raft_proto::StateMachine;
+use rivven_raft_proto::{ReadError, StateMachine};
 use tokio::{sync::oneshot, time::Instant};
 
-use crate::RaftNode;
+use crate::{RaftNode, node::read_request::Proof};
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
 pub use crate::service::lost_entries::says_node_keeps_entries;
@@ -36,6 +36,12 @@ pub trait ClusterHooks {
     /// Keeps relaying while clients have no connection to another member, and then takes no more proposals of other
     /// processes. Call it in a shutdown, after the transfer of leadership. Returns warnings.
     fn see_off_clients(&self) -> impl Future<Output = Vec<String>> + Send;
+
+    /// Like [`RaftNode::read_barrier`], but asks the leader only once. For a loop that sets its own pace.
+    fn read_barrier_once(&self, within: Duration) -> impl Future<Output = Result<(), ReadError>> + Send;
+
+    /// Like [`RaftNode::catch_up`], but asks the leader only once. For a loop that sets its own pace.
+    fn catch_up_once(&self, within: Duration) -> impl Future<Output = Result<(), ReadError>> + Send;
 
     /// Number of members that count towards the cluster's member limit. The number is updated after each batch of
     /// entries that this node applies.
@@ -72,6 +78,15 @@ impl<S: StateMachine> ClusterHooks for RaftNode<S> {
         // An election leaves a node without a leader only for a moment, and its clients wait for the result here.
         let has_leader = || node.stop_reason().is_none() && node.no_quorum().is_none();
         node.departure.run(has_leader).await
+    }
+
+    async fn read_barrier_once(&self, within: Duration) -> Result<(), ReadError> {
+        self.inner().abandoned.check_read()?;
+        self.inner().barrier_once(Proof::Round, within).await
+    }
+
+    async fn catch_up_once(&self, within: Duration) -> Result<(), ReadError> {
+        self.inner().barrier_once(Proof::Recent, within).await
     }
 
     fn member_count(&self) -> usize {

@@ -10,6 +10,7 @@ mod calm;
 mod disks;
 mod fitness_simulation;
 mod links;
+mod many_members;
 mod slow;
 
 rivven_sim::seeded_entropy!();

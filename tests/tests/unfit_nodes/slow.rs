@@ -143,6 +143,25 @@ fn a_starved_node_gives_way() {
     });
 }
 
+#[test]
+fn a_load_that_starves_every_leader_moves_the_leadership_only_once() {
+    rivven_sim::run(1, |world| async move {
+        let sim = FitnessSimulation::start(world, 3).await;
+        let begun = Instant::now();
+        let mut leaders = vec![sim.roles()[0]];
+        while begun.elapsed() < ms(20_000) {
+            let leader = sim.roles()[0];
+            leaders.push(leader);
+            sim.host(leader).pause();
+            sleep(ms(160)).await;
+            sim.host(leader).resume();
+            sleep(ms(10)).await;
+        }
+        leaders.dedup();
+        assert_eq!(leaders.len(), 2, "{leaders:?}");
+    });
+}
+
 /// Provokes and resolves `link-flapping`.
 #[test]
 fn a_node_whose_link_flaps_gives_way() {

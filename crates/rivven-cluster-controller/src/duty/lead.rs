@@ -114,7 +114,7 @@ impl Lead {
         async move {
             let mut stage = assignments.stage.clone();
             loop {
-                let mut renewals = assignments.lease.renew_soon();
+                let mut renewals = assignments.lease.renew_soon(self.0.since);
                 match self.check() {
                     Err(Lapsed::Unconfirmed) => {}
                     result => return result,
@@ -131,7 +131,7 @@ impl Lead {
     /// Marks the partition as open.
     pub(crate) fn open(&self) {
         self.0.open.store(true, Ordering::Release);
-        drop(self.0.assignments.lease.renew_soon());
+        drop(self.0.assignments.lease.renew_soon(self.0.since));
     }
 
     /// Checks that this process, and no other, leads the partition now. Local, takes tens of nanoseconds.

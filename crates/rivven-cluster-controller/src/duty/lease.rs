@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -15,11 +15,11 @@ use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::raft_handle::RaftHandle;
 use rivven_cluster_state::published::Published;
 use rivven_partition::{LeaderEpoch, PartitionMap, Start};
-use rivven_raft::{Consistency, ReadError};
+use rivven_raft::{Consistency, ReadError, internal::ClusterHooks as _};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, sleep_until},
+    time::Instant,
 };
 
 use super::replica::PartitionKey;
@@ -62,6 +62,8 @@ pub(crate) struct Lease {
     granted: ArcSwapOption<LeaseGrant>,
     /// Set when the node ends. Other nodes may lead from then on, whatever the remaining time of the lease.
     ended: AtomicBool,
+    /// Highest generation that has granted a leadership which the program has opened.
+    opened: AtomicU64,
     wanted: Notify,
     renewals: watch::Sender<u64>,
 }
@@ -71,6 +73,7 @@ impl Lease {
         Self {
             granted: ArcSwapOption::empty(),
             ended: AtomicBool::new(false),
+            opened: AtomicU64::new(0),
             wanted: Notify::new(),
             renewals: watch::Sender::new(0),
         }
@@ -123,16 +126,34 @@ impl Lease {
         }
     }
 
-    /// Requests a renewal and returns a receiver that is notified of renewals.
-    pub(super) fn renew_soon(&self) -> watch::Receiver<u64> {
+    /// Whether `node` must renew the lease, if `current` is its map.
+    ///
+    /// Renewals go on until one has read that the node leads nothing. Only that tells [`Self::check`] that the last
+    /// leadership is superseded, and not merely unconfirmed.
+    fn is_needed(&self, node: NodeId, current: &PartitionMap) -> bool {
+        let granted = self.granted.load();
+        let read = granted.as_ref().map(|granted| &granted.map);
+        let has_unread_leadership =
+            read.map_or(0, PartitionMap::generation) < self.opened.load(Ordering::Acquire);
+        has_unread_leadership
+            || read
+                .into_iter()
+                .chain([current])
+                .any(|map| map.leaders_of(node) > 0)
+    }
+
+    /// Requests a renewal for a leadership that the generation `since` has granted. Returns a receiver that is notified
+    /// of renewals.
+    pub(super) fn renew_soon(&self, since: u64) -> watch::Receiver<u64> {
+        self.opened.fetch_max(since, Ordering::AcqRel);
         let renewals = self.renewals.subscribe();
         self.wanted.notify_one();
         renewals
     }
 }
 
-/// Renews the lease until the node stops. Renewals overlap, so that neither a long round trip nor a lost message leaves
-/// a gap; their time limit bounds their number.
+/// Renews the lease while this node leads partitions, until the node stops. Renewals overlap, so that neither a long
+/// round trip nor a lost message leaves a gap; their time limit bounds their number.
 pub(super) async fn renew(
     raft: Arc<RaftHandle>,
     published: Arc<Published>,
@@ -143,32 +164,34 @@ pub(super) async fn renew(
     let peers = &*peers;
     let lease = &*lease;
     let node = &raft.started().await;
-    peers.begin_lease();
+    let mut changes = published.subscribe();
     let mut running = FuturesUnordered::new();
-    let mut next = Instant::now();
+    let mut timer = Peers::renewal_timer(node);
     loop {
-        // Read every time: a slow quorum gets longer leases.
-        let known = published.read(|state| length(state.map()));
+        changes.mark_unchanged();
+        let is_needed = published.read(|state| lease.is_needed(node_id, state.map()));
+        peers.set_renews_lease(is_needed);
         tokio::select! {
             biased;
             Some(renewed) = running.next() => {
-                if let Err(error) = renewed {
+                if let Err(error) = &renewed {
                     tracing::debug!(target: LOG_TARGET, node_id, %error, "the leader lease was not renewed");
-                    if running.is_empty() {
-                        next = next.min(Instant::now() + known / RENEWALS / 5);
-                    }
                 }
+                timer.handle_result(Result::is_ok(&renewed));
                 continue;
             }
             () = lease.wanted.notified(), if running.is_empty() => {}
-            () = sleep_until(next) => {}
+            _ = timer.due(), if is_needed => {}
+            Ok(()) = changes.changed(), if !is_needed => continue,
         }
+        // Read every time: a slow quorum gets longer leases.
+        let known = published.read(|state| length(state.map()));
         // Taken before the read starts, since the read may miss commands committed after this moment.
         let asked = Instant::now();
-        next = asked + known / RENEWALS;
+        timer.schedule(asked + known / RENEWALS);
         running.push(async move {
             // A later answer would grant nothing.
-            node.read_barrier(known).await?;
+            node.read_barrier_once(known).await?;
             let map = node.read(Consistency::Stale, |state| state.partitions.map().clone());
             lease.grant(asked, map.await?.value);
             peers.renewed(asked);

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
 use rivven_cluster_state::machine::ClusterState;
-use rivven_raft::RaftNode;
+use rivven_raft::{RaftNode, Role};
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
@@ -85,6 +85,7 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
     let mut watch = LinkWatch::new(Instant::now());
     let mut shortest = Duration::MAX;
     let mut stall = Duration::ZERO;
+    let status = node.watch();
     loop {
         let traffic = observe_traffic(peers).await;
         let distance = distance::to_quorum(context, node);
@@ -92,8 +93,13 @@ pub(crate) async fn watch(peers: &Peers, node: &RaftNode<ClusterState>) {
         shortest = round_trip.map_or(shortest, |now| now.min(shortest.saturating_add(DRIFT)));
         let has_queue = round_trip.is_some_and(|now| now >= shortest + QUEUE);
         let is_late = peers.are_writes_slow() || peers.is_lease_late();
-        if watch.observe(Instant::now(), traffic, has_queue, is_late) {
-            let node_id = context.local.node;
+        let node_id = context.local.node;
+        // The link of a learner that leads nothing matters only if writes wait for it. All learners see delays when the
+        // leader is busy or gone, and their echo calls would add to the load of the voters.
+        let matters = peers.are_writes_slow()
+            || status.leadership().role != Role::Learner
+            || peers.published.read(|state| state.map().leaders_of(node_id) > 0);
+        if watch.observe(Instant::now(), traffic, matters && has_queue, matters && is_late) {
             let begun = Instant::now();
             let measurement = rate(peers, node_id, watch.sufficient_rate(), shortest);
             let (own, stalled) = stalls::during(measurement).await;

@@ -7,6 +7,7 @@ use rivven_cluster_runtime::context::Context;
 use rivven_cluster_state::published::Published;
 use rivven_partition::NodeStatus;
 use rivven_raft::{Leadership, RaftWatch, Role, internal::skipped_heartbeats};
+use rivven_swim::MemberState;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -32,11 +33,12 @@ pub async fn as_controller(peers: &Peers) {
     let mut backoff = Backoff::default();
     loop {
         if now.role == Role::Leader {
+            let predecessor = predecessor.take();
             now = tokio::select! {
                 biased;
                 changed = end_of_lead(&status, now, config.suspect_timeout / 2) => changed,
-                () = detect(peers, FailureDetector::new(timing, predecessor.take()), &timing) => now,
-                () = survey(peers, &mut backoff) => now,
+                () = detect(peers, FailureDetector::new(timing, predecessor), &timing) => now,
+                () = survey(peers, predecessor, &mut backoff) => now,
             };
             peers.conclusions.send_replace(Conclusions::default());
         } else {
@@ -82,7 +84,11 @@ async fn detect(peers: &Peers, mut detector: FailureDetector, timing: &Timing) {
             *age = age.saturating_sub(skipped);
         }
         detector.observe(now, &heard(context, &peers.published, &ages, now));
-        while let Some(check) = detector.poll_check(now) {
+        let is_live_learner = |id| {
+            let view = || context.swim.member(id);
+            !voters.contains(&id) && view().is_some_and(|view| view.state == MemberState::Alive)
+        };
+        while let Some(check) = detector.poll_check(now, is_live_learner) {
             let voters = voters.clone();
             checks.push(async move {
                 let finding = probe::check(context, check, &voters, timing).await;

@@ -1,45 +1,59 @@
-//! Trial renewals of the leader lease, called *rehearsals*. They let a node that has no lease yet show that it would be
+//! Trial renewals of the leader lease, called *rehearsals*. They let a node that leads nothing show that it would be
 //! able to renew a lease. A rehearsal succeeds if the node catches up with the controller's Raft log in time.
-
-use std::sync::atomic::Ordering;
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_state::machine::ClusterState;
-use rivven_raft::RaftNode;
+use rivven_raft::{RaftNode, internal::ClusterHooks as _};
 use rivven_transport_rpc::internal::TransportParts as _;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::{
-    fitness::{limits::Limits, renewals::REHEARSALS},
+    fitness::{
+        limits::Limits,
+        renewals::{LeaseUse, REHEARSALS},
+    },
     peers::Peers,
+    renewal_timer::{Due, RenewalTimer},
 };
 
-/// Until this node has a lease, periodically tests whether it could renew a lease. Each test catches up with the
-/// controller's Raft log. The tests may overlap, so that a slow test does not delay the next.
+/// While this node renews no lease, periodically tests whether it could. Each test catches up with the controller's
+/// Raft log. The tests may overlap, so that a slow test does not delay the next. Never returns.
 pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
     let context = &peers.context;
-    let published = &peers.published;
     let renewals = &peers.renewals;
     let mut running = FuturesUnordered::new();
-    let mut next = Instant::now();
-    while !renewals.is_leased.load(Ordering::Relaxed) {
-        tokio::select! {
+    let mut timer = RenewalTimer::new(node.watch());
+    let mut previous = Instant::now();
+    loop {
+        let due = tokio::select! {
             biased;
-            Some(()) = running.next() => {}
-            () = sleep_until(next) => {
-                let asked = Instant::now();
-                let within = Limits::current(published).renewal;
-                next = context.transport.ticks().after(within / REHEARSALS);
-                // Skip this trial of a lease renewal if a recent trial has succeeded.
-                if renewals.age().is_some_and(|age| age < within / REHEARSALS * 3 / 2) {
-                    continue;
+            Some(()) = running.next() => continue,
+            due = timer.due() => due,
+        };
+        let asked = Instant::now();
+        let within = Limits::current(&peers.published).renewal;
+        let step = within / REHEARSALS;
+        timer.schedule(context.transport.ticks().after(step));
+        // A rehearsal without an answer may be lost. It is repeated sooner, but only while a controller is there.
+        let has_succeeded = renewals.age().is_some_and(|age| age <= previous.elapsed());
+        let is_repeat = !has_succeeded && !running.is_empty() && renewals.was_polled_within(step * 3);
+        let is_due = due == Due::LeaderChanged || is_repeat || asked - previous >= step * 3 / 2;
+        if is_due && needs_rehearsals(peers) {
+            previous = asked;
+            running.push(async move {
+                if node.catch_up_once(within).await.is_ok() {
+                    renewals.record(asked);
                 }
-                running.push(async move {
-                    if node.catch_up(within).await.is_ok() {
-                        renewals.record(asked);
-                    }
-                });
-            }
+            });
         }
+    }
+}
+
+fn needs_rehearsals(peers: &Peers) -> bool {
+    match peers.renewals.lease_use() {
+        LeaseUse::NoDuties => true,
+        // A node whose log is abandoned can renew no lease, so it must not get partitions back.
+        LeaseUse::LeadsNothing => peers.context.abandonment().is_none(),
+        LeaseUse::Renewed => false,
     }
 }

@@ -27,6 +27,7 @@ use crate::{
     condition::Condition,
     fitness::{
         judge::{Exchange, Fitness, Fitnesses, Judge, SelfReport},
+        lead_load::{LeadLoad, Observation},
         limits::Limits,
         ranking::{Rank, Ranking, Seen, Slowness},
     },
@@ -64,6 +65,7 @@ methods! {
 pub(super) fn serve(router: &Router, peers: &Arc<Peers>) {
     let report = |peers: &Weak<Peers>, are_writes_slow: bool| {
         let peers = peers.upgrade()?;
+        peers.renewals.record_poll();
         *lock(&peers.writes_were_slow) = are_writes_slow.then(Instant::now);
         Some((peers.own_report(peers.raft.get()?), peers.condition()))
     };
@@ -137,7 +139,7 @@ struct Survey<'a> {
 
 /// Keeps the assessment of all nodes up to date during one Raft term in which this node is the controller. Never
 /// returns.
-pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
+pub(super) async fn survey(peers: &Peers, predecessor: Option<NodeId>, backoff: &mut Backoff) {
     let raft = &peers.raft;
     let context = &peers.context;
     let published = &peers.published;
@@ -150,6 +152,7 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         ranking: Ranking::new(local, begun),
         conditions: BTreeMap::new(),
     };
+    let mut load = LeadLoad::new(begun, peers.condition());
     let mut answers = FuturesUnordered::new();
     let mut giving_way = pin!(Fuse::terminated());
     let mut attempted = None;
@@ -158,17 +161,24 @@ pub(super) async fn survey(peers: &Peers, backoff: &mut Backoff) {
         let limits = Limits::current(published);
         let starts = registered(published);
         let is_slow = survey.conclude(&node, limits, &starts);
+        let seen = Observation {
+            own: peers.condition(),
+            is_slow,
+            predecessor: predecessor.and_then(|node| Some(survey.conditions.get(&node)?.condition)),
+        };
+        let stays = load.observe(Instant::now(), seen);
         // A slow leader normally hands over leadership only after a backoff, because the load of leading may be what
         // makes it slow. The next leader would then become slow too.
         //
         // Skip the backoff if this node is already slow when its term begins. The node must have been slow as a
         // follower, so the load of leading is not the cause.
-        if is_slow && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
+        if is_slow && !stays && !may_give_way && (backoff.is_over() || begun.elapsed() < limits.recent()) {
             may_give_way = true;
             backoff.begin();
         }
         // If a more urgent reason arises, abandon the hand-over in progress and start a new hand-over.
         if let Some(reason) = survey.reason_to_give_way(is_slow && may_give_way)
+            && (!stays || reason == Reason::DiskHung)
             && (giving_way.is_terminated() || Some(reason) > attempted)
             && let successors = survey.judge.successors()
             && !successors.is_empty()

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::Peers;
 use crate::{
     condition::{Condition, Sample},
-    fitness::{disk::Latency, judge::SelfReport, limits::Limits},
+    fitness::{disk::Latency, judge::SelfReport, limits::Limits, renewals::LeaseUse},
+    renewal_timer::RenewalTimer,
 };
 
 /// Delay before an expired lease is reported as a problem. The delay gives the node time to find out whether the
@@ -74,10 +75,18 @@ impl Peers {
         self.renewals.age() > Some(Limits::current(&self.published).recent())
     }
 
-    /// Records that this node has obtained a lease. This ends the trial renewals, by which a node without a lease shows
-    /// that it could renew one. From now on, only real [renewals](Self::renewed) are recorded.
-    pub fn begin_lease(&self) {
-        self.renewals.begin_lease();
+    /// Records whether this node, which has duties, [renews](Self::renewed) a lease. While it does not, it makes
+    /// trial renewals, which show that it could.
+    pub fn set_renews_lease(&self, renews: bool) {
+        self.renewals.set_lease_use(match renews {
+            true => LeaseUse::Renewed,
+            false => LeaseUse::LeadsNothing,
+        });
+    }
+
+    /// Creates the timer for the renewals of the lease of `node`.
+    pub fn renewal_timer(node: &RaftNode<ClusterState>) -> RenewalTimer {
+        RenewalTimer::new(node.watch())
     }
 
     /// Records a successful renewal of the lease. `asked` is the time at which the renewal began.

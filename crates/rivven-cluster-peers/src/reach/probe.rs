@@ -120,7 +120,8 @@ pub(crate) async fn check(
     let silent = check.silent_timeout.max(round_trip * ROUND_TRIPS);
     let request = ProbeRequest::new(check.node, refused, silent);
     let others = voters.iter().copied();
-    let others = others.filter(|voter| ![context.local.node, check.node].contains(voter));
+    let others =
+        others.filter(|voter| check.asks_voters && ![context.local.node, check.node].contains(voter));
     let ask = |voter| async move {
         // Most checks end with the answer to this node's own call, and then cost the other voters nothing.
         sleep(timing.head_start).await;

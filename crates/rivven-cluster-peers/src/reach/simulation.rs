@@ -159,7 +159,7 @@ impl Simulation {
                 Event::Checked(node, finding) => detector.handle_finding(now, node, finding),
             }
             detector.observe(now, &self.heard);
-            while let Some(check) = detector.poll_check(now) {
+            while let Some(check) = detector.poll_check(now, |_| false) {
                 let (at, finding) = self.check(now, check);
                 self.events
                     .push(Reverse((at, Event::Checked(check.node, finding))));

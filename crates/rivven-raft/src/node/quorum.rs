@@ -11,9 +11,11 @@ use std::{
 };
 
 use rivven_transport_rpc::{CallCtx, CallError, internal::TransportParts as _};
+use rivven_types::internal::Backoff;
 use tokio::time::Instant;
 
 use crate::{
+    Role,
     node::Inner,
     wire::{Freshness, QuorumAge},
 };
@@ -23,6 +25,9 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval after a failed request, so that the node serves requests soon after the quorum is back.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Intervals of a learner after failed requests. Over a hundred learners must not slow an election down.
+const LEARNER_RETRIES: Backoff = Backoff::new(RETRY_INTERVAL, ASK_INTERVAL);
 
 /// Time limit for the leader's answer, unless the round trip needs more. Short, so that lost requests are repeated
 /// before the quorum counts as lost.
@@ -35,6 +40,7 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
         return;
     };
     let mut leader = source.watch_leader();
+    let mut retries = LEARNER_RETRIES;
     loop {
         // The node is not held during the pause, so that dropping its last handle stops it.
         let Some(held) = node.upgrade() else { return };
@@ -45,12 +51,22 @@ pub(crate) async fn follow_quorum(node: Weak<Inner>) {
             false => ASK_INTERVAL,
         };
         drop(held);
-        let mut pause = if found.is_ok() { interval } else { RETRY_INTERVAL };
+        if found.is_ok() || source.notified_leadership().role != Role::Learner {
+            retries.reset();
+        }
+        let mut pause = if found.is_ok() {
+            interval
+        } else {
+            retries.advance()
+        };
         source.learn_quorum(found);
         while tokio::select! {
             biased;
             // The sender is part of `source`, so this cannot fail.
-            _ = leader.changed() => false,
+            _ = leader.changed() => {
+                retries.reset();
+                false
+            }
             () = source.quorum_reported.notified() => true,
             () = ticks.sleep(pause) => false,
         } {

@@ -24,8 +24,7 @@ use crate::{
 /// Default time limit of a read.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Pauses between requests to the same leader. Every member renews its lease by reads, so without a leader their
-/// repetitions would compete with the election.
+/// Pauses between requests to the same leader. Without a leader, quick repetitions would compete with the election.
 const RETRIES: Backoff = Backoff::new(RETRY_INTERVAL, Duration::from_millis(100));
 
 impl<S: StateMachine> RaftNode<S> {

@@ -3,15 +3,16 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_raft_client::submit::unless_replaced;
-use rivven_raft_proto::{ReadError, StateMachine};
+use rivven_raft_proto::{ReadError, StateMachine, error::not_leader};
 use rivven_transport_rpc::{CallCtx, CallError, Caller, Rejection, methods};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
-    RaftNode,
+    RaftNode, Role,
     node::{Inner, read_index::ReadIndexFailure},
     wire::{Freshness, ReadIndex, WireReadIndexResponse},
 };
@@ -78,13 +79,56 @@ pub(crate) async fn answer(
 
 impl Inner {
     async fn barrier(&self, proof: Proof, within: Duration) -> Result<(), ReadError> {
-        let ask = move |leader, deadline| async move {
-            match leader == self.node_id {
-                true => self.prove_index(proof, deadline).await,
-                false => self.request_index(leader, proof, deadline).await,
-            }
-        };
+        let ask = move |leader, deadline| self.index_of(leader, proof, deadline);
         self.await_index(within, ask).await
+    }
+
+    /// Like [`Self::barrier`], without retries.
+    pub(crate) fn barrier_once(
+        &self,
+        proof: Proof,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<(), ReadError>> {
+        async move {
+            let begun = Instant::now();
+            let no_leader = |cause| ReadError::NoLeader {
+                waited: begun.elapsed(),
+                cause,
+            };
+            // Fails if this node takes no part in Raft.
+            self.leader()?;
+            // Callers repeat the call when they are notified of a leader, which is a moment before the metrics show it.
+            let known = self.source.notified_leadership();
+            let leader = known
+                .leader
+                .ok_or_else(|| no_leader("no leader is known".into()))?;
+            let cause = match self.index_of(leader, proof, begun + within).await {
+                Ok(index) => return self.await_applied(index, begun + within).await,
+                Err(ReadIndexFailure::NotLeader(hint)) => not_leader(leader, hint),
+                Err(ReadIndexFailure::Unconfirmed(cause) | ReadIndexFailure::Stopped(cause)) => cause,
+            };
+            // A request for the quorum would fail too. Many learners would only add to the load of an election with it.
+            if known.role == Role::Learner {
+                let failure = format!("the last known leader confirms no quorum: {cause}");
+                self.source.learn_quorum(Err(failure));
+                self.source.quorum_reported.notify_waiters();
+            }
+            Err(no_leader(cause))
+        }
+        .boxed()
+    }
+
+    /// Read index of `leader`, which may be this node.
+    async fn index_of(
+        &self,
+        leader: NodeId,
+        proof: Proof,
+        deadline: Instant,
+    ) -> Result<u64, ReadIndexFailure> {
+        match leader == self.node_id {
+            true => self.prove_index(proof, deadline).await,
+            false => self.request_index(leader, proof, deadline).await,
+        }
     }
 
     /// Read index of `leader`, which is another node.
@@ -128,11 +172,13 @@ impl Inner {
             Proof::Round => self.read_index_here(Freshness::Round, deadline).await,
             Proof::Lease => self.read_index_here(Freshness::Lease, deadline).await,
             Proof::Recent => {
-                let status = self.status();
-                let index = status
-                    .commit_index
-                    .filter(|_| status.leader == Some(self.node_id));
-                index.ok_or(ReadIndexFailure::NotLeader(status.leader))
+                // Every learner asks this, so no status is built, whose size grows with the members.
+                let leader = self.source.confirmed_leader().ok().flatten();
+                let index = self
+                    .source
+                    .commit_index()
+                    .filter(|_| leader == Some(self.node_id));
+                index.ok_or(ReadIndexFailure::NotLeader(leader))
             }
         }
     }

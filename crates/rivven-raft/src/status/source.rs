@@ -69,7 +69,7 @@ pub(crate) struct StatusSource {
     failover_time: Duration,
     /// Last sign of a quorum; receivers are notified when the quorum is lost or found again.
     pub(super) quorum: tokio::sync::watch::Sender<LastQuorum>,
-    /// Notified when the leader has reported its quorum without being asked for it.
+    /// Notified when another request to the leader has shown whether it has a quorum.
     pub(crate) quorum_reported: tokio::sync::Notify,
     /// Receivers are notified when a core starts or ends.
     pub(super) life: tokio::sync::watch::Sender<Life>,
@@ -143,6 +143,21 @@ impl StatusSource {
     /// Term as the core has last reported it.
     pub(crate) fn term(&self) -> u64 {
         self.leader.borrow().now.term
+    }
+
+    /// Role, term and leader that receivers of [`Self::watch_leader`] were last notified of. Does not check for a quorum.
+    pub(crate) fn notified_leadership(&self) -> Leadership {
+        self.leader.borrow().now
+    }
+
+    /// Highest index that this node knows to be committed.
+    pub(crate) fn commit_index(&self) -> Option<u64> {
+        self.commit_index_in(&self.metrics().borrow_watched())
+    }
+
+    fn commit_index_in(&self, metrics: &RaftMetrics) -> Option<u64> {
+        let heard = Some(self.committed.load(Ordering::Relaxed)).filter(|index| *index > 0);
+        metrics.local_committed.map(|id| id.index).max(heard)
     }
 
     /// Watch of the leader.
@@ -350,7 +365,6 @@ impl StatusSource {
         let membership = &metrics.membership_config;
         let initialized = membership.membership().nodes().next().is_some();
         let no_quorum = self.no_quorum(&metrics).filter(|_| runs && initialized);
-        let heard = Some(self.committed.load(Ordering::Relaxed)).filter(|index| *index > 0);
         let role = match metrics.state {
             _ if stopped.is_some() => Role::Stopped,
             _ if !runs => Role::Suspended,
@@ -365,7 +379,7 @@ impl StatusSource {
                 .current_leader
                 .filter(|_| runs && !lost_quorum && no_quorum.is_none()),
             no_quorum,
-            commit_index: metrics.local_committed.map(|id| id.index).max(heard),
+            commit_index: self.commit_index_in(&metrics),
             applied_index: metrics.last_applied.map(|id| id.index),
             last_log_index: metrics.last_log_index,
             snapshot_index: metrics.snapshot.map(|id| id.index),

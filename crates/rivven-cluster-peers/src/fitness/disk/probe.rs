@@ -6,7 +6,7 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_disk::File;
 use rivven_raft::RaftNode;
 use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{Ticks, lock};
 use tokio::time::{Instant, sleep};
 
 use super::{DiskWatch, Probed};
@@ -32,6 +32,7 @@ impl DiskWatch {
         limit: impl Fn() -> Duration,
         node: &RaftNode<ClusterState>,
         tasks: &TaskGroup,
+        ticks: Ticks,
     ) {
         let mut file = None;
         loop {
@@ -58,7 +59,7 @@ impl DiskWatch {
                 }
             }
             self.end_probe(error);
-            sleep(interval).await;
+            ticks.sleep(interval).await;
         }
     }
 
