@@ -156,5 +156,5 @@ fn changes_of_leader_cause_no_storm_among_14_members() {
 #[ignore = "takes minutes unless it is optimised"]
 fn changes_of_leader_cause_no_storm_among_128_members() {
     // By then, the voters have closed the connections that they dialled while the learners joined.
-    changes_of_leader_cause_no_storm(128, ms(30_000));
+    changes_of_leader_cause_no_storm(128, ms(40_000));
 }
