@@ -3,7 +3,7 @@
 pub(crate) mod append_order;
 #[cfg(test)]
 mod client_tests;
-mod clients;
+pub(crate) mod clients;
 pub(crate) mod cut_off;
 pub(crate) mod divergence;
 pub(crate) mod features;
@@ -156,6 +156,9 @@ pub(crate) struct Inner {
     /// True once all tasks of the node have ended.
     ended: watch::Sender<bool>,
 }
+
+/// Shortest interval at which a node repeats a read or a question to the leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The node, unless it has stopped.
 pub(crate) fn running(node: &Weak<Inner>) -> Result<Arc<Inner>, Rejection> {

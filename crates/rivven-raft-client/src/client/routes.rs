@@ -15,6 +15,7 @@ mod seeds;
 mod spare;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,7 +29,7 @@ use self::{
     leader_check::{Due, LeaderCheck},
     question::Asked,
     seeds::Seeds,
-    spare::{Fitness, Upkeep},
+    upkeep::Upkeep,
 };
 
 pub(super) use self::question::{MIN_PAUSE, Question};
@@ -100,6 +101,17 @@ enum Standing {
     Leaderless(String),
     /// Does not answer, refuses, or has no state.
     Unusable(String),
+}
+
+/// Fitness of a member as a spare, the fittest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    /// The member has answered on its present connection, from the history that the client uses.
+    Proven,
+    #[default]
+    Untried,
+    /// The member's connection or its answer has failed at this time.
+    Failed(Instant),
 }
 
 #[derive(Debug, Default)]

@@ -8,12 +8,12 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
 };
-use rivven_raft_client::submit::RETRY_INTERVAL;
 use rivven_raft_proto::{Consistency, Read, ReadError, StateMachine, error::not_leader};
 use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::{Instant, timeout_at};
 
+use super::RETRY_INTERVAL;
 use crate::{
     RaftNode,
     node::{Inner, outcomes::End, read_index::ReadIndexFailure},

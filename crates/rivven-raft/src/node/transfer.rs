@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_raft_client::submit::RETRY_INTERVAL;
 use rivven_raft_proto::{TransferError, error::not_leader};
 use rivven_transport_rpc::{CallCtx, CallError};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
+use super::RETRY_INTERVAL;
 use crate::{
     core::hand_over::hand_over,
     node::Inner,

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::observer::Observer;
 use crate::{
     KvQuery, Refusal,
-    node::{Inner, cut_off::without_leader},
+    node::{Inner, clients::departure::SHUTTING_DOWN, cut_off::without_leader},
     runtime::scope::entropy,
     service::{
         reject::{malformed, stopped},
@@ -35,9 +35,6 @@ use crate::{
 
 /// Longest delay of an answer.
 const MAX_QUERY_WAIT_MS: u32 = 30_000;
-
-/// Reason why a node that has seen its clients off takes no proposals.
-pub(super) const SHUTTING_DOWN: &str = "the node is shutting down";
 
 /// Part that the caller expects of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

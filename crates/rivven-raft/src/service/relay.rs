@@ -11,8 +11,7 @@ use rivven_transport_rpc::{Caller, Outcome, Rejection};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::client::SHUTTING_DOWN;
-use crate::node::Inner;
+use crate::node::{Inner, clients::departure::SHUTTING_DOWN};
 
 /// Time limit for a relayed read. After it the client looks for another node, instead of waiting here until its
 /// deadline.

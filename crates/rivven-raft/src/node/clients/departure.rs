@@ -8,6 +8,9 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+/// Reason why a node that has seen its clients off takes no proposals.
+pub(crate) const SHUTTING_DOWN: &str = "the node is shutting down";
+
 /// Longest time for which clients can delay a shutdown.
 const MAX_STAY: Duration = Duration::from_secs(10);
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    super::tests::{ms, names},
+    super::{
+        tests::{ms, names},
+        upkeep::{DIAL_TIME, SPREAD_QUEUES},
+    },
     *,
 };
 
