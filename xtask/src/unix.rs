@@ -80,7 +80,7 @@ pub(crate) enum Bench {
     /// The assignor of groups, and the time until a worker's partitions have moved.
     Group(bench::CommonArgs),
     /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
-    Scale(bench::ScaleArgs),
+    Scale(Box<bench::ScaleArgs>),
     /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
     State(bench::StateArgs),
     /// The Raft log, against bare redb and plain append + fdatasync.

@@ -272,10 +272,10 @@ impl FailureDetector {
         let is_large = self.nodes.len() >= CROWD;
         let learners_wait = is_crowd && running + 1 >= CROWD;
         let due = self.nodes.iter_mut().filter(|(node, observed)| {
-            !observed.is_checking
+            let is_due = !observed.is_checking
                 && !observed.is_heard(now, timing)
-                && observed.next_check.is_none_or(|next| next <= now)
-                && !(learners_wait && is_live_learner(**node))
+                && observed.next_check.is_none_or(|next| next <= now);
+            is_due && !(learners_wait && is_live_learner(**node))
         });
         // First checks come first, so that many lost nodes cannot hide the loss of another one.
         let (node, observed) = due.min_by_key(|(_, observed)| observed.next_check)?;
