@@ -1,6 +1,8 @@
 //! Trial renewals of the leader lease, called *rehearsals*. They let a node that leads nothing show that it would be
 //! able to renew a lease. A rehearsal succeeds if the node catches up with the controller's Raft log in time.
 
+use std::time::Duration;
+
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{RaftNode, internal::ClusterHooks as _};
@@ -23,7 +25,7 @@ pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
     let renewals = &peers.renewals;
     let mut running = FuturesUnordered::new();
     let mut timer = RenewalTimer::new(node.watch());
-    let mut previous = Instant::now();
+    let mut previous: Option<Instant> = None;
     loop {
         let due = tokio::select! {
             biased;
@@ -35,11 +37,12 @@ pub(super) async fn rehearse(peers: &Peers, node: &RaftNode<ClusterState>) {
         let step = within / REHEARSALS;
         timer.schedule(context.transport.ticks().after(step));
         // A rehearsal without an answer may be lost. It is repeated sooner, but only while a controller is there.
-        let has_succeeded = renewals.age().is_some_and(|age| age <= previous.elapsed());
+        let since_previous = previous.map_or(Duration::MAX, |previous| previous.elapsed());
+        let has_succeeded = renewals.age().is_some_and(|age| age <= since_previous);
         let is_repeat = !has_succeeded && !running.is_empty() && renewals.was_polled_within(step * 3);
-        let is_due = due == Due::LeaderChanged || is_repeat || asked - previous >= step * 3 / 2;
+        let is_due = due == Due::LeaderChanged || is_repeat || since_previous >= step * 3 / 2;
         if is_due && needs_rehearsals(peers) {
-            previous = asked;
+            previous = Some(asked);
             running.push(async move {
                 if node.catch_up_once(within).await.is_ok() {
                     renewals.record(asked);
