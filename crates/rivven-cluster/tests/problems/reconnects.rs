@@ -170,14 +170,15 @@ async fn no_lock_is_lost_when_the_leader_falls_silent() {
 #[tokio::test(start_paused = true)]
 async fn no_put_fails_or_waits_for_a_dial_in_a_quick_rolling_restart() {
     let mut rig = healthy_cluster(3).await;
-    let clients = join_all((0..5).map(|number| client_of_a_crowd(&rig, number, SHORT_QUEUE))).await;
+    // As in any crowd, some client notices a lost connection at once, and asks its other node to stay.
+    let clients = join_all((0..33).map(|number| client_of_a_crowd(&rig, number, SHORT_QUEUE))).await;
     let longest = Cell::new(Duration::ZERO);
     let writing = join_all(clients.iter().map(async |(client, _)| {
         loop {
             let began = Instant::now();
             client.kv().put("key", "value").await.unwrap();
             longest.set(longest.get().max(began.elapsed()));
-            sleep(Duration::from_millis(700)).await;
+            sleep(Duration::from_millis(1_700)).await;
         }
     }));
     let restarts = async {

@@ -163,9 +163,10 @@ async fn snapshots_follow_the_growth_of_the_log_and_the_size_of_the_state() {
     let fabric = Fabric::new();
     let node = start_durable(&fabric, root.path(), 1, 1).await;
     let value = "v".repeat(1 << 20);
-    // Every key is new, so state and log grow alike: by 9 MiB, then by another 14.
+    // Every key is new, so state and log grow alike: by 7 MiB, then by another 14. The phase of node 1 shortens its
+    // first interval from 8 to 5.5 MiB.
     let mut keys = 0..;
-    for (puts, snapshots) in [(9, 1), (14, 2)] {
+    for (puts, snapshots) in [(7, 1), (14, 2)] {
         for key in keys.by_ref().take(puts) {
             put(&node, &key.to_string(), &value).await;
         }
@@ -181,7 +182,7 @@ async fn snapshots_follow_the_growth_of_the_log_and_the_size_of_the_state() {
     }
     let sizes = snapshot_sizes(root.path());
     assert!(
-        (8..=9).contains(&sizes[0]) && (16..=23).contains(&sizes[1]),
+        (6..=7).contains(&sizes[0]) && (14..=21).contains(&sizes[1]),
         "{sizes:?}"
     );
     node.shutdown().await;
