@@ -145,8 +145,17 @@ impl Guards {
 }
 
 impl Kv {
-    pub(crate) fn remote(client: Client<ClusterState>, guards: &Guards, timeout: Duration) -> Self {
-        Self::by(Arc::new(Remote(client)), guards, timeout)
+    pub(crate) fn remote(
+        client: Client<ClusterState>,
+        is_exactly_once: bool,
+        guards: &Guards,
+        timeout: Duration,
+    ) -> Self {
+        let remote = Remote {
+            client,
+            is_exactly_once,
+        };
+        Self::by(Arc::new(remote), guards, timeout)
     }
 
     fn by(backend: Arc<dyn Backend>, guards: &Guards, timeout: Duration) -> Self {

@@ -396,6 +396,10 @@ impl StateMachine for ClusterState {
         )
     }
 
+    fn is_renewal(command: &ClusterCommand) -> bool {
+        matches!(&command.ops[..], [Op::Kv(command)] if KvStore::is_renewal(command))
+    }
+
     fn needs_ticks(&self) -> bool {
         self.kv.needs_ticks()
     }

@@ -1,5 +1,6 @@
 //! `Client`: proposals and reads from a process that is not a member of the group.
 
+mod exactly_once;
 mod kv;
 mod kv_watch;
 mod query;

@@ -256,7 +256,12 @@ impl<S: StateMachine> Client<S> {
     }
 }
 
-async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Result<SessionId, ProposeError> {
+/// Opens a session whose id the log assigns.
+pub(crate) async fn open(
+    proposer: &dyn Proposer,
+    ttl: Duration,
+    within: Duration,
+) -> Result<SessionId, ProposeError> {
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
     let deadline = Instant::now() + within;
     let mut attempts = 0;

@@ -231,8 +231,7 @@ async fn submit_group(
     within: Duration,
 ) -> Vec<ProposeResult> {
     let all = |error: ProposeError| vec![Err(error); group.len()];
-    let bytes = group.iter().map(|proposal| proposal.body.len()).sum();
-    let Some(_permits) = proposer.limits().admit(group.len(), bytes) else {
+    let Some(_permits) = proposer.limits().admit(Proposal::size(group)) else {
         return all(ProposeError::Overloaded);
     };
     let mut attempts = Attempts::new(group.iter().all(Proposal::can_repeat));

@@ -19,6 +19,10 @@ impl StateMachine for KvStore {
         command.check()
     }
 
+    fn is_renewal(command: &KvCommand) -> bool {
+        matches!(command, KvCommand::RenewLease { .. })
+    }
+
     fn open_to(role: Role, _command: &KvCommand) -> bool {
         matches!(role, Role::Client | Role::Operator)
     }

@@ -104,6 +104,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         false
     }
 
+    /// Whether `command` only renews a lease. Renewals have messages, limits and a request rate of their own, so that a
+    /// client's other writes cannot cost it a lease. Counts only for commands of at most 64 bytes. Default: `false`.
+    fn is_renewal(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Returns whether an external client with a certificate of `role` may propose `command`. Nodes may propose any
     /// command. Default: `false`.
     fn open_to(_role: Role, _command: &Self::Command) -> bool {

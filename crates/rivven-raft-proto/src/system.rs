@@ -71,6 +71,11 @@ impl System {
         Ok(match command {
             SystemCommand::Tick { .. } | SystemCommand::Refound(_) => SystemResponse::Done,
             SystemCommand::OpenSession { ttl_ms } => self.open_session(index, ttl_ms, None),
+            SystemCommand::OpenNamedSession {
+                session,
+                ttl_ms,
+                seen_ms,
+            } => self.open_named_session(session, ttl_ms, seen_ms, None),
             SystemCommand::RenewSession { session } => session_response(self.sessions.renew(session)),
             SystemCommand::CloseSession { session } => session_response(self.sessions.close(session)),
             SystemCommand::Finalize {
@@ -91,6 +96,28 @@ impl System {
     /// Opens a session, for a client with its quota if one is named.
     pub fn open_session(&mut self, index: u64, ttl_ms: u64, client: Option<(&str, usize)>) -> SystemResponse {
         let id = index.saturating_add(self.refoundings.offset);
+        self.open(id, ttl_ms, client)
+    }
+
+    /// Applies [`SystemCommand::OpenNamedSession`], for a client with its quota if one is named.
+    pub fn open_named_session(
+        &mut self,
+        session: SessionId,
+        ttl_ms: u64,
+        seen_ms: u64,
+        client: Option<(&str, usize)>,
+    ) -> SystemResponse {
+        // The command is a repetition. `may_use` keeps any other client from using the session.
+        if self.sessions.is_open(session) {
+            return SystemResponse::SessionOpened { session };
+        }
+        if self.log_time_ms >= seen_ms.saturating_add(ttl_ms) {
+            return SystemResponse::NoSession;
+        }
+        self.open(session.0, ttl_ms, client)
+    }
+
+    fn open(&mut self, id: u64, ttl_ms: u64, client: Option<(&str, usize)>) -> SystemResponse {
         match self.sessions.open(id, ttl_ms, client) {
             Ok(session) => SystemResponse::SessionOpened { session },
             Err(refusal) => SystemResponse::Refused(refusal),

@@ -45,6 +45,7 @@ methods! {
     };
     /// Members and leader of the group.
     pub Members = 0x0118, "raft.members", Client, 64 => MAX_SMALL_BYTES, () => WireMembers, USERS, {
+        const IS_ANSWERED_EARLY: bool = true;
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
     /// Proof that a follower can relay: returns the leader, once that has confirmed a linearizable read of the
@@ -134,6 +135,10 @@ pub struct WireMembers {
     /// History of the node. Earlier releases neither write nor read it.
     #[serde(deserialize_with = "appended")]
     pub history: Option<WireHistory>,
+    /// Log time of the node in milliseconds, if the group accepts
+    /// [`OpenNamedSession`](crate::system::SystemCommand::OpenNamedSession).
+    #[serde(deserialize_with = "appended")]
+    pub log_time_ms: Option<u64>,
 }
 
 /// History that a node has. After a recovery, nodes with the same certificates may have different ones.
@@ -223,7 +228,7 @@ mod tests {
 
     /// The bytes are part of the wire format, see `docs/formats/raft.md`.
     #[test]
-    fn cause_and_history_follow_the_members_and_may_be_missing() {
+    fn cause_history_and_log_time_follow_the_members_and_may_be_missing() {
         let members = WireMembers {
             leader: None,
             nodes: BTreeMap::new(),
@@ -232,11 +237,12 @@ mod tests {
                 refoundings: 2,
                 is_abandoned: true,
             }),
+            log_time_ms: Some(9),
         };
         let bytes = postcard::to_allocvec(&members).unwrap();
-        assert_eq!(bytes, b"\0\0\x01\x03why\x01\x02\x01");
+        assert_eq!(bytes, b"\0\0\x01\x03why\x01\x02\x01\x01\x09");
         let earlier = postcard::from_bytes::<WireMembers>(b"\0\0\x01\x03why").unwrap();
-        assert!(earlier.cause.is_some() && earlier.history.is_none());
+        assert!(earlier.cause.is_some() && earlier.history.is_none() && earlier.log_time_ms.is_none());
         let cause = |bytes| postcard::from_bytes::<WireMembers>(bytes).unwrap().cause;
         assert_eq!((cause(&bytes), cause(b"\x01\x02\0")), (members.cause, None));
         postcard::from_bytes::<(Option<NodeId>, BTreeMap<NodeId, PeerAddr>)>(&bytes).unwrap();

@@ -139,6 +139,8 @@ pub(crate) struct Inner {
     pub(crate) supported: Levels,
     pub(crate) proposal_limits: ProposalLimits,
     pub(crate) client_loads: Arc<ClientLoads>,
+    /// Renewals of the clients, which never wait behind their other requests.
+    pub(crate) renewal_loads: ClientLoads,
     pub(crate) cut_off: Arc<CutOff>,
     pub(crate) forwarder: Arc<BatchForwarder>,
     pub(crate) reply_cache: Mutex<ReplyCache>,
@@ -385,6 +387,7 @@ impl Inner {
                 .await,
             proposal_limits: ProposalLimits::default(),
             client_loads: Arc::default(),
+            renewal_loads: ClientLoads::default(),
             cut_off: Arc::new(CutOff::new(Arc::clone(&source))),
             forwarder: Arc::new(BatchForwarder::new(
                 factory.transport.clone(),

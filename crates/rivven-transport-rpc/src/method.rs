@@ -78,6 +78,11 @@ pub trait Method: Send + Sync + 'static {
     /// Whether callers have a fallback for nodes of a release without the method. `call_leader` then fails with
     /// `unknown-method` at once. By default it takes such a node for one that is starting, and repeats the call.
     const HAS_FALLBACK: bool = false;
+    /// Whether a node answers the method while a client connects, so that the client's first call needs no round trip.
+    ///
+    /// Only for a cheap read with the request `()`: the handler runs for every connection of a client, and the answer
+    /// may be a moment older than the call.
+    const IS_ANSWERED_EARLY: bool = false;
     /// Keys that a call of a client may touch, and its cost. The [`Router`](crate::Router) enforces both, so the handler
     /// needs no guard of its own.
     ///

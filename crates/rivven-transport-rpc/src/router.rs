@@ -56,6 +56,7 @@ struct Entry {
     spec: MethodSpec,
     /// Cost of a call of a client. `None` if clients may not call the method.
     cost: Option<Cost>,
+    is_answered_early: bool,
     handler: Handler,
 }
 
@@ -145,6 +146,7 @@ impl Router {
         self.insert(&Entry {
             spec,
             cost,
+            is_answered_early: M::IS_ANSWERED_EARLY,
             handler: erased,
         });
     }
@@ -308,6 +310,9 @@ pub trait Dispatch {
     /// Whether any registered method accepts callers without a certificate.
     fn answers_uncertified(&self) -> bool;
 
+    /// Registered methods with [`Method::IS_ANSWERED_EARLY`].
+    fn early_methods(&self) -> Vec<MethodSpec>;
+
     /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
     /// role, and whether its certificate had expired when it connected.
     fn refuse(&self, id: u16, class: Class, caller: (Role, bool), len: usize) -> Option<Rejection>;
@@ -373,6 +378,12 @@ impl Dispatch for Router {
 
     fn answers_uncertified(&self) -> bool {
         self.table.load().values().any(|entry| entry.spec.strangers)
+    }
+
+    fn early_methods(&self) -> Vec<MethodSpec> {
+        let table = self.table.load();
+        let early = table.values().filter(|entry| entry.is_answered_early);
+        early.map(|entry| entry.spec).collect()
     }
 
     fn refuse(&self, id: u16, class: Class, (role, expired): (Role, bool), len: usize) -> Option<Rejection> {

@@ -41,6 +41,7 @@ mod dial;
 mod dial_limit;
 mod discover;
 mod driver;
+mod early_answers;
 mod explain;
 mod frame;
 mod guard;

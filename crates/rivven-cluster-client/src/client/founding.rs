@@ -30,6 +30,7 @@ methods! {
     /// Asks a node for its founding, which identifies the cluster that the node belongs to. The answer is `None` if the
     /// node has no founding yet. Nodes of earlier releases do not support this call.
     AskFounding = 0x0242, "cluster.founding", Client, 0 => 4 << 10, () => Option<FoundingAnswer>, Roles::ANY, {
+        const IS_ANSWERED_EARLY: bool = true;
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
     };
 }

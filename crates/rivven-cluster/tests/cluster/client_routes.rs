@@ -112,6 +112,41 @@ async fn a_follower_relays_with_the_permissions_and_the_name_of_the_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_do_not_wait_behind_the_writes_of_a_client_over_its_rate() {
+    let hosts = new_rig(3);
+    let nodes = hosts.start_all().await;
+    eventually(&nodes, "quotas apply", || {
+        nodes.iter().all(Cluster::limits_clients)
+    })
+    .await;
+    let rate = [("client-requests-per-second".into(), Some("100".into()))];
+    nodes[0].partitions().configure(rate.into()).await.unwrap();
+    let relayed = client_without(&hosts, nodes[0].status().controller.unwrap()).await;
+    for client in [hosts.client_of(&[1, 2, 3]).await, relayed] {
+        let kv = client.kv().with_timeout(Duration::from_secs(60));
+        let lease = kv.grant_lease(Duration::from_secs(60)).await.unwrap();
+        let session = kv.open_session(Duration::from_secs(60)).await.unwrap();
+        // These take 20 s at that rate.
+        let puts = futures_util::future::join_all((0..2_000).map(|_| kv.put("own/a", "1")));
+        let renewing = async {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let kv = kv.clone().with_timeout(Duration::from_secs(5));
+            kv.renew_lease(lease).await.unwrap();
+            kv.renew_session(session).await.unwrap();
+        };
+        tokio::select! {
+            biased;
+            _ = puts => panic!("the puts have not waited"),
+            () = renewing => {}
+        }
+        client.shutdown().await;
+    }
+    for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_learns_of_added_nodes_and_returns_to_its_seeds() {
     let hosts = rig_with_newcomers(1, 2);
     let first = hosts.start_all().await.remove(0);

@@ -179,6 +179,8 @@ pub(super) struct Routes {
     has_seen_leader: bool,
     /// Most restores and recoveries in the history of a member that has named a leader.
     refoundings: u64,
+    /// Log time in the latest answer that has named a leader. `None` if the group has no named sessions.
+    pub(super) log_time_ms: Option<u64>,
     /// Shortest round trip to any member.
     round_trip: Option<Duration>,
     /// Time that the last leader may need if all its clients call at once.
@@ -377,7 +379,11 @@ impl Routes {
             nodes,
             cause,
             history,
+            log_time_ms,
         } = self.check_history(answer);
+        if leader.is_some() {
+            self.log_time_ms = log_time_ms;
+        }
         self.has_seen_leader |= leader.is_some();
         if leader == Some(node) {
             self.members.retain(|known, _| nodes.contains_key(known));

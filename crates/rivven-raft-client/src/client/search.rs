@@ -263,6 +263,12 @@ impl Search {
         self.routes.borrow().abandonment()
     }
 
+    /// Waits for a route, and returns a log time that the group has reached. `None` if it has no named sessions.
+    pub(super) async fn log_time_ms(self: &Arc<Self>, deadline: Instant) -> Option<u64> {
+        self.find(Need::Leader, deadline).await.ok()?;
+        self.routes.borrow().log_time_ms
+    }
+
     /// Leader that the client last heard of.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.routes.borrow().leader()
@@ -417,7 +423,8 @@ impl Search {
                 break answer;
             }
         };
-        let round_trip = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
+        let took = asked.elapsed() / if was_connected { 1 } else { FIRST_CALL_ROUND_TRIPS };
+        let round_trip = self.round_trip_to(node, took);
         self.routes.send_if_modified(|routes| {
             match answer {
                 Ok(answer) => {
@@ -441,14 +448,21 @@ impl Search {
         let answer = self.transport.call::<Members>(node, &(), ctx).await.ok();
         let leader = answer.as_ref().and_then(|answer| answer.leader);
         let now = Instant::now();
+        let round_trip = self.round_trip_to(node, now - asked);
         self.routes.send_if_modified(|routes| {
-            let moved = answer.map(|answer| routes.answered(node, answer, now - asked, now));
+            let moved = answer.map(|answer| routes.answered(node, answer, round_trip, now));
             for (node, addr) in moved.into_iter().flatten() {
                 self.transport.set_address(node, addr);
             }
             routes.leader_check_ended(node, leader, now);
             routes.has_news()
         });
+    }
+
+    /// Round trip to `node`, whose answer `took` this long. An answer that came with the node's hello takes no time.
+    fn round_trip_to(&self, node: NodeId, took: Duration) -> Duration {
+        let link = self.transport.link(node);
+        link.map_or(took, |link| link.round_trip.max(took))
     }
 
     async fn ask_relay(&self, node: NodeId) {

@@ -5,6 +5,7 @@
 //! a caller sends its own, without a task or a timer. No proposal waits for that caller, whose future may not be polled.
 //!
 //! Bulk proposals have messages of their own, and only as many are in flight as the leader answers in a moment.
+//! Renewals have messages of their own too, so that they wait for no other proposal.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -83,7 +84,14 @@ pub struct BatchForwarder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Destination {
     node: NodeId,
-    is_bulk: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Renewal,
+    Ordinary,
+    Bulk,
 }
 
 /// Proposals waiting for one node.
@@ -223,9 +231,13 @@ impl BatchForwarder {
                 Some(admitted) => permit = admitted,
             }
         }
-        let is_bulk = permit.is_some();
+        let kind = match permit {
+            Some(_) => Kind::Bulk,
+            None if Proposal::size(proposals).are_renewals => Kind::Renewal,
+            None => Kind::Ordinary,
+        };
         // Pinned here, because an argument of an `async fn` takes its size twice.
-        let sent = pin!(self.exchange(Destination { node, is_bulk }, proposals, deadline));
+        let sent = pin!(self.exchange(Destination { node, kind }, proposals, deadline));
         let responses = unless_replaced(sent, replaced).await?;
         if let (Some(permit), Ok([ProposeResponse::Done { .. }, ..])) = (permit, responses.as_deref()) {
             permit.complete();

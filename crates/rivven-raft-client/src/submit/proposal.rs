@@ -7,6 +7,7 @@ use rivven_kv::Refusal;
 use rivven_raft_proto::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
     command::{self, ClientCommand, Namespace, Sender},
+    limits::{ProposalLimits, ProposalsSize},
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use rivven_transport_rpc::decode::{self, DecodeError};
@@ -66,6 +67,8 @@ pub struct Proposal {
     pub needs: Needs,
     /// Whether it is never held back.
     pub is_urgent: bool,
+    /// Whether it only renews a lease or a session.
+    pub is_renewal: bool,
 }
 
 impl Proposal {
@@ -101,11 +104,13 @@ impl Proposal {
             }
             Err(error) => return Err(not_encodable(&error)),
         }
+        let is_small = body.len() - tag_len <= ProposalLimits::MAX_RENEWAL_BYTES;
         Ok(Self {
             namespace: namespace.number(),
             body: body.into(),
             needs: Needs::of::<S>(command),
             is_urgent: S::is_urgent(command),
+            is_renewal: is_small && S::is_renewal(command),
         })
     }
 
@@ -118,7 +123,17 @@ impl Proposal {
             body: body.into(),
             needs: Needs::of_system(command),
             is_urgent: true,
+            is_renewal: matches!(command, SystemCommand::RenewSession { .. }),
         })
+    }
+
+    /// Size of `proposals`, as the limits count it.
+    pub fn size(proposals: &[Self]) -> ProposalsSize {
+        ProposalsSize {
+            count: proposals.len(),
+            bytes: proposals.iter().map(|proposal| proposal.body.len()).sum(),
+            are_renewals: proposals.iter().all(|proposal| proposal.is_renewal),
+        }
     }
 
     /// Returns whether the proposal can be repeated even though it may have been applied.
@@ -128,6 +143,16 @@ impl Proposal {
                 .is_some_and(|command| command.namespace == Namespace::Session.number()),
             Some(Namespace::Session) => true,
             Some(Namespace::System | Namespace::Application) | None => false,
+        }
+    }
+
+    /// The first proposal of one session, as the first of `session`.
+    pub(crate) fn in_session(&self, session: SessionId) -> Self {
+        let command = SessionTag::decode(&self.body).map(|(_, command)| command);
+        let tag = SessionTag { session, seq: 1 }.encode();
+        Self {
+            body: [&tag[..], &command.unwrap_or_default()].concat().into(),
+            ..self.clone()
         }
     }
 

@@ -55,6 +55,17 @@ pub enum SystemCommand {
     Member(MemberCommand),
     /// Restarts the group with a single member. Never proposed.
     Refound(Box<Refound>),
+    /// Opens a session whose id the client has chosen, so that a command in the session can follow in the same message.
+    /// Can be repeated. Needs [`Self::NAMED_SESSIONS_LEVEL`].
+    OpenNamedSession {
+        /// Id of the session, from [`Self::named_session`].
+        session: SessionId,
+        /// Time to live in milliseconds.
+        ttl_ms: u64,
+        /// Log time that the client has seen. Once `ttl_ms` have passed since then, the command opens nothing: the
+        /// session may have expired by then, and a delayed message would apply its command a second time.
+        seen_ms: u64,
+    },
 }
 
 /// Response to a [`SystemCommand`].
@@ -79,6 +90,14 @@ pub enum SystemResponse {
 }
 
 impl SystemCommand {
+    /// Level of the feature `rivven` from which on a client may choose the id of a session.
+    pub const NAMED_SESSIONS_LEVEL: u32 = 9;
+
+    /// Id of a named session, from a `random` number. Its highest bit tells it from the ids that the log assigns.
+    pub const fn named_session(random: u64) -> SessionId {
+        SessionId(random | 1 << 63)
+    }
+
     /// Commands that refound a group, in the order of the log. The arguments are the fields of a [`Refound`].
     pub fn of_refounding(
         record: Refounding,
@@ -115,6 +134,13 @@ impl SystemCommand {
                 "a running group cannot be refounded",
             )),
             Self::OpenSession { ttl_ms } => check_ttl(*ttl_ms),
+            Self::OpenNamedSession { session, .. } if *session != Self::named_session(session.0) => {
+                Err(Refusal::new(
+                    "malformed-request",
+                    "the id of a named session must have its highest bit set",
+                ))
+            }
+            Self::OpenNamedSession { ttl_ms, .. } => check_ttl(*ttl_ms),
             Self::RenewSession { .. } | Self::CloseSession { .. } => Ok(()),
             Self::Finalize { feature, level, .. } => check_level(feature, *level),
             Self::Member(command) => command.check(),
@@ -131,9 +157,10 @@ impl SystemCommand {
             // Membership changes are requested from the leader, which checks them against the state of the
             // group.
             Self::Tick { .. } | Self::Member(_) | Self::Refound(_) => Roles::of(&[]),
-            Self::OpenSession { .. } | Self::RenewSession { .. } | Self::CloseSession { .. } => {
-                Roles::of(&[Role::Node, Role::Operator, Role::Client])
-            }
+            Self::OpenSession { .. }
+            | Self::OpenNamedSession { .. }
+            | Self::RenewSession { .. }
+            | Self::CloseSession { .. } => Roles::of(&[Role::Node, Role::Operator, Role::Client]),
             Self::Finalize { .. } => Roles::of(&[Role::Node, Role::Operator]),
         };
         if role.is_some_and(|role| allowed.contains(role)) {

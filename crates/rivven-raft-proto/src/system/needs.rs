@@ -1,6 +1,6 @@
 //! [`Needs`]: the feature level that a command requires.
 
-use super::command::SystemCommand;
+use super::{RIVVEN_FEATURE, command::SystemCommand};
 use crate::StateMachine;
 
 /// Condition under which the leader may write a command to the log, so that every member understands it.
@@ -22,9 +22,17 @@ impl Needs {
 
     /// Returns the feature level that a system command requires.
     pub fn of_system(command: &SystemCommand) -> Self {
-        if let SystemCommand::Finalize { feature, level, .. } = command {
-            return Self::Supported(feature.clone(), *level);
+        match command {
+            SystemCommand::Finalize { feature, level, .. } => Self::Supported(feature.clone(), *level),
+            SystemCommand::OpenNamedSession { .. } => {
+                Self::Finalized(RIVVEN_FEATURE, SystemCommand::NAMED_SESSIONS_LEVEL)
+            }
+            SystemCommand::Tick { .. }
+            | SystemCommand::OpenSession { .. }
+            | SystemCommand::RenewSession { .. }
+            | SystemCommand::CloseSession { .. }
+            | SystemCommand::Member(_)
+            | SystemCommand::Refound(_) => Self::Nothing,
         }
-        Self::Nothing
     }
 }

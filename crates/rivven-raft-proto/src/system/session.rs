@@ -146,10 +146,14 @@ impl Sessions {
         self.windows.is_empty()
     }
 
-    /// Opens a session, for a client with its quota if one is named. Its id is derived from the index of the log entry.
+    pub(super) fn is_open(&self, id: SessionId) -> bool {
+        self.windows.get(&id.0).is_some()
+    }
+
+    /// Opens a session, for a client with its quota if one is named.
     pub(super) fn open(
         &mut self,
-        index: u64,
+        id: u64,
         ttl_ms: u64,
         client: Option<(&str, usize)>,
     ) -> Result<SessionId, Refusal> {
@@ -163,12 +167,12 @@ impl Sessions {
                 format!("{most} sessions are open, a fixed limit; close some, or wait until some end");
             return Err(Refusal::new("too-many-sessions", message));
         }
-        self.windows.insert(index, AppliedWindow::default());
-        self.expiry.renew(index, ttl_ms);
+        self.windows.insert(id, AppliedWindow::default());
+        self.expiry.renew(id, ttl_ms);
         if let Some((client, _)) = client {
-            self.owners.insert(index, client);
+            self.owners.insert(id, client);
         }
-        Ok(SessionId(index))
+        Ok(SessionId(id))
     }
 
     pub(super) fn renew(&mut self, id: SessionId) -> Option<()> {

@@ -43,6 +43,22 @@ fn propose(system: &mut System, index: u64, session: SessionId, seq: u64, comman
 }
 
 #[test]
+fn a_delayed_message_never_opens_a_named_session_a_second_time() {
+    let session = SystemCommand::named_session(7);
+    let message = |system: &mut System, index| {
+        system.open_named_session(session, TTL, 0, None);
+        propose(system, index, session, 1, b"put")
+    };
+    for delay_ms in (0..3 * TTL).step_by(250) {
+        let mut system = System::default();
+        assert_eq!(message(&mut system, 1), Admission::New);
+        (0..=delay_ms).step_by(250).for_each(|now_ms| system.tick(now_ms));
+        let mut system = restored(&encoded(&system)).unwrap();
+        assert_ne!(message(&mut system, 2), Admission::New, "after {delay_ms} ms");
+    }
+}
+
+#[test]
 fn a_number_is_answered_once_and_repeated_with_the_first_answer() {
     let mut system = System::default();
     let session = open(&mut system, 7, TTL);

@@ -1,5 +1,6 @@
 //! Tests of clients with real nodes over an in-memory network.
 
+mod exactly_once;
 mod sick;
 mod spread;
 mod watch;

@@ -7,7 +7,7 @@ pub(crate) mod reply_cache;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_proto::{StateMachine, command::ClientCommand, wire::ProposeResponse};
+use rivven_raft_proto::{StateMachine, command::ClientCommand, limits::ProposalsSize, wire::ProposeResponse};
 use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
@@ -18,23 +18,25 @@ use crate::{
 };
 
 impl Inner {
-    /// Counts `count` proposals of the client whose request the current task handles, and waits until they have their
+    /// Counts proposals of the client whose request the current task handles, and waits until they have their
     /// turn at its rate. `None` if the request comes from a member.
     ///
     /// # Errors
     /// Response to each of the proposals: the client exceeds its quota, or they pile up because there is no quorum.
     pub(crate) async fn admit_proposals(
         &self,
-        (count, bytes): (usize, usize),
+        size: ProposalsSize,
         deadline: Instant,
     ) -> Result<Option<InFlight<'_>>, ProposeResponse> {
         let Some(client) = Principal::current() else {
             return Ok(None);
         };
         let per_second = self.shared.numbers().client_limits.requests_per_second;
-        let proposals = self
-            .client_loads
-            .propose(&client.name, (count, bytes), per_second, deadline);
+        let loads = match size.are_renewals {
+            true => &self.renewal_loads,
+            false => &*self.client_loads,
+        };
+        let proposals = loads.propose(&client.name, (size.count, size.bytes), per_second, deadline);
         proposals
             .await
             .map(Some)

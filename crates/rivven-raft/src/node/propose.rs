@@ -116,8 +116,7 @@ impl Proposer for Inner {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
             };
-            let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
-            let load = match self.admit_proposals((count, bytes), deadline).await {
+            let load = match self.admit_proposals(Proposal::size(proposals), deadline).await {
                 Ok(load) => load,
                 Err(response) => return Ok(Attempt::answered(leader, count, Ok(vec![response; count]))),
             };

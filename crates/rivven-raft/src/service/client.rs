@@ -8,6 +8,7 @@ use rivven_raft_client::submit::{Proposal, Proposer};
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{ClientCommand, Namespace},
+    limits::{ProposalLimits, ProposalsSize},
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
@@ -68,26 +69,33 @@ pub(super) async fn propose_many(
         return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
     };
     let observer = Observer::of(node.driver.observer.get(), caller.role);
-    let bytes = proposals.iter().map(|proposal| proposal.body.len()).sum();
+    let machine_type = node.shared.machine_type();
+    let size = ProposalsSize {
+        count: proposals.len(),
+        bytes: proposals.iter().map(|proposal| proposal.body.len()).sum(),
+        are_renewals: proposals
+            .iter()
+            .all(|proposal| is_renewal(machine_type, proposal)),
+    };
     if via == Via::Relay
         && let Err(response) = relay::learn_level(&node, caller.deadline).boxed().await
     {
         return Ok(vec![response; proposals.len()]);
     }
-    let load = match node
-        .admit_proposals((proposals.len(), bytes), caller.deadline)
-        .await
-    {
+    let load = match node.admit_proposals(size, caller.deadline).await {
         Ok(load) => load,
         Err(response) => return Ok(vec![response; proposals.len()]),
     };
-    let Some(_admitted) = node.proposal_limits.admit(proposals.len(), bytes) else {
+    let Some(_admitted) = node.proposal_limits.admit(size) else {
         return Ok(vec![ProposeResponse::Overloaded; proposals.len()]);
     };
     let unanswered = observer
         .as_ref()
         .and_then(|observer| observer.remember(&proposals));
-    let (accepted, refused) = check_all(&node, caller.role, proposals, observer.as_ref());
+    let (mut accepted, refused) = check_all(&node, caller.role, proposals, observer.as_ref());
+    for proposal in &mut accepted {
+        proposal.is_renewal = size.are_renewals;
+    }
     let responses = match via {
         Via::Leader => {
             node.propose_here(caller.peer.node, &accepted, caller.deadline)
@@ -133,6 +141,7 @@ fn check_all(
                     body: proposal.body,
                     needs,
                     is_urgent: false,
+                    is_renewal: false,
                 };
                 accepted.push(match &client {
                     Some(client) => proposal.of_client(client),
@@ -172,6 +181,33 @@ pub(super) async fn held_reply(
     ticket: u64,
 ) -> Result<Option<Bytes>, Rejection> {
     Ok(node.reply_cache().take(ticket, Instant::now()))
+}
+
+/// Whether `proposal` only renews a lease or a session. Decodes only small commands, because the sender has not been
+/// admitted yet.
+fn is_renewal(machine_type: MachineType, proposal: &WireProposal) -> bool {
+    let (namespace, body) = match Namespace::of(proposal.namespace) {
+        Some(Namespace::Client) => match ClientCommand::decode(&proposal.body) {
+            Some(command) => (Namespace::of(command.namespace), command.body),
+            None => return false,
+        },
+        namespace => (namespace, proposal.body.clone()),
+    };
+    let renews = |command: &[u8]| {
+        command.len() <= ProposalLimits::MAX_RENEWAL_BYTES && (machine_type.is_renewal)(command)
+    };
+    match namespace {
+        Some(Namespace::Application) => renews(&body),
+        Some(Namespace::Session) => SessionTag::decode(&body).is_some_and(|(_, command)| renews(&command)),
+        Some(Namespace::System) => {
+            body.len() <= ProposalLimits::MAX_RENEWAL_BYTES
+                && matches!(
+                    SystemCommand::from_proposal(&body),
+                    Ok(SystemCommand::RenewSession { .. })
+                )
+        }
+        Some(Namespace::Client) | None => false,
+    }
 }
 
 /// Validates a proposal like the node that it came from, and returns its requirements.
@@ -335,8 +371,10 @@ pub(super) async fn members(node: Arc<Inner>, _caller: Caller, (): ()) -> Result
         return Err(rejection);
     }
     let abandoned = node.abandoned.cause();
+    let numbers = node.shared.numbers();
+    let has_named_sessions = numbers.rivven_level >= SystemCommand::NAMED_SESSIONS_LEVEL;
     let history = WireHistory {
-        refoundings: node.shared.numbers().refoundings,
+        refoundings: numbers.refoundings,
         is_abandoned: abandoned.is_some(),
     };
     let leader = node.source.confirmed_leader().ok().flatten();
@@ -346,5 +384,6 @@ pub(super) async fn members(node: Arc<Inner>, _caller: Caller, (): ()) -> Result
         nodes: node.source.addresses(),
         cause: abandoned.or_else(|| leader.is_none().then(|| without_leader(&node.status())).flatten()),
         history: Some(history),
+        log_time_ms: has_named_sessions.then_some(numbers.log_time_ms),
     })
 }

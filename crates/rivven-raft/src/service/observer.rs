@@ -118,7 +118,9 @@ impl Observer {
             }
             Some(Namespace::System) => {
                 let command = match postcard::from_bytes(&proposal.body) {
-                    Ok(SystemCommand::OpenSession { .. }) => ObservedCommand::OpenSession,
+                    Ok(SystemCommand::OpenSession { .. } | SystemCommand::OpenNamedSession { .. }) => {
+                        ObservedCommand::OpenSession
+                    }
                     Ok(SystemCommand::CloseSession { session }) => ObservedCommand::CloseSession(session),
                     Ok(SystemCommand::Finalize { feature, level, .. }) => {
                         return self.0.observe(ObservedCommand::Finalize(&feature, level), result);

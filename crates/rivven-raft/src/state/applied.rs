@@ -454,9 +454,16 @@ impl Applied {
                 SystemResponse::Done
             }
             SystemCommand::OpenSession { ttl_ms } => {
-                let quota = self.machine.client_limits().sessions;
-                let client = client.map(|client| (client.name, quota));
-                self.system.open_session(id.index, ttl_ms, client)
+                self.system
+                    .open_session(id.index, ttl_ms, self.with_session_quota(client))
+            }
+            SystemCommand::OpenNamedSession {
+                session,
+                ttl_ms,
+                seen_ms,
+            } => {
+                let client = self.with_session_quota(client);
+                self.system.open_named_session(session, ttl_ms, seen_ms, client)
             }
             SystemCommand::RenewSession { session } | SystemCommand::CloseSession { session }
                 if !self.system.may_use(session, client) =>
@@ -471,6 +478,10 @@ impl Applied {
             reply: encode(&response)?,
             digested: response.without_texts().as_ref().map(encode).transpose()?,
         })
+    }
+
+    fn with_session_quota<'a>(&self, client: Option<Client<'a>>) -> Option<(&'a str, usize)> {
+        client.map(|client| (client.name, self.machine.client_limits().sessions))
     }
 
     fn change_system(&mut self, id: &LogId, command: SystemCommand) -> Result<SystemResponse, String> {

@@ -32,6 +32,8 @@ type Check = fn(Option<Role>, Option<&KeyGrants>, &[u8]) -> Result<Needs, Refusa
 pub(crate) struct MachineType {
     /// Validates an encoded command of a caller with this role and these grants, and returns its requirements.
     pub(crate) check: Check,
+    /// [`StateMachine::is_renewal`] for an encoded command.
+    pub(crate) is_renewal: fn(&[u8]) -> bool,
     /// Decodes the output of [`ErasedSnapshot::encode`].
     pub(crate) decode_snapshot: fn(&mut dyn io::Read) -> io::Result<Box<dyn ErasedSnapshot>>,
 }
@@ -41,6 +43,7 @@ impl MachineType {
     pub(crate) const fn of<S: StateMachine>() -> Self {
         Self {
             check: check::<S>,
+            is_renewal: |command| decode::exact(command).is_ok_and(|command| S::is_renewal(&command)),
             decode_snapshot: |input| Ok(Box::new(TypedSnapshot::<S>(S::decode_snapshot(input)?))),
         }
     }

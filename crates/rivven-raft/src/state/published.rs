@@ -10,6 +10,8 @@ use rivven_transport_rpc::internal::lock;
 pub(crate) struct Numbers {
     /// Finalised level of the feature `rivven`.
     pub(crate) rivven_level: u32,
+    /// Log time in milliseconds.
+    pub(crate) log_time_ms: u64,
     /// Number of open sessions.
     pub(crate) sessions: usize,
     /// Number of members, including those that were added and have not joined.
@@ -29,6 +31,7 @@ impl Published {
     pub(crate) fn set(&self, system: &System, client_limits: ClientLimits) {
         *lock(&self.0) = Numbers {
             rivven_level: system.features.rivven_level(),
+            log_time_ms: system.log_time_ms,
             sessions: system.sessions.lens().0,
             members: system.members.count(),
             refoundings: system.refoundings.count(),

@@ -13,6 +13,7 @@ use super::{
     config::bound_bulk,
     connection_limits::Kind,
     control,
+    early_answers::EarlyAnswers,
     hello::{Hello, Purpose, Refusal, write_hello},
     hello_exchange::{HelloError, broken, receive_hello, report},
     inbound::{self, Admitted, Inbound},
@@ -118,7 +119,13 @@ async fn greet(
     if !expired && name.subject.is_member() {
         shared.observe(name.subject.node(), hello.observed.ip());
     }
-    let answer = shared.hello(hello.purpose, connection.remote_address());
+    let mut answer = shared.hello(hello.purpose, connection.remote_address());
+    if let Some(client) = &principal
+        && hello.early_answers.is_some()
+        && !expired
+    {
+        answer.early_answers = Some(EarlyAnswers::for_client(shared, &hello.identity, client).await);
+    }
     write_hello(send, &answer)
         .await
         .map_err(|_| broken(&connection))?;

@@ -1,6 +1,6 @@
 //! Dialling: single attempts, and the task that keeps a connection to a peer while calls need one.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use quinn::{ConnectionError, VarInt};
 use rivven_crypto::random_bytes;
@@ -156,7 +156,7 @@ pub(super) async fn adopt(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     purpose: Purpose,
-    (connection, dialled, own): (Connection, Dialled, NodeIdentity),
+    (connection, mut dialled, own): (Connection, Dialled, NodeIdentity),
 ) -> Result<(), DialError> {
     let streams = open_streams(shared, peer.node, &connection, purpose)
         .await
@@ -164,7 +164,7 @@ pub(super) async fn adopt(
     if purpose == Purpose::Bulk {
         bound_bulk(&connection);
     }
-    let outbound = Outbound::new(connection, streams, own);
+    let outbound = Outbound::new(connection, streams, own, mem::take(&mut dialled.early_answers));
     peer.route(purpose).replace(&outbound);
     let running = run(outbound, Arc::clone(peer), purpose, dialled, Arc::clone(shared));
     shared.tasks.spawn(running);
@@ -227,6 +227,7 @@ async fn run(
         identity: _,
         subject,
         control,
+        early_answers: _,
         registration: _registration,
     } = dialled;
     info!(peer = %subject, ?purpose, carrier = %outbound.connection.carrier(), dialled = true, "connected");

@@ -15,6 +15,7 @@ use super::{
     carrier::{RecvStream, SendStream},
     causes::{EXPIRED, REVOKED, ROLLED_BACK},
     close,
+    early_answers::{self, EarlyAnswers},
 };
 use crate::identity::{RevokedBy, Subject};
 
@@ -34,8 +35,8 @@ pub(super) type Versions = (u16, u16);
 /// Length of magic and versions in bytes, which are the same in every version.
 const HEAD_LEN: usize = 4 + 2 + 2;
 
-/// Longest accepted hello in bytes.
-const MAX_LEN: usize = 512;
+/// Longest accepted hello in bytes. Releases before 0.1.5 accept only 512, but ask for no early answers.
+const MAX_LEN: usize = 512 + early_answers::MAX_BYTES;
 
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub(super) struct Hello {
     pub(super) identity: PeerIdentity,
     /// Address of the receiver as seen by the sender.
     pub(super) observed: SocketAddr,
+    /// A client asks for early answers with an empty list, and the node then fills the list in its own hello.
+    pub(super) early_answers: Option<EarlyAnswers>,
 }
 
 /// Reason to refuse a connection. The QUIC close frame carries its code and text.
@@ -229,6 +232,9 @@ impl Hello {
             }
         }
         out.put_u16(self.observed.port());
+        if let Some(answers) = &self.early_answers {
+            answers.encode(&mut out);
+        }
         out
     }
 
@@ -279,6 +285,7 @@ impl Hello {
             cluster,
             identity,
             observed: SocketAddr::new(ip, fixed.get_u16()),
+            early_answers: bytes.get(LEN..).and_then(EarlyAnswers::decode),
         })
     }
 }
@@ -328,6 +335,7 @@ mod tests {
                 boot_epoch: BootEpoch(4),
             },
             observed: "10.0.0.5:9093".parse().unwrap(),
+            early_answers: None,
         }
     }
 

@@ -14,6 +14,7 @@ use tracing::debug;
 use super::{
     carrier::{Connection, RecvStream},
     control,
+    early_answers::EarlyAnswers,
     explain::explain,
     hello::{Hello, Purpose, Refusal, read_hello, write_hello},
     peer::Registration,
@@ -31,6 +32,7 @@ pub(super) struct Dialled {
     pub(super) identity: PeerIdentity,
     pub(super) subject: Subject,
     pub(super) control: control::Streams,
+    pub(super) early_answers: EarlyAnswers,
     /// `None` for discovery.
     pub(super) registration: Option<Registration>,
 }
@@ -93,7 +95,10 @@ async fn greet(
 ) -> Result<Dialled, HelloError> {
     let name = shared.certify(connection, Side::Answered)?.name;
     let (send, recv) = streams.insert(connection.open_bi().await?);
-    let hello = shared.hello(purpose, connection.remote_address());
+    let mut hello = shared.hello(purpose, connection.remote_address());
+    if purpose == Purpose::Main && !shared.is_member() {
+        hello.early_answers = Some(EarlyAnswers::default());
+    }
     write_hello(send, &hello).await.map_err(|_| broken(connection))?;
     let hello = receive_hello(shared, connection, recv, &name).await?;
     let registration = register(shared, connection, purpose, &hello.identity)?;
@@ -102,6 +107,7 @@ async fn greet(
         identity: hello.identity,
         subject: name.subject,
         control: streams.take().ok_or_else(|| broken(connection))?,
+        early_answers: hello.early_answers.unwrap_or_default(),
         registration,
     })
 }

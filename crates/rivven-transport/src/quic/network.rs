@@ -75,6 +75,11 @@ impl QuicNetwork {
             };
             // A connection that a client has kept from a discovery is replaced by this task too.
             keep_connected(&self.shared, &peer, purpose);
+            if body.is_empty()
+                && let Some(answer) = outbound.take_early_answer(method.id)
+            {
+                return Ok(answer);
+            }
             let Some(stream) = outbound.stream(method.class).cloned() else {
                 return Err(no_address(to));
             };

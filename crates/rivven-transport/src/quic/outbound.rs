@@ -1,12 +1,13 @@
 //! Outbound connection: dialled by this node, for its own calls and transfers.
 
 use std::sync::{
-    Arc,
+    Arc, Mutex,
     atomic::{AtomicBool, Ordering},
 };
 
+use bytes::Bytes;
 use rivven_transport_pki::internal::TlsCredentials as _;
-use rivven_transport_rpc::Class;
+use rivven_transport_rpc::{Class, internal::lock};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},
@@ -16,6 +17,7 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use super::{
     call_stream::{CallStream, CallStreams},
     carrier::Connection,
+    early_answers::{EarlyAnswers, Unused},
 };
 use crate::identity::NodeIdentity;
 
@@ -32,6 +34,7 @@ pub(super) enum Leave {
 pub(super) struct Outbound {
     pub(super) connection: Connection,
     streams: CallStreams,
+    early_answers: Mutex<Unused>,
     /// Identity of this node when it dialled.
     own: NodeIdentity,
     /// The peer's certificate or authorities have changed since this connection was made.
@@ -45,10 +48,16 @@ pub(super) struct Outbound {
 }
 
 impl Outbound {
-    pub(super) fn new(connection: Connection, streams: CallStreams, own: NodeIdentity) -> Arc<Self> {
+    pub(super) fn new(
+        connection: Connection,
+        streams: CallStreams,
+        own: NodeIdentity,
+        early_answers: EarlyAnswers,
+    ) -> Arc<Self> {
         Arc::new(Self {
             connection,
             streams,
+            early_answers: Mutex::new(Unused::new(early_answers)),
             own,
             outdated: AtomicBool::new(false),
             left: watch::Sender::new(None),
@@ -64,6 +73,11 @@ impl Outbound {
             .iter()
             .find(|(of, _)| *of == class)
             .map(|(_, stream)| stream)
+    }
+
+    /// Takes the answer to `method` that the peer has sent in its hello.
+    pub(super) fn take_early_answer(&self, method: u16) -> Option<Bytes> {
+        lock(&self.early_answers).take(method)
     }
 
     pub(super) fn is_open(&self) -> bool {

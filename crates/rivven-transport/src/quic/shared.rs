@@ -288,6 +288,7 @@ impl Shared {
             cluster: self.local.cluster,
             identity: self.local.as_peer(),
             observed: plain_addr(remote),
+            early_answers: None,
         }
     }
 

@@ -3,6 +3,7 @@
 mod calls;
 mod connections;
 mod crowd;
+mod early_answers;
 mod handover;
 mod identity;
 mod join_server;

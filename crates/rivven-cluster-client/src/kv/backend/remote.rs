@@ -21,28 +21,38 @@ use crate::{
 };
 
 #[derive(Debug)]
-pub(crate) struct Remote(pub(crate) Client<ClusterState>);
+pub(crate) struct Remote {
+    pub(crate) client: Client<ClusterState>,
+    /// Whether a write without an id gets a session of its own.
+    pub(crate) is_exactly_once: bool,
+}
 
 impl Remote {
     fn within(&self, timeout: Duration) -> Client<ClusterState> {
-        self.0.clone().with_timeout(timeout)
+        self.client.clone().with_timeout(timeout)
     }
 }
 
 impl Backend for Remote {
     fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
         Box::pin(async move {
-            let response = self.0.propose_with(op.into(), options).await?;
+            let response = if self.is_exactly_once && options.id.is_none() {
+                self.client
+                    .propose_exactly_once(op.into(), options.deadline)
+                    .await?
+            } else {
+                self.client.propose_with(op.into(), options).await?
+            };
             response.only().map_err(|other| WriteError::unexpected(&other))
         })
     }
 
     fn submitter(&self, timeout: Duration) -> Result<Submitter, WriteError> {
-        Ok(Submitter::of_client(&self.0, timeout))
+        Ok(Submitter::of_client(&self.client, timeout))
     }
 
     fn note_lease(&self, ttl: Duration) {
-        self.0.note_lease(ttl);
+        self.client.note_lease(ttl);
     }
 
     fn get<'a>(&'a self, key: &'a str, options: ReadOptions) -> Reading<'a, Read<Option<KvEntry>>> {
@@ -83,7 +93,7 @@ impl Backend for Remote {
     ) -> Reading<'a, Option<Predecessor>> {
         Box::pin(async move {
             match self
-                .0
+                .client
                 .query(options.consistency, query.encode(), options.timeout)
                 .await
             {

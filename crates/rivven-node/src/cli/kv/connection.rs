@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use rivven_cluster::{Client, Kv, PeerAddr, ReadError, SessionId, WriteError, raft};
+use rivven_cluster::{Client, Kv, PeerAddr, ReadError, WriteError, raft};
 
 use crate::cli::{
     args::{duration, server::ServerArgs},
@@ -13,12 +13,6 @@ use crate::cli::{
 
 /// Upper limit of `--timeout`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
-
-/// Time after which the unused session of a write expires, in addition to the timeout of the write.
-const SESSION_MARGIN: Duration = Duration::from_secs(60);
-
-/// Time for the request that closes a session to leave. Its answer is of no use, and takes two round trips.
-const CLOSE_TIME: Duration = Duration::from_millis(20);
 
 /// Connection to the cluster. A `client` certificate suffices.
 #[derive(Clone, Debug, Args)]
@@ -67,31 +61,16 @@ pub(crate) async fn with_kv<T>(
     result
 }
 
-/// Runs `write` in a session of its own: it is retried until its outcome is known, and applied once.
+/// Like [`with_kv`], but each write is repeated until its outcome is known, and applied once.
 pub(super) async fn write_once<T>(
     connection: &ConnectArgs,
     write: impl AsyncFnOnce(Kv) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    with_session(connection, async |kv, session| {
-        write(kv.with_id(session, 1)).await
-    })
-    .await
-}
-
-/// Runs `write` in a session of its own. Each write needs a number, from 1.
-pub(super) async fn with_session<T>(
-    connection: &ConnectArgs,
-    write: impl AsyncFnOnce(Kv, SessionId) -> Result<T, Failure>,
-) -> Result<T, Failure> {
     connection.announce();
-    with_kv(connection, async |kv| {
-        let session = kv.open_session(connection.timeout + SESSION_MARGIN).await?;
-        let result = write(kv.clone(), session).await;
-        // An unclosed session expires by itself.
-        let _ = tokio::time::timeout(CLOSE_TIME, kv.close_session(session)).await;
-        result
-    })
-    .await
+    let client = connect(connection).await?;
+    let result = write(client.kv_exactly_once().with_timeout(connection.timeout)).await;
+    client.shutdown().await;
+    result
 }
 
 /// Connects to the chosen cluster, or else to the node that runs with `--dev` on this machine.

@@ -12,7 +12,7 @@ use rivven_cluster::{
 };
 use serde::Serialize;
 
-use super::connection::{ConnectArgs, no_such_key, with_kv, with_session, write_once};
+use super::connection::{ConnectArgs, no_such_key, with_kv, write_once};
 use crate::cli::{
     args::{confirm::is_confirmed, duration},
     failure::Failure,
@@ -158,15 +158,11 @@ fn delete_prefix(
         let message = format!("{count}, and nothing was deleted; confirm with --confirm {prefix}");
         return Err(Failure::usage("not-confirmed", message));
     }
-    let deleted = block_on(with_session(connection, async |kv, session| {
+    let deleted = block_on(write_once(connection, async |kv| {
         let mut deleted = 0_u64;
         let mut more = true;
-        for number in 1.. {
-            if !more {
-                break;
-            }
+        while more {
             let delete = KvOp::DeleteRange { range: range.clone() };
-            let kv = kv.clone().with_id(session, number);
             let done = kv.txn(KvTxn::new().then(delete)).await?;
             more = false;
             if let Some(KvOpResult::Deleted {

@@ -32,6 +32,7 @@ impl Routes {
                     is_abandoned: true,
                     ..history
                 }),
+                log_time_ms: None,
             };
         }
         if history.refoundings > self.refoundings && answer.leader.is_some() {

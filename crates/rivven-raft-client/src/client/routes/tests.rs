@@ -25,6 +25,7 @@ pub(super) fn names(leader: Option<NodeId>, count: NodeId) -> WireMembers {
         nodes,
         cause,
         history,
+        log_time_ms: None,
     }
 }
 

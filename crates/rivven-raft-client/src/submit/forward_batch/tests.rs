@@ -115,7 +115,7 @@ fn forwarder(seen: impl Fn(Caller, usize) + Send + Sync + 'static) -> (Arc<Batch
 async fn forward(forwarder: &Arc<BatchForwarder>) -> Forwarded {
     let to = Destination {
         node: 2,
-        is_bulk: false,
+        kind: Kind::Ordinary,
     };
     let proposal = WireProposal {
         namespace: 1,

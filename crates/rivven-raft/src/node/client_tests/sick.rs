@@ -309,6 +309,7 @@ fn slow_leader(network: &MemoryNetwork, delay: Duration) -> (Vec<Transport>, Arc
                 nodes: members(),
                 cause: None,
                 history: None,
+                log_time_ms: None,
             }))
         });
         router.register::<Query, _, _>(move |_, _| async move {

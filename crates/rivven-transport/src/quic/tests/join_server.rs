@@ -177,6 +177,7 @@ async fn the_members_protocol_refuses_callers_without_a_certificate() {
         cluster: ca.cluster(),
         identity: first_start(2).as_peer(),
         observed: "127.0.0.1:1".parse().unwrap(),
+        early_answers: None,
     };
     if let Ok((send, _recv)) = connection.open_bi().await {
         // The node may have closed the connection already.

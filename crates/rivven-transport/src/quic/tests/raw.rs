@@ -60,6 +60,7 @@ impl Raw {
             cluster: local.cluster,
             identity: local.as_peer(),
             observed: self.connection.remote_address(),
+            early_answers: None,
         }
     }
 
