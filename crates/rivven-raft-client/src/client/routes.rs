@@ -10,12 +10,14 @@ mod explain;
 mod follower;
 mod history;
 mod leader_check;
+mod member;
 mod question;
 mod seeds;
 mod spare;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod waits;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,6 +29,7 @@ use tokio::time::Instant;
 use self::{
     dial_backoff::{Dial, DialBackoff},
     leader_check::{Due, LeaderCheck},
+    member::{Fitness, Member, Standing},
     question::Asked,
     seeds::Seeds,
     upkeep::Upkeep,
@@ -39,18 +42,6 @@ const MAX_MEMBERS: usize = 10_000;
 
 /// Longest pause between two questions to a member during a search.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-
-/// Time that the leader gets to answer before another node is used, in addition to four round trips.
-const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// Longest queue by which a client delays its check of the leader. Clients rarely all call at once.
-const MAX_AWAITED_QUEUE: Duration = Duration::from_secs(2);
-
-/// Time for which a client expects a crowd that no node announces any more.
-const CROWD_MEMORY: Duration = Duration::from_secs(30);
-
-/// [`Routes::sole_dial_time`] for the smallest crowd.
-const MIN_SOLE_DIAL_TIME: Duration = Duration::from_secs(3);
 
 /// Pause after a follower has failed to reach the leader.
 const RELAY_PAUSE: Duration = Duration::from_millis(500);
@@ -88,70 +79,6 @@ pub(super) enum Need {
     Changes,
     /// Any member.
     Member,
-}
-
-/// Latest answer of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Standing {
-    #[default]
-    Unknown,
-    /// Names the leader, which may be the member itself.
-    Names(NodeId),
-    /// Has the state, but knows no leader with a quorum.
-    Leaderless(String),
-    /// Does not answer, refuses, or has no state.
-    Unusable(String),
-}
-
-/// Fitness of a member as a spare, the fittest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Fitness {
-    /// The member has answered on its present connection, from the history that the client uses.
-    Proven,
-    #[default]
-    Untried,
-    /// The member's connection or its answer has failed at this time.
-    Failed(Instant),
-}
-
-#[derive(Debug, Default)]
-struct Member {
-    addr: Option<PeerAddr>,
-    standing: Standing,
-    /// Whether its latest answer came from a history that a recovery has given up.
-    is_abandoned: bool,
-    /// Whether the last question has failed because the member has another founding, or gives way to one.
-    is_foreign: bool,
-    asked: Asked,
-    /// Whether the latest question to the member needed a new connection.
-    was_dialled: bool,
-    relay_asked: Asked,
-    /// Whether the latest [`Question::Relay`] on the present connection has failed.
-    cannot_relay: bool,
-    fitness: Fitness,
-    /// Start of the first question since its last answer.
-    silent_since: Option<Instant>,
-}
-
-impl Member {
-    fn failure(&self) -> Option<&str> {
-        match &self.standing {
-            Standing::Leaderless(cause) | Standing::Unusable(cause) => Some(cause),
-            Standing::Unknown | Standing::Names(_) => None,
-        }
-    }
-
-    const fn named(&self) -> Option<NodeId> {
-        match self.standing {
-            Standing::Names(leader) => Some(leader),
-            Standing::Unknown | Standing::Leaderless(_) | Standing::Unusable(_) => None,
-        }
-    }
-
-    fn is_silent(&self, now: Instant, silence_timeout: Duration) -> bool {
-        self.silent_since
-            .is_some_and(|since| now >= since + silence_timeout)
-    }
 }
 
 /// Time in which requests wait for a route.
@@ -268,43 +195,6 @@ impl Routes {
             );
         }
         questions
-    }
-
-    /// Shortest pause between two questions to a member.
-    pub(super) fn min_pause(&self) -> Duration {
-        MIN_PAUSE.max(self.pause_limit.pause(self.queue.min(MAX_AWAITED_QUEUE) / 8))
-    }
-
-    /// Time by which the handshakes of the other clients may delay a new connection.
-    pub(super) fn handshake_delay(&self) -> Duration {
-        PauseLimit::handshake_delay(self.queue)
-    }
-
-    /// Time by which the other clients may delay the answer to a question on an open connection.
-    pub(super) fn answer_delay(&self) -> Duration {
-        4 * self.queue.min(MAX_AWAITED_QUEUE)
-    }
-
-    /// Time after which a request that has just been sent is late. A leader that is already silent gets no new time.
-    pub(super) fn late_after(&self) -> Duration {
-        match self.leader_check.is_silent() {
-            true => Duration::ZERO,
-            false => self.time_for_answer(self.short_delay()),
-        }
-    }
-
-    /// Time at which a late request looks for due [questions](Self::questions) again.
-    pub(super) fn next_check(&self, now: Instant) -> Instant {
-        match self
-            .route
-            .map(|_| self.leader_check.due(self.answer_timeout(), now))
-        {
-            Some(Due::Nothing { until }) if self.queue.is_zero() => until,
-            // The spare is asked meanwhile.
-            Some(Due::Nothing { until }) => until.min(now + self.min_pause() / 2),
-            Some(Due::AskOthers { pause }) => now + self.pause_limit.pause(pause).max(self.min_pause()) / 2,
-            Some(Due::AskLeader) | None => now + self.min_pause(),
-        }
     }
 
     /// Records that `node` has answered a request as the leader.
@@ -514,48 +404,6 @@ impl Routes {
     /// Whether an answer has changed something since the last round of questions.
     pub(super) const fn has_news(&self) -> bool {
         self.last_round.is_none()
-    }
-
-    pub(super) fn round_trip(&self) -> Duration {
-        self.round_trip.unwrap_or_default()
-    }
-
-    /// Sets the time that the leader may need if all its clients call at once. The client checks it later and asks less
-    /// often, so that the questions of all clients together have about the same rate however many there are.
-    pub(super) const fn expect_queue(&mut self, queue: Duration) {
-        self.queue = queue;
-    }
-
-    /// Records the queue that the node in use announces. A relay or a new leader has only a part of the crowd at first, so
-    /// a shorter queue counts only after [`CROWD_MEMORY`].
-    pub(super) fn note_queue(&mut self, queue: Duration, now: Instant) {
-        if queue >= self.queue || self.queue_noted.is_none_or(|noted| now >= noted + CROWD_MEMORY) {
-            self.expect_queue(queue);
-            self.queue_noted = Some(now);
-        }
-    }
-
-    /// Time that the leader gets for an answer: that of its recent answers, its queue, and the network delay. It gets this
-    /// time twice before others are asked.
-    fn answer_timeout(&self) -> Duration {
-        self.time_for_answer(self.queue.min(MAX_AWAITED_QUEUE) / 2)
-    }
-
-    fn time_for_answer(&self, queued: Duration) -> Duration {
-        self.pause_limit.pause(self.leader_check.pause() + queued) + 2 * self.round_trip()
-    }
-
-    /// Time for which a client in a crowd dials no other member, while its handshake with one member is unfinished.
-    ///
-    /// Over TCP, a suspended member looks like a busy one, because its host still accepts connections. After this time
-    /// the client therefore dials a further member. The first handshake keeps its place in the member's queue.
-    fn sole_dial_time(&self) -> Duration {
-        self.pause_limit
-            .handshake_wait(MIN_SOLE_DIAL_TIME + 4 * self.queue)
-    }
-
-    fn silence_timeout(&self) -> Duration {
-        self.pause_limit.pause(SILENCE_TIMEOUT) + 4 * self.round_trip()
     }
 
     fn add(&mut self, node: NodeId) -> Option<&mut Member> {

@@ -13,7 +13,7 @@ use rivven_types::{NodeId, internal::SplitMix64};
 use tokio::time::Instant;
 
 use super::{
-    Fitness, MAX_AWAITED_QUEUE, Member, Question, Route, Routes, Standing,
+    Fitness, Member, Question, Route, Routes, Standing,
     question::Asked,
     upkeep::{MAX_RETRY_PAUSE, REVIEW_INTERVAL},
 };
@@ -127,12 +127,6 @@ impl Routes {
             }
             Asked::InFlight(_) | Asked::Never | Asked::Ended(_) => None,
         })
-    }
-
-    /// Time by which the other clients may delay an answer before a spare is asked about the leader, or before a replaced
-    /// leader's answer is given up.
-    pub(crate) fn short_delay(&self) -> Duration {
-        self.queue.min(MAX_AWAITED_QUEUE) / 16
     }
 
     /// Members that can take requests without a handshake. A client outside a crowd has none, because it dials at once.

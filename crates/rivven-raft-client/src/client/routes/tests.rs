@@ -2,7 +2,7 @@
 
 use rivven_raft_proto::wire::WireHistory;
 
-use super::*;
+use super::{waits::SILENCE_TIMEOUT, *};
 
 pub(super) const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)

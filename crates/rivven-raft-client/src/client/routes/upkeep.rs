@@ -96,11 +96,13 @@ impl Upkeep {
             None => Duration::ZERO,
         };
         let spread = SPREAD_QUEUES * queue;
-        let pause = match std::mem::take(&mut self.yields) {
-            true => spread,
-            false => retry_pause.min(max_retry_pause),
+        let random_time = || {
+            let pause = match std::mem::take(&mut self.yields) {
+                true => spread,
+                false => retry_pause.min(max_retry_pause),
+            };
+            now + pause + self.random.up_to(spread)
         };
-        let random_time = || now + pause + self.random.up_to(spread);
         let is_due = now >= *self.dial_at.get_or_insert_with(random_time);
         if is_due {
             self.dial_at = None;
