@@ -3,9 +3,10 @@
 //! The dialling node pings a silent peer. The accepting node answers, and asks the dialling node to
 //! leave the connection when its certificate changes or it shuts down.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use quinn::{VarInt, WriteError};
+use rivven_crypto::random_bytes;
 use rivven_transport_pki::internal::TlsCredentials as _;
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
@@ -174,7 +175,7 @@ async fn send_pings(
 pub(super) async fn control_inbound(
     shared: Arc<Shared>,
     connection: Connection,
-    peer: NodeId,
+    (peer, is_client): (NodeId, bool),
     own: NodeIdentity,
     (mut send, recv): Streams,
 ) {
@@ -183,6 +184,7 @@ pub(super) async fn control_inbound(
     let mut unfinished = Some(shared.inbound.token());
     shared.crowd.count(shared.inbound.len());
     let mut notices = shared.crowd.notices();
+    let finished = connection.clone();
     let receive = move |message| match message {
         Message::Ping(number) => {
             // A peer that does not read its pongs gets no more of them.
@@ -190,6 +192,9 @@ pub(super) async fn control_inbound(
             Ok(())
         }
         Message::Done => {
+            if is_client {
+                finished.close(VarInt::from_u32(super::close::SHUTDOWN), b"shutting down");
+            }
             drop(unfinished.take());
             Ok(())
         }
@@ -198,10 +203,11 @@ pub(super) async fn control_inbound(
     let writing = async {
         let mut renewed = false;
         let mut closing = false;
+        let mut leaves = pin!(turn_to_leave(&shared, is_client));
         loop {
             let message = tokio::select! {
                 biased;
-                () = shared.closing.cancelled(), if !closing => {
+                () = &mut leaves, if !closing => {
                     closing = true;
                     Message::GoAway(GoAway::Shutdown)
                 }
@@ -225,6 +231,16 @@ pub(super) async fn control_inbound(
         () = drops_full_packets(&connection) => close_for_dropped_packets(&connection, peer),
     }
     shared.crowd.count(shared.inbound.len());
+}
+
+/// Waits until this node shuts down. A client of a crowd then waits for a random part of the crowd's farewell.
+async fn turn_to_leave(shared: &Shared, is_client: bool) {
+    shared.closing.cancelled().await;
+    let farewell = shared.crowd.farewell();
+    if is_client && !farewell.is_zero() {
+        let random = random_bytes().map_or(0, u16::from_be_bytes);
+        sleep(farewell * u32::from(random) / u32::from(u16::MAX)).await;
+    }
 }
 
 /// Waits until this node's certificate or authorities differ from `own`.

@@ -3,6 +3,9 @@
 //!
 //! Without this estimate, a client cannot tell a busy node from a dead node. Thousands of clients could time out
 //! together, and their pings and new handshakes would keep the node overloaded for ever.
+//!
+//! A node that shuts down also sends its clients away one after the other. Closing thousands of connections at once
+//! would delay the requests that these clients, and the other programs on their machines, send to other nodes.
 
 use std::time::Duration;
 
@@ -17,6 +20,9 @@ const FEW: usize = 32;
 
 /// Upper limit on the queueing delay that a client accepts from a node. A longer announced delay is cut to this value.
 const MAX_QUEUE: Duration = Duration::from_secs(16);
+
+/// Longest time over which a node that shuts down spreads the ends of its clients' connections.
+const MAX_FAREWELL: Duration = Duration::from_millis(800);
 
 /// Flag in the 64-bit value of a pong. If it is set, the pong announces the node's queueing delay instead of answering
 /// a ping. The other bits then hold the delay in milliseconds. Earlier releases ignore such a pong.
@@ -39,6 +45,12 @@ impl Crowd {
             *told = if is_news { rounded } else { *told };
             is_news
         });
+    }
+
+    /// Time over which a shutdown spreads the ends of the clients' connections. Zero for few clients.
+    pub(super) fn farewell(&self) -> Duration {
+        let connections = u32::try_from(*self.0.borrow()).unwrap_or(u32::MAX);
+        (TIME_PER_CONNECTION.saturating_mul(connections) / 2).min(MAX_FAREWELL)
     }
 
     /// Returns a subscription for one client connection. It yields the node's estimated queueing delay whenever that

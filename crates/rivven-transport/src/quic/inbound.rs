@@ -75,7 +75,7 @@ pub(super) async fn run(shared: Arc<Shared>, inbound: Inbound) {
     tasks.0.spawn(control_inbound(
         Arc::clone(&shared),
         connection.clone(),
-        caller.node,
+        (caller.node, !subject.is_member()),
         own,
         control,
     ));

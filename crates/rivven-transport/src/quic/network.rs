@@ -377,13 +377,15 @@ impl Network for QuicNetwork {
 
     fn shutdown(&self, grace: Duration) -> BoxFuture<'_, ()> {
         async move {
+            let farewell_ends = Instant::now() + self.shared.crowd.farewell().min(grace);
             self.shared.closing.cancel();
             self.shared.in_flight.close();
             // Calls that outlast the grace period end with their connection.
             let _ = timeout(grace, self.shared.in_flight.wait()).await;
             // Closing the endpoint discards unsent data, so each peer confirms that it has received all answers.
             self.shared.inbound.close();
-            let _ = timeout(LINGER.min(grace), self.shared.inbound.wait()).await;
+            let confirm_by = farewell_ends.max(Instant::now()) + LINGER.min(grace);
+            let _ = timeout_at(confirm_by, self.shared.inbound.wait()).await;
             if let Some(endpoint) = self.shared.close_connections() {
                 // A peer that misses the close frame detects the end by a timeout.
                 let time = if self.shared.is_member() {

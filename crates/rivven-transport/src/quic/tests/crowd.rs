@@ -50,6 +50,25 @@ async fn each_client_of_a_crowd_needs_one_handshake() {
 }
 
 #[tokio::test]
+async fn a_node_that_shuts_down_sends_a_crowd_away_one_after_the_other() {
+    let ca = authority();
+    let one = Node::start(identity(&ca, 1));
+    let many = identity_of(&ca, &client("many"));
+    let addr = one.local_addr().unwrap();
+    let clients: Vec<_> = (0..16).map(|_| client_of_a_crowd(&many, addr).0).collect();
+    join_all(clients.iter().map(|client| echo(client, 1, ctx(60_000)))).await;
+    one.shared.crowd.count(2_000);
+    let began = Instant::now();
+    let ends = join_all(clients.iter().map(async |client| {
+        until("its end", || client.status(1) != PeerStatus::Up).await;
+        began.elapsed()
+    }));
+    let (mut ends, ()) = tokio::join!(ends, one.shutdown(Duration::from_secs(5)));
+    ends.sort();
+    assert!(ends[15] - ends[0] > Duration::from_millis(200), "{ends:?}");
+}
+
+#[tokio::test]
 async fn the_clients_of_one_process_dial_in_turn_and_a_silent_node_does_not_stop_them() {
     use crate::quic::dial_limit::{MAX_DIALS, MAX_HOLD};
 
