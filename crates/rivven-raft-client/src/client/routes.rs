@@ -456,10 +456,15 @@ impl Routes {
     }
 
     fn ask_relay(&mut self, node: NodeId, now: Instant) -> Option<Question> {
+        self.ask_relay_after(node, PROVEN_RELAY_PAUSE, now)
+    }
+
+    /// Question whether `node` can relay, unless one is in flight or has ended less than `pause` ago.
+    fn ask_relay_after(&mut self, node: NodeId, pause: Duration, now: Instant) -> Option<Question> {
         let member = self.members.get_mut(&node)?;
         let pause = match member.cannot_relay {
-            true => self.pause_limit.pause(RELAY_PAUSE),
-            false => PROVEN_RELAY_PAUSE,
+            true => pause.max(self.pause_limit.pause(RELAY_PAUSE)),
+            false => pause,
         };
         member
             .relay_asked

@@ -76,6 +76,8 @@ pub(super) struct Search {
     group: TaskGroup,
     /// Receivers are notified of answers that change something.
     routes: watch::Sender<Routes>,
+    /// Former leader whose answer a request has last given up. Receivers are notified each time.
+    given_up: watch::Sender<Option<NodeId>>,
     spread: Mutex<Spread>,
 }
 
@@ -97,6 +99,7 @@ impl Search {
             transport,
             group,
             routes: watch::Sender::new(routes),
+            given_up: watch::Sender::new(None),
             spread: Mutex::default(),
         });
         drop(search.group.spawn(Arc::clone(&search).keep_connections()));
@@ -200,6 +203,7 @@ impl Search {
             routes.round_trip() + routes.short_delay()
         };
         sleep(SUPERSEDED_GRACE + delay).await;
+        self.given_up.send_replace(Some(route.node));
     }
 
     /// Completes with the reason when `node` no longer answers, or knows no leader and therefore receives no changes.
@@ -218,12 +222,23 @@ impl Search {
         }
     }
 
-    /// Completes with the reason when `node` is [lost](Self::lost), which is not checked while it may still `wait`.
+    /// Completes with the reason when `node` is [lost](Self::lost), which is not checked while it may still `wait`. Also
+    /// completes when a request gives up on `node`, because that shows its end seconds earlier.
     pub(super) async fn overdue(self: &Arc<Self>, node: NodeId, wait: Duration) -> String {
-        let round_trip = self.routes.borrow().round_trip();
-        sleep(wait + OVERDUE_AFTER + 2 * round_trip).await;
-        self.ask_leader(node).await;
-        self.lost(node).await
+        let mut given_up = self.given_up.subscribe();
+        let is_given_up =
+            async { while given_up.changed().await.is_ok() && *given_up.borrow() != Some(node) {} };
+        let lost = async {
+            let round_trip = self.routes.borrow().round_trip();
+            sleep(wait + OVERDUE_AFTER + 2 * round_trip).await;
+            self.ask_leader(node).await;
+            self.lost(node).await
+        };
+        tokio::select! {
+            biased;
+            cause = lost => cause,
+            () = is_given_up => format!("node {node} has been replaced as the leader, and does not answer"),
+        }
     }
 
     /// Completes when `node` is [lost](Self::lost), and another node takes requests.

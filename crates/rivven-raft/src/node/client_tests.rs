@@ -47,7 +47,9 @@ async fn group(network: &MemoryNetwork) -> Vec<Node> {
     }
     nodes[0].initialize(members()).await.unwrap();
     for node in &nodes {
+        // A node can know the leader before it has the membership.
         node.wait_for_leader(Duration::from_secs(5)).await.unwrap();
+        node.read(Consistency::Linearizable, |_| ()).await.unwrap();
     }
     nodes
 }

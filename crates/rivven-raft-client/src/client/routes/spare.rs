@@ -91,22 +91,17 @@ impl Routes {
         asked.flatten().collect()
     }
 
-    /// Questions to one spare about a `leader` whose answers are late. They cost the leader nothing while it still leads.
+    /// Question to one spare about a `leader` whose answers are late. If that leader is gone, the spare answers as soon as
+    /// there is a new one. Otherwise the questions of all clients share a few reads at the leader.
     pub(super) fn ask_spare_about(
         &mut self,
         leader: NodeId,
         now: Instant,
         is_connected: &dyn Fn(NodeId) -> bool,
     ) -> Vec<Question> {
-        let Some(spare) = self.spares().find(|node| *node != leader && is_connected(*node)) else {
-            return Vec::new();
-        };
-        let agrees = self.members.get(&spare).and_then(Member::named) == Some(leader);
-        let question = match agrees {
-            true => self.ask(spare, now, self.min_pause()),
-            false => self.ask_relay(spare, now),
-        };
-        Vec::from_iter(question)
+        let spare = self.spares().find(|node| *node != leader && is_connected(*node));
+        let pause = self.min_pause();
+        Vec::from_iter(spare.and_then(|spare| self.ask_relay_after(spare, pause, now)))
     }
 
     /// Whether a spare is about to name the next leader, so that any other question would be wasted.

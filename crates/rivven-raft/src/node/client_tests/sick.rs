@@ -88,6 +88,34 @@ async fn a_client_that_is_cut_from_the_leader_is_served_by_followers_until_the_c
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_leaves_a_silent_leader_together_with_the_writes_of_its_client() {
+    let network = MemoryNetwork::new();
+    let nodes = group(&network).await;
+    let (leader, [one, other]) = roles(&nodes);
+    let client = client(&network, Role::Client);
+    let session = client.open_session(secs(600)).await.unwrap();
+    let mut watch = client.watch_kv(KeyRange::all(), WatchFrom::Current);
+    watch.next().await.unwrap();
+    let writing = async {
+        // By then, the watch lets its node wait for seconds.
+        sleep(secs(30)).await;
+        network.partition(&[leader], &[one, other, CLIENT]);
+        session.propose(KvCommand::put("k", "v"), secs(10)).await.unwrap();
+        Instant::now()
+    };
+    let watching = async {
+        assert!(matches!(watch.next().await, Ok(KvUpdate::Changes { .. })));
+        Instant::now()
+    };
+    let (written, seen) = tokio::join!(writing, watching);
+    assert!(
+        seen - written < Duration::from_millis(300),
+        "{:?}",
+        seen - written
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn writes_whose_answers_are_lost_are_repeated_through_a_follower_and_applied_once() {
     let network = MemoryNetwork::new();
     let nodes = group(&network).await;

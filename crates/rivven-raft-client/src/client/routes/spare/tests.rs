@@ -162,9 +162,15 @@ fn the_spare_is_asked_about_a_silent_leader_long_before_the_leader_itself() {
     let mut client = Client::with_spare(7);
     assert_eq!(client.routes.late_after(), ms(150));
     client.now += ms(250);
-    assert_eq!(client.questions(), [Question::Leader(2)]);
-    client.routes.answered(2, names(Some(3), 3), ms(0), client.now);
     assert_eq!(client.questions(), [Question::Relay(2)]);
+    client.routes.relay_answered(2, Ok(1), client.now);
+    assert_eq!(client.routes.route(), Some(Route::to(1)), "it was only busy");
+    client.now += ms(100);
+    assert_eq!(client.questions(), []);
+    client.now += ms(150);
+    assert_eq!(client.questions(), [Question::Relay(2)]);
+    client.routes.relay_answered(2, Ok(3), client.now);
+    assert_eq!(client.routes.route(), Some(Route { node: 2, leader: 3 }));
 }
 
 #[test]
