@@ -3,7 +3,6 @@
 
 pub(crate) mod adapter;
 pub(crate) mod commit_floor;
-mod detach_on_drop;
 pub(crate) mod elections;
 pub(crate) mod factory;
 pub(crate) mod give_way;
@@ -127,23 +126,6 @@ impl CoreHandle {
                 Err(_panic) => Fatal::Panicked.into(),
             }),
         }
-    }
-
-    /// Like [`Self::call`], but in the caller's task until the future is dropped. That saves waking a second thread.
-    /// Only for handlers, whose futures are always polled and whose panics are caught.
-    pub(crate) async fn call_here<T, F>(&self, call: impl FnOnce(RaftHandle) -> F) -> T
-    where
-        T: 'static,
-        F: Future<Output = T> + Send + 'static,
-    {
-        let permit = Arc::clone(&self.calls).acquire_owned().await;
-        let scope = self.scope.clone();
-        let call = call(self.raft.clone());
-        let running = Box::pin(async move {
-            let _permit = permit;
-            scope.run(call).await
-        });
-        detach_on_drop::DetachOnDrop::new(running, self.scope.group()).await
     }
 
     /// Watch of the core's metrics.

@@ -209,7 +209,7 @@ async fn append_entries(
     }
     let passing = Arc::clone(&node);
     let awaited = node.unsynced_appends.oldest().filter(|_| end.is_none());
-    let asked = raft.call_here(|raft| async move {
+    let asked = raft.call(|raft| async move {
         let _unsynced = end.map(|_| passing.unsynced_appends.begin());
         let mut appending = pin!(raft.append_entries(request));
         // The first poll puts the request into the core's queue.

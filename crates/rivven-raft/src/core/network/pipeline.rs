@@ -5,7 +5,7 @@
 //! predecessor causes a conflict and is sent again. The size of a request follows the link. Only the oldest request has
 //! a deadline, which starts with the previous answer, so a pipeline that makes progress never times out.
 
-use std::{collections::VecDeque, pin::Pin, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use futures_util::{
     FutureExt, Stream, StreamExt,
@@ -19,7 +19,7 @@ use openraft::{
     raft::{AppendEntriesRequest, StreamAppendError},
 };
 
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     append::{Append, Appended, bytes_of, fitting},
@@ -89,10 +89,8 @@ struct AppendPipeline<'s, R, F, L> {
     follower: L,
     /// Requests to send as soon as the pipeline has capacity.
     ready: VecDeque<Append>,
-    /// Commit notice that waits for entries.
-    held: Option<Append>,
-    /// End of that wait. One timer serves all notices: setting a new one wakes another thread, and postponing it does not.
-    hold_ends: Pin<Box<Sleep>>,
+    /// Commit notice, and the time until which it waits for entries.
+    held: Option<(Append, Instant)>,
     in_flight: FuturesOrdered<BoxFuture<'s, Appended>>,
     /// Size of each request in flight.
     sizes: VecDeque<usize>,
@@ -120,7 +118,6 @@ where
             follower,
             ready: VecDeque::new(),
             held: None,
-            hold_ends: Box::pin(sleep_until(Instant::now())),
             in_flight: FuturesOrdered::new(),
             sizes: VecDeque::new(),
             awaited: (Instant::now(), APPEND_TIMEOUT),
@@ -143,6 +140,7 @@ where
             self.release_notice();
             self.send_ready();
             let room = self.in_flight.len() < DEPTH;
+            let due = self.held.as_ref().map(|(_, until)| *until);
             let is_unanswered = self.is_unanswered();
             let takes_request = room && !self.requests.is_done();
             tokio::select! {
@@ -162,7 +160,7 @@ where
                         self.enqueue(request);
                     }
                 }
-                () = &mut self.hold_ends, if room && self.held.is_some() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if room && due.is_some() => {}
                 () = sleep_until(self.awaited.0 + self.awaited.1), if !self.in_flight.is_empty() => {
                     if !self.extend_time_limit() {
                         self.failed = true;
@@ -225,10 +223,8 @@ where
         let notice = request.entries.is_empty();
         let held = self.held.take();
         if notice && self.begun {
-            if held.is_none() {
-                self.hold_ends.as_mut().reset(Instant::now() + COMMIT_HOLD);
-            }
-            self.held = Some(request);
+            let until = held.map_or_else(|| Instant::now() + COMMIT_HOLD, |(_, until)| until);
+            self.held = Some((request, until));
         } else {
             // The entries carry the newer commit index.
             self.ready.push_back(request);
@@ -238,8 +234,11 @@ where
 
     /// Sends the held commit notice if its time is up, or if no further requests can arrive.
     fn release_notice(&mut self) {
-        let is_due = |_: &mut Append| Instant::now() >= self.hold_ends.deadline() || self.requests.is_done();
-        self.ready.extend(self.held.take_if(is_due));
+        let Some((_, until)) = &self.held else { return };
+        let due = Instant::now() >= *until || self.requests.is_done();
+        if due && let Some((notice, _)) = self.held.take() {
+            self.ready.push_back(notice);
+        }
     }
 }
 
