@@ -89,7 +89,8 @@ const LINTS: &[Row] = &[
     ("clippy", "clippy --workspace --all-targets --features=kafka,bare,telemetry -- --deny warnings"),
     // `--all-targets` leaves out the integration tests of the second tier.
     ("clippy-tests", "clippy --workspace --test * --features=kafka,bare,telemetry -- --deny warnings"),
-    ("docs", "doc --workspace --no-deps"),
+    // With the features of the steps before, it finds the dependencies checked already.
+    ("docs", "doc --workspace --no-deps --features=kafka,bare,telemetry"),
     ("swim-no-std", "check -p rivven-swim --no-default-features"),
     ("hashring-no-std", "check -p rivven-hashring --no-default-features"),
     ("admin-no-streams", "check -p rivven-admin"),
