@@ -1,6 +1,5 @@
 //! `Client`: proposals and reads from a process that is not a member of the group.
 
-mod exactly_once;
 mod kv;
 mod kv_watch;
 mod query;
@@ -354,6 +353,12 @@ impl Inner {
             transport,
             group,
         }
+    }
+
+    /// Waits for a route, and returns a log time that the group has reached. `None` if it has no named sessions.
+    pub(crate) async fn log_time_ms(&self, deadline: Instant) -> Option<u64> {
+        self.search.find(Need::Leader, deadline).await.ok()?;
+        self.search.log_time_ms()
     }
 
     async fn connect(

@@ -1,5 +1,7 @@
 //! Sessions, in which a proposal is applied exactly once.
 
+mod exactly_once;
+
 use std::{
     collections::BTreeSet,
     fmt,
@@ -257,11 +259,7 @@ impl<S: StateMachine> Client<S> {
 }
 
 /// Opens a session whose id the log assigns.
-pub(crate) async fn open(
-    proposer: &dyn Proposer,
-    ttl: Duration,
-    within: Duration,
-) -> Result<SessionId, ProposeError> {
+async fn open(proposer: &dyn Proposer, ttl: Duration, within: Duration) -> Result<SessionId, ProposeError> {
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
     let deadline = Instant::now() + within;
     let mut attempts = 0;

@@ -231,7 +231,7 @@ async fn submit_group(
     within: Duration,
 ) -> Vec<ProposeResult> {
     let all = |error: ProposeError| vec![Err(error); group.len()];
-    let Some(_permits) = proposer.limits().admit(Proposal::size(group)) else {
+    let Some(_permits) = Proposal::admit(group, proposer.limits()) else {
         return all(ProposeError::Overloaded);
     };
     let mut attempts = Attempts::new(group.iter().all(Proposal::can_repeat));

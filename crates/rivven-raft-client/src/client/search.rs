@@ -278,9 +278,8 @@ impl Search {
         self.routes.borrow().abandonment()
     }
 
-    /// Waits for a route, and returns a log time that the group has reached. `None` if it has no named sessions.
-    pub(super) async fn log_time_ms(self: &Arc<Self>, deadline: Instant) -> Option<u64> {
-        self.find(Need::Leader, deadline).await.ok()?;
+    /// Log time that the client last heard of, if the group has named sessions.
+    pub(super) fn log_time_ms(&self) -> Option<u64> {
         self.routes.borrow().log_time_ms
     }
 

@@ -233,7 +233,7 @@ impl BatchForwarder {
         }
         let kind = match permit {
             Some(_) => Kind::Bulk,
-            None if Proposal::size(proposals).are_renewals => Kind::Renewal,
+            None if Proposal::are_renewals(proposals) => Kind::Renewal,
             None => Kind::Ordinary,
         };
         // Pinned here, because an argument of an `async fn` takes its size twice.

@@ -7,7 +7,7 @@ use rivven_kv::Refusal;
 use rivven_raft_proto::{
     MAX_COMMAND_BYTES, ProposeError, SessionId, StateMachine,
     command::{self, ClientCommand, Namespace, Sender},
-    limits::{ProposalLimits, ProposalsSize},
+    limits::ProposalLimits,
     system::{Needs, Reply, SessionTag, SystemCommand, SystemResponse},
 };
 use rivven_transport_rpc::decode::{self, DecodeError};
@@ -127,12 +127,21 @@ impl Proposal {
         })
     }
 
-    /// Size of `proposals`, as the limits count it.
-    pub fn size(proposals: &[Self]) -> ProposalsSize {
-        ProposalsSize {
-            count: proposals.len(),
-            bytes: proposals.iter().map(|proposal| proposal.body.len()).sum(),
-            are_renewals: proposals.iter().all(|proposal| proposal.is_renewal),
+    /// Total size of the commands of `proposals`.
+    pub fn bytes(proposals: &[Self]) -> usize {
+        proposals.iter().map(|proposal| proposal.body.len()).sum()
+    }
+
+    /// Whether `proposals` are only renewals, which have messages and limits of their own.
+    pub fn are_renewals(proposals: &[Self]) -> bool {
+        proposals.iter().all(|proposal| proposal.is_renewal)
+    }
+
+    /// Counts `proposals` against `limits` until the result is dropped. `None` if a limit is reached.
+    pub fn admit<'a>(proposals: &[Self], limits: &'a ProposalLimits) -> Option<impl Send + use<'a>> {
+        match Self::are_renewals(proposals) {
+            true => limits.admit_renewals(proposals.len()),
+            false => limits.admit(proposals.len(), Self::bytes(proposals)),
         }
     }
 

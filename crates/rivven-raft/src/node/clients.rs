@@ -7,7 +7,8 @@ pub(crate) mod reply_cache;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use rivven_raft_proto::{StateMachine, command::ClientCommand, limits::ProposalsSize, wire::ProposeResponse};
+use rivven_raft_client::submit::Proposal;
+use rivven_raft_proto::{StateMachine, command::ClientCommand, wire::ProposeResponse};
 use rivven_transport_rpc::identity::Principal;
 use tokio::time::Instant;
 
@@ -25,18 +26,19 @@ impl Inner {
     /// Response to each of the proposals: the client exceeds its quota, or they pile up because there is no quorum.
     pub(crate) async fn admit_proposals(
         &self,
-        size: ProposalsSize,
+        proposals: &[Proposal],
         deadline: Instant,
     ) -> Result<Option<InFlight<'_>>, ProposeResponse> {
         let Some(client) = Principal::current() else {
             return Ok(None);
         };
         let per_second = self.shared.numbers().client_limits.requests_per_second;
-        let loads = match size.are_renewals {
+        let size = (proposals.len(), Proposal::bytes(proposals));
+        let loads = match Proposal::are_renewals(proposals) {
             true => &self.renewal_loads,
             false => &*self.client_loads,
         };
-        let proposals = loads.propose(&client.name, (size.count, size.bytes), per_second, deadline);
+        let proposals = loads.propose(&client.name, size, per_second, deadline);
         proposals
             .await
             .map(Some)

@@ -116,7 +116,7 @@ impl Proposer for Inner {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
             };
-            let load = match self.admit_proposals(Proposal::size(proposals), deadline).await {
+            let load = match self.admit_proposals(proposals, deadline).await {
                 Ok(load) => load,
                 Err(response) => return Ok(Attempt::answered(leader, count, Ok(vec![response; count]))),
             };

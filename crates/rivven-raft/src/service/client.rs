@@ -8,7 +8,7 @@ use rivven_raft_client::submit::{Proposal, Proposer};
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{ClientCommand, Namespace},
-    limits::{ProposalLimits, ProposalsSize},
+    limits::ProposalLimits,
     machine::not_allowed,
     system::{Needs, SessionTag, SystemCommand},
     wire::{
@@ -69,33 +69,26 @@ pub(super) async fn propose_many(
         return Ok(vec![ProposeResponse::Stopped { cause }; proposals.len()]);
     };
     let observer = Observer::of(node.driver.observer.get(), caller.role);
-    let machine_type = node.shared.machine_type();
-    let size = ProposalsSize {
-        count: proposals.len(),
-        bytes: proposals.iter().map(|proposal| proposal.body.len()).sum(),
-        are_renewals: proposals
-            .iter()
-            .all(|proposal| is_renewal(machine_type, proposal)),
-    };
+    let unchecked: Vec<_> = proposals
+        .iter()
+        .map(|proposal| unchecked(&node, proposal))
+        .collect();
     if via == Via::Relay
         && let Err(response) = relay::learn_level(&node, caller.deadline).boxed().await
     {
         return Ok(vec![response; proposals.len()]);
     }
-    let load = match node.admit_proposals(size, caller.deadline).await {
+    let load = match node.admit_proposals(&unchecked, caller.deadline).await {
         Ok(load) => load,
         Err(response) => return Ok(vec![response; proposals.len()]),
     };
-    let Some(_admitted) = node.proposal_limits.admit(size) else {
+    let Some(_admitted) = Proposal::admit(&unchecked, &node.proposal_limits) else {
         return Ok(vec![ProposeResponse::Overloaded; proposals.len()]);
     };
     let unanswered = observer
         .as_ref()
         .and_then(|observer| observer.remember(&proposals));
-    let (mut accepted, refused) = check_all(&node, caller.role, proposals, observer.as_ref());
-    for proposal in &mut accepted {
-        proposal.is_renewal = size.are_renewals;
-    }
+    let (accepted, refused) = check_all(&node, caller.role, proposals, unchecked, observer.as_ref());
     let responses = match via {
         Via::Leader => {
             node.propose_here(caller.peer.node, &accepted, caller.deadline)
@@ -122,27 +115,33 @@ pub(super) async fn propose_many(
     Ok(all)
 }
 
+/// `proposal` as the limits count it. Its requirements are known only after its [`check`].
+fn unchecked(node: &Inner, proposal: &WireProposal) -> Proposal {
+    Proposal {
+        namespace: proposal.namespace,
+        body: proposal.body.clone(),
+        needs: Needs::Nothing,
+        is_urgent: false,
+        is_renewal: is_renewal(node.shared.machine_type(), proposal),
+    }
+}
+
 /// Returns the allowed proposals, with the name of their client, and for each proposal its refusal if it has one.
 fn check_all(
     node: &Inner,
     role: Option<Role>,
     proposals: Vec<WireProposal>,
+    unchecked: Vec<Proposal>,
     observer: Option<&Observer>,
 ) -> (Vec<Proposal>, Vec<Option<ProposeResponse>>) {
     let mut accepted = Vec::with_capacity(proposals.len());
     let mut refused = Vec::with_capacity(proposals.len());
     let client = node.client();
-    for proposal in proposals {
+    for (proposal, unchecked) in proposals.into_iter().zip(unchecked) {
         match check(node.shared.machine_type(), role, &proposal) {
             Ok(needs) => {
                 refused.push(None);
-                let proposal = Proposal {
-                    namespace: proposal.namespace,
-                    body: proposal.body,
-                    needs,
-                    is_urgent: false,
-                    is_renewal: false,
-                };
+                let proposal = Proposal { needs, ..unchecked };
                 accepted.push(match &client {
                     Some(client) => proposal.of_client(client),
                     None => proposal,

@@ -124,7 +124,8 @@ async fn greet(
         && hello.early_answers.is_some()
         && !expired
     {
-        answer.early_answers = Some(EarlyAnswers::for_client(shared, &hello.identity, client).await);
+        let early = EarlyAnswers::for_client(&shared.router, &shared.callers, &hello.identity, client);
+        answer.early_answers = Some(early.await);
     }
     write_hello(send, &answer)
         .await

@@ -7,13 +7,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use rivven_transport_rpc::{
-    Caller, PeerIdentity,
+    Caller, PeerIdentity, Router, TaskGroup,
     internal::{Dispatch as _, InCertificate as _},
 };
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::shared::Shared;
 use crate::identity::Principal;
 
 /// Size limit of the encoded answers in bytes. The addresses of about 50 members fit.
@@ -33,9 +32,14 @@ const MAX_AGE: Duration = Duration::from_millis(250);
 pub(super) struct EarlyAnswers(Vec<(u16, Bytes)>);
 
 impl EarlyAnswers {
-    /// Runs the handlers for `client`. They run on the same runtime as for a call, so that a node whose program is
+    /// Runs the handlers for `client`. They run on the runtime of `callers`, as for a call, so that a node whose program is
     /// blocked does not claim to lead.
-    pub(super) async fn for_client(shared: &Shared, peer: &PeerIdentity, client: &Arc<Principal>) -> Self {
+    pub(super) async fn for_client(
+        router: &Router,
+        callers: &TaskGroup,
+        peer: &PeerIdentity,
+        client: &Arc<Principal>,
+    ) -> Self {
         let role = client.access.transport_role();
         let deadline = Instant::now() + HANDLER_TIMEOUT;
         let caller = Caller {
@@ -44,7 +48,7 @@ impl EarlyAnswers {
             deadline,
             trace: None,
         };
-        let router = shared.router.clone();
+        let router = router.clone();
         let mut methods = router.early_methods();
         methods.retain(|method| router.refuse(method.id, method.class, (role, false), 0).is_none());
         if methods.is_empty() {
@@ -59,7 +63,7 @@ impl EarlyAnswers {
             }
             answers
         });
-        let task = AbortOnDropHandle::new(shared.callers.spawn(answering));
+        let task = AbortOnDropHandle::new(callers.spawn(answering));
         match timeout_at(deadline, task).await {
             Ok(Ok(Some(answers))) => answers,
             Ok(Ok(None) | Err(_)) | Err(_) => Self::default(),

@@ -19,10 +19,10 @@ use rivven_raft_proto::{
 use rivven_transport_rpc::Outcome;
 use tokio::time::{Instant, timeout};
 
-use super::{Client, Inner};
+use super::open;
 use crate::{
-    ProposalId,
-    session::open,
+    Client, ProposalId,
+    client::Inner,
     submit::{
         Proposal, ProposeResult, Proposer, may_retry,
         proposal::{response, system_response},
@@ -56,7 +56,7 @@ impl<S: StateMachine> Client<S> {
         let session = SystemCommand::named_session(random);
         let id = Some(ProposalId { session, seq: 1 });
         let mut write = OwnSession {
-            client: &self.inner,
+            client: self.inner(),
             session,
             proposal: Proposal::of::<S>(&command, id)?,
             within,
@@ -80,7 +80,7 @@ struct OwnSession<'a> {
 
 impl OwnSession<'_> {
     async fn run(&mut self) -> ProposeResult {
-        let Some(seen_ms) = self.client.search.log_time_ms(self.deadline).await else {
+        let Some(seen_ms) = self.client.log_time_ms(self.deadline).await else {
             return self.run_in_assigned_session().await;
         };
         let open = Proposal::of_system(&SystemCommand::OpenNamedSession {
