@@ -182,12 +182,12 @@ const HOSTS: &[Row] = &[
     ("states", "xtask cluster-test --require-hosts states --seed 1 --duration 20"),
     ("records", "xtask cluster-test --require-hosts records --seed 1 --duration 20"),
     ("exactly-once", "xtask cluster-test --require-hosts exactly-once --seed 1 --duration 10"),
-    ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
-    ("census", "xtask census"),
 ];
 
 #[rustfmt::skip]
 const DRILLS: &[Row] = &[
+    ("mistakes", "xtask cluster-test --require-hosts mistakes --seed 1"),
+    ("census", "xtask census"),
     ("tutorial", "xtask tutorial"),
     ("kubernetes", "xtask kubernetes --require"),
     ("systemd", "xtask systemd --require"),
@@ -305,7 +305,7 @@ pub(super) const REWRITES: [&str; 4] = [
 pub(super) enum Queue {
     /// Steps with nodes in real time, which mostly wait.
     Foreground,
-    /// Steps that follow a page of the manual on machines of their own. They put no load on their nodes, so they can run
+    /// Steps that do an operator's work on machines of their own. They put little load on their nodes, so they can run
     /// beside the foreground.
     Drills,
     /// Builds and simulations, which have no time limits. They run at the lowest priority, and so get the processor
