@@ -23,7 +23,7 @@ use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
 use self::{
-    routes::Need,
+    routes::{LogTime, Need},
     search::{NoRoute, Search},
     watches::Watches,
 };
@@ -356,9 +356,9 @@ impl Inner {
     }
 
     /// Waits for a route, and returns a log time that the group has reached. `None` if it has no named sessions.
-    pub(crate) async fn log_time_ms(&self, deadline: Instant) -> Option<u64> {
+    pub(crate) async fn log_time(&self, deadline: Instant) -> Option<LogTime> {
         self.search.find(Need::Leader, deadline).await.ok()?;
-        self.search.log_time_ms()
+        self.search.log_time()
     }
 
     async fn connect(

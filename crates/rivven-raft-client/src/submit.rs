@@ -146,7 +146,7 @@ pub(crate) fn submit(
     .boxed()
 }
 
-fn lost() -> ProposeError {
+pub(crate) fn lost() -> ProposeError {
     ProposeError::Unknown {
         cause: "the outcome was lost".into(),
     }

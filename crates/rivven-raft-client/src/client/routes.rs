@@ -81,6 +81,14 @@ pub(super) enum Need {
     Member,
 }
 
+/// Log time that the group has reached.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogTime {
+    pub(crate) ms: u64,
+    /// Time at which a node has told it.
+    pub(crate) heard: Instant,
+}
+
 /// Time in which requests wait for a route.
 #[derive(Clone, Copy, Debug)]
 struct Search {
@@ -107,7 +115,7 @@ pub(super) struct Routes {
     /// Most restores and recoveries in the history of a member that has named a leader.
     refoundings: u64,
     /// Log time in the latest answer that has named a leader. `None` if the group has no named sessions.
-    pub(super) log_time_ms: Option<u64>,
+    pub(super) log_time: Option<LogTime>,
     /// Shortest round trip to any member.
     round_trip: Option<Duration>,
     /// Time that the last leader may need if all its clients call at once.
@@ -142,6 +150,7 @@ impl Routes {
         if self.last_round.is_some_and(|last| now < last + MIN_PAUSE / 2) {
             return Vec::new();
         }
+        self.leave_silent_leader(now);
         self.last_round = Some(now);
         let mut questions = match self.route {
             None => self.ask_spares_for_leader(now, is_connected),
@@ -154,6 +163,17 @@ impl Routes {
             questions.extend(self.search_questions(now, is_connected));
         }
         questions
+    }
+
+    /// Ends the route to a leader whose silence endangers a lease, so that further requests find a relay. Over TCP, the
+    /// connection itself ends only seconds later. Requests that were sent already keep waiting.
+    fn leave_silent_leader(&mut self, now: Instant) {
+        let longest_silence = self.pause_limit.pause(Duration::MAX);
+        if let Some(Route { node, .. }) = self.route.filter(|route| !route.is_relayed())
+            && self.leader_check.is_silent_for(longest_silence, now)
+        {
+            self.unanswered(node, format!("node {node} does not answer"), now);
+        }
     }
 
     /// Questions to the leader, and to members and seeds that may need a handshake.
@@ -272,7 +292,7 @@ impl Routes {
             log_time_ms,
         } = self.check_history(answer);
         if leader.is_some() {
-            self.log_time_ms = log_time_ms;
+            self.log_time = log_time_ms.map(|ms| LogTime { ms, heard: now });
         }
         self.has_seen_leader |= leader.is_some();
         if leader == Some(node) {

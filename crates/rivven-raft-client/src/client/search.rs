@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    routes::{MIN_PAUSE, Need, Question, Route, Routes},
+    routes::{LogTime, MIN_PAUSE, Need, Question, Route, Routes},
     spread::Spread,
 };
 use crate::submit::SUPERSEDED_GRACE;
@@ -279,8 +279,8 @@ impl Search {
     }
 
     /// Log time that the client last heard of, if the group has named sessions.
-    pub(super) fn log_time_ms(&self) -> Option<u64> {
-        self.routes.borrow().log_time_ms
+    pub(super) fn log_time(&self) -> Option<LogTime> {
+        self.routes.borrow().log_time
     }
 
     /// Leader that the client last heard of.

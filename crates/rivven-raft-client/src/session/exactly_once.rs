@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::FutureExt as _;
 use rivven_raft_proto::{
-    MAX_SESSION_TTL_MS, ProposeError, SessionId, StateMachine,
+    MAX_SESSION_TTL_MS, MIN_SESSION_TTL_MS, ProposeError, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
 use rivven_transport_rpc::Outcome;
@@ -24,14 +24,15 @@ use crate::{
     Client, ProposalId,
     client::Inner,
     submit::{
-        Proposal, ProposeResult, Proposer, may_retry,
+        Proposal, ProposeResult, Proposer, lost, may_retry,
         proposal::{response, system_response},
         submit, submit_many,
     },
 };
 
-/// Time after which the session expires, in addition to the time limit of its proposal.
-const SESSION_MARGIN: Duration = Duration::from_secs(60);
+/// Time after which the session expires, in addition to the time limit of its proposal. It is short, because a session
+/// that cannot be closed counts against the client's quota.
+const SESSION_MARGIN: Duration = Duration::from_millis(MIN_SESSION_TTL_MS);
 
 /// Time for the request that closes a session to leave. Its answer is of no use, and takes two round trips.
 const CLOSE_TIME: Duration = Duration::from_millis(20);
@@ -80,23 +81,25 @@ struct OwnSession<'a> {
 
 impl OwnSession<'_> {
     async fn run(&mut self) -> ProposeResult {
-        let Some(seen_ms) = self.client.log_time_ms(self.deadline).await else {
+        let Some(log_time) = self.client.log_time(self.deadline).await else {
             return self.run_in_assigned_session().await;
         };
+        // The message may open the session only within this time after the log time that it names.
+        let ttl = self.ttl(log_time.heard.elapsed());
         let open = Proposal::of_system(&SystemCommand::OpenNamedSession {
             session: self.session,
-            ttl_ms: u64::try_from(self.ttl().as_millis()).unwrap_or(u64::MAX),
-            seen_ms,
+            ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+            seen_ms: log_time.ms,
         })?;
         let both = vec![Ok(open.clone()), Ok(self.proposal.clone())];
         let mut outcomes = submit_many(self.client, both, self.time_left()).await.into_iter();
         let (Some(opened), Some(written)) = (outcomes.next(), outcomes.next()) else {
-            return Err(unknown("the outcome was lost"));
+            return Err(lost());
         };
         match opened.and_then(|reply| system_response(&reply)) {
             Ok(SystemResponse::SessionOpened { .. }) => {
                 let written = match written {
-                    Err(error) if error.outcome() == Outcome::Unknown => self.repeat().await,
+                    Err(error) if error.outcome() == Outcome::Unknown => self.repeat(error).await,
                     known => known,
                 };
                 self.close().await;
@@ -104,17 +107,17 @@ impl OwnSession<'_> {
             }
             // The log time was too old. Without its session, the command has had no effect.
             Ok(_) => self.run_in_assigned_session().await,
-            Err(error) if error.outcome() == Outcome::Unknown => {
-                self.open_again(open).await?;
-                self.repeat().await
-            }
+            Err(error) if error.outcome() == Outcome::Unknown => match self.open_again(open).await {
+                true => self.repeat(error).await,
+                false => Err(error),
+            },
             Err(not_done) => Err(self.with_whole_wait(not_done)),
         }
     }
 
     /// Has the log assign the id of the session, which takes round trips of its own.
     async fn run_in_assigned_session(&mut self) -> ProposeResult {
-        let opened = open(self.client, self.ttl(), self.time_left()).await;
+        let opened = open(self.client, self.ttl(Duration::ZERO), self.time_left()).await;
         self.session = opened.map_err(|error| self.with_whole_wait(error))?;
         let proposal = self.proposal.in_session(self.session);
         let written = submit(self.client, proposal, self.time_left()).await;
@@ -122,23 +125,25 @@ impl OwnSession<'_> {
         written
     }
 
-    /// Repeats `open` until the session is known to exist.
-    async fn open_again(&self, open: Proposal) -> Result<(), ProposeError> {
-        loop {
+    /// Repeats `open` until it has an outcome or the time is up. Returns whether the session exists.
+    async fn open_again(&self, open: Proposal) -> bool {
+        while may_retry(self.deadline).await {
             let reply = submit(self.client, open.clone(), self.time_left()).await;
-            match reply.and_then(|reply| system_response(&reply)) {
-                Ok(SystemResponse::SessionOpened { .. }) => return Ok(()),
-                Ok(_) => return Err(unknown("the session of the command has ended")),
-                Err(error) if !may_retry(self.deadline).await => return Err(still_unknown(error)),
-                Err(_) => {}
+            if let Ok(response) = reply.and_then(|reply| system_response(&reply)) {
+                return matches!(response, SystemResponse::SessionOpened { .. });
             }
         }
+        false
     }
 
-    /// Repeats the command after an attempt that may have applied it. So no error means "not done" any more.
-    async fn repeat(&self) -> ProposeResult {
+    /// Repeats the command after an attempt that has ended with the `unknown` outcome. That error stays unless there is a
+    /// reply: the error of a repetition could say that nothing was done.
+    async fn repeat(&self, unknown: ProposeError) -> ProposeResult {
+        if !may_retry(self.deadline).await {
+            return Err(unknown);
+        }
         let written = submit(self.client, self.proposal.clone(), self.time_left()).await;
-        written.map_err(still_unknown)
+        written.or(Err(unknown))
     }
 
     /// A session that this fails to close expires by itself.
@@ -157,24 +162,12 @@ impl OwnSession<'_> {
         error
     }
 
-    fn ttl(&self) -> Duration {
-        let ttl = self.within.saturating_add(SESSION_MARGIN);
+    fn ttl(&self, extra: Duration) -> Duration {
+        let ttl = self.within.saturating_add(SESSION_MARGIN + extra);
         ttl.min(Duration::from_millis(MAX_SESSION_TTL_MS))
     }
 
     fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
-    }
-}
-
-fn unknown(cause: &str) -> ProposeError {
-    ProposeError::Unknown { cause: cause.into() }
-}
-
-/// Error of a repetition, when an earlier attempt may have applied the command.
-fn still_unknown(error: ProposeError) -> ProposeError {
-    match error.outcome() {
-        Outcome::Unknown => error,
-        _ => unknown(&error.to_string()),
     }
 }

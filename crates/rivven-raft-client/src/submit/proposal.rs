@@ -67,7 +67,7 @@ pub struct Proposal {
     pub needs: Needs,
     /// Whether it is never held back.
     pub is_urgent: bool,
-    /// Whether it only renews a lease or a session.
+    /// Whether it only renews a lease, or renews or closes a session.
     pub is_renewal: bool,
 }
 
@@ -123,7 +123,7 @@ impl Proposal {
             body: body.into(),
             needs: Needs::of_system(command),
             is_urgent: true,
-            is_renewal: matches!(command, SystemCommand::RenewSession { .. }),
+            is_renewal: command.is_renewal(),
         })
     }
 

@@ -118,6 +118,12 @@ impl SystemCommand {
         commands
     }
 
+    /// Whether the command waits behind no other write, like a [renewal](crate::StateMachine::is_renewal). That includes
+    /// the end of a session, which a throttled client would otherwise leave open.
+    pub const fn is_renewal(&self) -> bool {
+        matches!(self, Self::RenewSession { .. } | Self::CloseSession { .. })
+    }
+
     /// Checks a command before it is proposed, by a peer or by this node.
     ///
     /// # Errors

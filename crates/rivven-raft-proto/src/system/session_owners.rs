@@ -21,8 +21,8 @@ impl SessionOwners {
         let open = self.open.get(client).copied().unwrap_or(0);
         if open >= quota {
             let message = format!(
-                "{client} has {open} sessions open, and its quota is {quota}; close some, or ask an operator to raise \
-                 `client-sessions`"
+                "{client} has {open} sessions open, and its quota is {quota}; close some, wait until some expire, or ask an \
+                 operator to raise `client-sessions`"
             );
             return Err(Refusal::new("session-quota", message));
         }

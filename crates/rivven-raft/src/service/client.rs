@@ -182,7 +182,7 @@ pub(super) async fn held_reply(
     Ok(node.reply_cache().take(ticket, Instant::now()))
 }
 
-/// Whether `proposal` only renews a lease or a session. Decodes only small commands, because the sender has not been
+/// Whether `proposal` counts as a renewal. Decodes only small commands, because the sender has not been
 /// admitted yet.
 fn is_renewal(machine_type: MachineType, proposal: &WireProposal) -> bool {
     let (namespace, body) = match Namespace::of(proposal.namespace) {
@@ -200,10 +200,7 @@ fn is_renewal(machine_type: MachineType, proposal: &WireProposal) -> bool {
         Some(Namespace::Session) => SessionTag::decode(&body).is_some_and(|(_, command)| renews(&command)),
         Some(Namespace::System) => {
             body.len() <= ProposalLimits::MAX_RENEWAL_BYTES
-                && matches!(
-                    SystemCommand::from_proposal(&body),
-                    Ok(SystemCommand::RenewSession { .. })
-                )
+                && SystemCommand::from_proposal(&body).is_ok_and(|command| command.is_renewal())
         }
         Some(Namespace::Client) | None => false,
     }

@@ -66,6 +66,11 @@ impl LeaderCheck {
         self.silent_since.is_some()
     }
 
+    /// Whether the leader has been [silent](Self::is_silent) for `time`.
+    pub(super) fn is_silent_for(&self, time: Duration, now: Instant) -> bool {
+        self.silent_since.is_some_and(|since| now - since >= time)
+    }
+
     /// Whether the leader has answered nothing for `time`.
     pub(super) fn is_late(&self, time: Duration, now: Instant) -> bool {
         self.answered.is_none_or(|answered| now >= answered + time)

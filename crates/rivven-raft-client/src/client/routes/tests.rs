@@ -310,7 +310,14 @@ fn the_holder_of_a_lease_leaves_a_silent_leader_within_three_tenths_of_it() {
             ms(0),
             "a repeated renewal does not begin the wait again"
         );
-        let (dialled, _) = first_questions(&mut routes, checked, &only_one);
+        let (left, questions) = first_questions(&mut routes, checked, &only_one);
+        assert_eq!(routes.route(), None);
+        let dials =
+            |questions: &[Question]| questions.iter().any(|question| *question != Question::Leader(1));
+        let dialled = match dials(&questions) {
+            true => left,
+            false => first_questions(&mut routes, left, &only_one).0,
+        };
         assert!(dialled - start <= ms(1_500) + MIN_PAUSE, "lot {lot}");
         dial_times.insert(dialled - start);
     }

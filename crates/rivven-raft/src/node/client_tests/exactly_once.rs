@@ -70,9 +70,25 @@ async fn a_command_is_applied_once_whichever_message_is_lost() {
         if level == 9 {
             assert_eq!(nodes[0].session_count(), 1, "the first message may still arrive");
         }
-        sleep(Duration::from_secs(75)).await;
+        sleep(2 * WITHIN).await;
         assert_eq!(nodes[0].session_count(), 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_outcome_names_the_attempt_that_may_have_been_applied() {
+    let network = MemoryNetwork::new();
+    let (_nodes, client) = group_at(&network, 9).await;
+    network.partition(&[1], &[2, 3]);
+    network.partition(&[2], &[3]);
+    let put = client.propose_exactly_once(KvCommand::put("k", "v"), Duration::from_secs(3));
+    let error = put.await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown);
+    let text = error.to_string();
+    assert!(
+        !text.contains("no leader accepted") && !text.contains("not sent"),
+        "{text}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +107,7 @@ async fn an_old_log_time_opens_no_named_session_and_costs_no_write() {
     let opened = submitter.proposer().submit_system(&late, WITHIN).await;
     assert_eq!(opened.unwrap(), SystemResponse::NoSession);
 
-    // The client cannot refresh its log time meanwhile.
+    // The log time that the client knows grows old meanwhile.
     network.partition(&[CLIENT], &[1, 2, 3]);
     sleep(Duration::from_secs(100)).await;
     network.heal();

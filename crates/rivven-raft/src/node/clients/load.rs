@@ -25,6 +25,9 @@ const BURST: Duration = Duration::from_secs(1);
 /// Longest time for which answers make a client wait.
 const MAX_DEBT: Duration = Duration::from_secs(3_600);
 
+/// Longest time that a proposal keeps for its write, when it waits for its turn at the client's rate.
+const MAX_WRITE_TIME: Duration = Duration::from_millis(500);
+
 /// One client may have this fraction of all proposals in flight, so that others always find room.
 const SHARES: usize = 4;
 
@@ -154,7 +157,10 @@ impl ClientLoads {
             Refusal::new("request-quota", message)
         })?;
         let cost = count + bytes / BYTES_PER_REQUEST;
-        self.pace(client, cost, per_second, deadline).await?;
+        // A proposal that had its turn just before its deadline would end with an unknown outcome.
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let last_turn = deadline - (time_left / 4).min(MAX_WRITE_TIME);
+        self.pace(client, cost, per_second, last_turn).await?;
         in_flight.charged = time_of(cost, per_second);
         let permits = Arc::clone(&load_of(&mut self.lock(), client, Instant::now()).in_raft);
         let cost = u32::try_from(cost).unwrap_or(IN_RAFT).min(IN_RAFT);
@@ -319,6 +325,16 @@ mod tests {
             Some(ms(0)),
             "a request that need not wait is within the rate"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_proposal_is_refused_if_its_turn_leaves_no_time_for_the_write() {
+        for (count, is_admitted) in [(240, true), (290, false)] {
+            let loads = ClientLoads::default();
+            let deadline = Instant::now() + Duration::from_secs(2);
+            let admitted = loads.propose("a", (count, 0), 100, deadline).await;
+            assert_eq!(admitted.is_ok(), is_admitted, "{count}");
+        }
     }
 
     /// Reaches the limit "waiting proposals of one client on one node".

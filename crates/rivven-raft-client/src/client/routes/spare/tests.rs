@@ -174,6 +174,36 @@ fn the_spare_is_asked_about_a_silent_leader_long_before_the_leader_itself() {
 }
 
 #[test]
+fn a_holder_of_a_lease_leaves_a_silent_leader_although_its_connection_lasts() {
+    for (has_lease, queue) in [(true, QUEUE), (true, ms(0)), (false, QUEUE)] {
+        let mut client = Client::with_spare(7);
+        client.routes.expect_queue(queue);
+        if has_lease {
+            client.routes.pause_limit.note_lease(ms(10_000));
+        }
+        let began = client.now;
+        while client.now < began + ms(2_900) {
+            client.now += ms(10);
+            for question in client.questions() {
+                match question {
+                    Question::Relay(2) => client.routes.relay_answered(2, Ok(1), client.now),
+                    Question::Leader(2) => {
+                        drop(client.routes.answered(2, names(Some(1), 3), ms(0), client.now))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let node = if has_lease { 2 } else { 1 };
+        assert_eq!(
+            client.routes.route(),
+            Some(Route { node, leader: 1 }),
+            "{queue:?}"
+        );
+    }
+}
+
+#[test]
 fn a_client_that_reaches_one_node_soon_stops_holding_it_and_dials_rarely() {
     let (dials, stays) = Client::new(7).idle(ms(3_600_000), 1, &[1]);
     assert!((50..70).contains(&dials.len()), "{}", dials.len());
