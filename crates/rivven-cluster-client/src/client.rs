@@ -314,7 +314,7 @@ impl Client {
     /// Like [`Self::kv`], but each write is repeated until its outcome is known or its time is up, and is applied once.
     ///
     /// Each write has a session of its own, and so takes three entries of the log. That suits a program that writes only a
-    /// few times. For many writes, open one session and use [`Kv::with_id`].
+    /// few times. For many writes, open one session and use [`Kv::with_id`]. Renewals of leases get no session.
     #[must_use]
     pub fn kv_exactly_once(&self) -> Kv {
         self.remote_kv(true)

@@ -133,6 +133,8 @@ async fn renewals_do_not_wait_behind_the_writes_of_a_client_over_its_rate() {
             let kv = kv.clone().with_timeout(Duration::from_secs(5));
             kv.renew_lease(lease).await.unwrap();
             kv.renew_session(session).await.unwrap();
+            let once = client.kv_exactly_once().with_timeout(Duration::from_secs(5));
+            once.renew_lease(lease).await.unwrap();
         };
         tokio::select! {
             biased;

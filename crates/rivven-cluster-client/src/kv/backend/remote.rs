@@ -12,7 +12,7 @@ use rivven_kv::{
     internal::{Predecessor, PredecessorQuery},
 };
 use rivven_raft_client::{Client, ProposeOptions, session::Submitter};
-use rivven_raft_proto::{Read, WatchFrom};
+use rivven_raft_proto::{Read, StateMachine as _, WatchFrom};
 
 use super::{Backend, ReadOptions, Reading};
 use crate::{
@@ -36,12 +36,17 @@ impl Remote {
 impl Backend for Remote {
     fn propose(&self, op: Op, options: ProposeOptions) -> BoxFuture<'_, Result<OpResponse, WriteError>> {
         Box::pin(async move {
-            let response = if self.is_exactly_once && options.id.is_none() {
-                self.client
-                    .propose_exactly_once(op.into(), options.deadline)
-                    .await?
-            } else {
-                self.client.propose_with(op.into(), options).await?
+            let command = op.into();
+            // A renewal is harmless to repeat. Beside the opening of a session, it would wait behind other writes.
+            let needs_session =
+                self.is_exactly_once && options.id.is_none() && !ClusterState::is_renewal(&command);
+            let response = match needs_session {
+                true => {
+                    self.client
+                        .propose_exactly_once(command, options.deadline)
+                        .await?
+                }
+                false => self.client.propose_with(command, options).await?,
             };
             response.only().map_err(|other| WriteError::unexpected(&other))
         })
