@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `network`, `peer`, `route`, `outbound` | choose the connection for a call, and replace it |
 //! | `dial`, `connect`, `discover`, `lookup`, `version_probe`, `port_probe` | find a node and connect to it |
-//! | `admission`, `source_pace`, `accept`, `hello_exchange`, `hello` | admit handshakes, and exchange hellos or refuse |
+//! | `admission`, `source_pace`, `accept`, `hello_exchange`, `hello`, `early_answers` | admit handshakes, and exchange hellos or refuse |
 //! | `config`, `trust`, `guard`, `keys` | TLS, and the right of a connection to stay |
 //! | `congestion`, `jumbo`, `black_hole`, `mtu_probe` | the rate and the size of packets |
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
