@@ -19,6 +19,7 @@ pub use crate::{
     },
     task::{
         clock::{now_s, simulate as simulate_clock, unix_ms},
+        lifecycle::Phases,
         ticks::Ticks,
     },
 };

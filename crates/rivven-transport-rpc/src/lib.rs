@@ -39,7 +39,10 @@ pub use stream::{
     Incoming, Interruption, MAX_CHUNK_BYTES, MAX_TRANSFERS, MAX_WINDOW_BYTES, Offered, Transfer, TransferCtx,
     TransferError, TransferPipe, TransferSpec,
 };
-pub use task::TaskGroup;
+pub use task::{
+    TaskGroup,
+    lifecycle::{Lifecycle, Work},
+};
 pub use udp::{bind_udp, connect_udp, connect_udp_from, plain_addr};
 
 pub use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};

@@ -12,6 +12,9 @@ use crate::identity::Roles;
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::method";
 
+/// Lowest id of the methods of a program.
+pub(crate) const FIRST_PROGRAM_ID: u16 = 0x8000;
+
 /// Traffic class of a method. Traffic of a class never delays that of a more urgent one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
@@ -56,7 +59,7 @@ impl Class {
 pub trait Method: Send + Sync + 'static {
     /// Id on the wire; never reused for another method.
     const ID: u16;
-    /// Name in logs and metrics.
+    /// Name in logs and metrics. For an id from `0x8000` up, caller and handler must agree on the name.
     const NAME: &'static str;
     /// Traffic class.
     const CLASS: Class;
@@ -83,6 +86,11 @@ pub trait Method: Send + Sync + 'static {
     /// Only for a cheap read with the request `()`: the handler runs for every connection of a client, and the answer
     /// may be a moment older than the call.
     const IS_ANSWERED_EARLY: bool = false;
+    /// Whether the handler runs to its end although its caller has gone. Default: `false`, and the handler is then dropped
+    /// at its next `.await`. Only for ids from `0x8000` up.
+    ///
+    /// A crash still ends the handler, and so does a shutdown after the [finish time](crate::Lifecycle::finish_time).
+    const RUNS_TO_END: bool = false;
     /// Keys that a call of a client may touch, and its cost. The [`Router`](crate::Router) enforces both, so the handler
     /// needs no guard of its own.
     ///
@@ -225,5 +233,14 @@ impl MethodSpec {
             after_expiry: M::AFTER_EXPIRY,
             strangers: M::WITHOUT_CERTIFICATE,
         }
+    }
+
+    /// Hash of the name, which a call carries so that it never reaches another method with the same id. `None` for the
+    /// methods of this project, whose ids are unique.
+    #[must_use]
+    pub fn name_hash(&self) -> Option<u32> {
+        // FNV-1a with 32 bits.
+        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        (self.id >= FIRST_PROGRAM_ID).then(|| self.name.bytes().fold(0x811c_9dc5, step))
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub(crate) mod claim;
+mod program_calls;
 pub(crate) mod refused;
 
 use std::{
@@ -24,15 +25,16 @@ use tracing::error;
 use self::{
     admission::{Admission, Cost, MemoryPermit},
     claim::Claims,
+    program_calls::{ProgramCalls, until_cut},
     refused::RefusalObserver,
 };
 use crate::{
-    CallError, Caller, Class, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection, Transfer,
-    TransferPipe,
+    CallError, Caller, Class, Lifecycle, Method, MethodSpec, Offered, PeerVerdict, Refused, Rejection,
+    TaskGroup, Transfer, TransferPipe,
     call::{check::CallerCheck, encode_answer, failures},
     decode,
     identity::{Principal, Role, Roles},
-    method::is_taken,
+    method::{FIRST_PROGRAM_ID, is_taken},
     metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
     stream::{Handlers, TransferCheck},
 };
@@ -73,6 +75,7 @@ pub struct Router {
     refusals: RefusalObserver,
     pub(crate) claims: Claims,
     check: CallerCheck,
+    program_calls: Arc<ProgramCalls>,
     /// Added to the id of every method and transfer that is registered through this handle.
     id_offset: u16,
 }
@@ -87,6 +90,7 @@ impl Default for Router {
             refusals: RefusalObserver::default(),
             claims: Claims::default(),
             check: CallerCheck::default(),
+            program_calls: Arc::default(),
             id_offset: 0,
         }
     }
@@ -109,8 +113,11 @@ impl Router {
 
     /// Registers `handler` for method `M`. Replaces an earlier handler of the same method.
     ///
-    /// If a method of another name has the id already, that one stays and an error is logged: its callers would
-    /// otherwise reach a handler of other requests. [`Self::unregister`] frees an id.
+    /// If the caller's deadline passes, or the caller drops its future or loses its connection, the handler is dropped
+    /// at its next `.await`. Set [`Method::RUNS_TO_END`] for a handler that must not stop halfway.
+    ///
+    /// If a method of another name has the id already, that one stays and an error is logged. Calls of `M` then fail with
+    /// `unknown-method`. [`Self::unregister`] frees an id.
     pub fn register<M, F, Fut>(&self, handler: F)
     where
         M: Method,
@@ -127,20 +134,29 @@ impl Router {
         let declared = M::DECLARATION.map(|declaration| declaration.cost);
         let cost = cost_for_clients(&mut spec, declared);
         let handler = Arc::new(handler);
+        let program_calls = Arc::clone(&self.program_calls);
         let erased: Handler = Arc::new(move |caller, body| {
             let handler = Arc::clone(&handler);
+            let program_calls = (M::ID >= FIRST_PROGRAM_ID).then(|| Arc::clone(&program_calls));
             Box::pin(async move {
                 let request = decode::prefix(&body).map_err(|error| {
                     Rejection::new("malformed-request", format!("{}: {error}", spec.name))
                 })?;
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
-                let refusal = M::DECLARATION.and_then(|declaration| declaration.refusal(&request));
-                let response = match refusal {
-                    Some(refusal) => refusal?,
-                    None => handler(caller, request).await?,
+                let encode = move |response| encode_answer(spec.name, "", &response?, spec.max_response);
+                if let Some(refusal) = M::DECLARATION.and_then(|declaration| declaration.refusal(&request)) {
+                    return encode(refusal);
+                }
+                let Some(calls) = program_calls else {
+                    return encode(handler(caller, request).await);
                 };
-                encode_answer(spec.name, "", &response, spec.max_response)
+                let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
+                let answer = until_cut(work, handler(caller, request).map(encode).boxed());
+                match M::RUNS_TO_END {
+                    true => calls.run_to_end(answer.boxed()).await,
+                    false => answer.await,
+                }
             })
         });
         self.insert(&Entry {
@@ -233,6 +249,12 @@ impl Router {
         &self.admission
     }
 
+    /// Phases of the node that owns this router. Calls of methods with ids from `0x8000` up count as its work.
+    #[must_use]
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.program_calls.lifecycle.clone()
+    }
+
     /// Constants of method `id`, if it is registered.
     #[must_use]
     pub fn spec(&self, id: u16) -> Option<MethodSpec> {
@@ -316,6 +338,13 @@ pub trait Dispatch {
     /// Reason to refuse a call of method `id` with `len` bytes before its body is read. `caller` is the caller's
     /// role, and whether its certificate had expired when it connected.
     fn refuse(&self, id: u16, class: Class, caller: (Role, bool), len: usize) -> Option<Rejection>;
+
+    /// Reason to refuse a call of method `id`, if the caller means another method. `name_hash` is
+    /// [`MethodSpec::name_hash`] of the caller's method.
+    fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection>;
+
+    /// Sets the group on which handlers with [`Method::RUNS_TO_END`] run once their callers have gone.
+    fn run_abandoned_on(&self, tasks: TaskGroup);
 
     /// Takes the memory for a request of `client` that has `len` bytes, before its body is read. The network keeps the
     /// permit until the handler has ended.
@@ -405,6 +434,20 @@ impl Dispatch for Router {
         failures::refuse_len(&spec, len)
     }
 
+    fn refuse_namesake(&self, id: u16, name_hash: Option<u32>) -> Option<Rejection> {
+        let name_hash = name_hash?;
+        let served = self.spec(id).filter(|spec| spec.name_hash() != Some(name_hash))?;
+        let message = format!(
+            "method {id:#06x} is `{}` here, and the call is of a method with another name; give each method its own id",
+            served.name
+        );
+        Some(Rejection::new("unknown-method", message))
+    }
+
+    fn run_abandoned_on(&self, tasks: TaskGroup) {
+        let _ = self.program_calls.tasks.set(tasks);
+    }
+
     fn take_request(
         &self,
         id: u16,
@@ -466,6 +509,9 @@ impl Dispatch for Router {
     }
 
     async fn call_here(&self, caller: Caller, method: MethodSpec, body: Bytes) -> Result<Bytes, CallError> {
+        if let Some(rejection) = self.refuse_namesake(method.id, method.name_hash()) {
+            return Err(CallError::Rejected(rejection));
+        }
         let node = caller.peer.node;
         let deadline = caller.deadline;
         let handling = AssertUnwindSafe(self.begin(caller, method.id, body)).catch_unwind();

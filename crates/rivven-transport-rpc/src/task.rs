@@ -1,6 +1,7 @@
 //! Task groups: tasks that end together with their owner.
 
 pub(crate) mod clock;
+pub(crate) mod lifecycle;
 mod process;
 pub(crate) mod ticks;
 

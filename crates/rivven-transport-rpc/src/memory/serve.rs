@@ -78,7 +78,9 @@ fn start(network: &SharedHub, endpoint: &Arc<Endpoint>, request: Request) {
     } else {
         let MethodSpec { id, class, .. } = request.method;
         let caller = (request.endpoint.role, false);
-        endpoint.router.refuse(id, class, caller, request.body.len())
+        let router = &endpoint.router;
+        let namesake = router.refuse_namesake(id, request.method.name_hash());
+        namesake.or_else(|| router.refuse(id, class, caller, request.body.len()))
     };
     if let Some(rejection) = refusal {
         refused(request.method.class.name(), &rejection);

@@ -24,6 +24,7 @@ use tracing::{debug, warn};
 use super::{
     carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
+    hello::NAMED_CALLS,
     limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS},
     pending::{Answer, Entered, Pending},
     read::StreamError,
@@ -37,6 +38,8 @@ pub(super) type CallStreams = Vec<(Class, Arc<CallStream>)>;
 pub(super) struct CallStream {
     class: Class,
     node: NodeId,
+    /// Protocol version of the connection.
+    version: u16,
     outbox: Outbox,
     pending: Mutex<Pending>,
     /// Notified when the earliest deadline of `pending` changes, or when it is closed.
@@ -68,11 +71,11 @@ impl CallStream {
     pub(super) fn start(
         (tasks, own_tasks): (&TaskGroup, &TaskGroup),
         (ticks, pace): (Ticks, Pace),
-        (class, node): (Class, NodeId),
+        (class, node, version): (Class, NodeId, u16),
         connection: &Connection,
         (send, recv): (SendStream, RecvStream),
     ) -> Arc<Self> {
-        let stream = Arc::new(Self::new(class, node, send));
+        let stream = Arc::new(Self::new(class, node, version, send));
         let writer = Arc::clone(&stream);
         let writing = connection.clone();
         tasks.spawn(async move {
@@ -98,10 +101,11 @@ impl CallStream {
         stream
     }
 
-    fn new(class: Class, node: NodeId, send: SendStream) -> Self {
+    fn new(class: Class, node: NodeId, version: u16, send: SendStream) -> Self {
         Self {
             class,
             node,
+            version,
             outbox: Outbox::new(send),
             pending: Mutex::default(),
             alarm: Notify::new(),
@@ -127,6 +131,7 @@ impl CallStream {
         let remaining = ctx.remaining().as_millis();
         let kind = Kind::Request {
             deadline_ms: u32::try_from(remaining).unwrap_or(u32::MAX).max(1),
+            name_hash: method.name_hash().filter(|_| self.version >= NAMED_CALLS),
             trace: ctx.trace,
         };
         let Some(entered) = self.enter(method, ctx.deadline) else {

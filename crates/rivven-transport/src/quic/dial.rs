@@ -158,7 +158,7 @@ pub(super) async fn adopt(
     purpose: Purpose,
     (connection, mut dialled, own): (Connection, Dialled, NodeIdentity),
 ) -> Result<(), DialError> {
-    let streams = open_streams(shared, peer.node, &connection, purpose)
+    let streams = open_streams(shared, (peer.node, dialled.version), &connection, purpose)
         .await
         .map_err(|error| DialError::Unreachable(explain(&error).to_string()))?;
     if purpose == Purpose::Bulk {
@@ -174,7 +174,7 @@ pub(super) async fn adopt(
 /// Opens one stream for each class of `purpose`. Closes the connection if the peer does not allow them.
 async fn open_streams(
     shared: &Shared,
-    node: NodeId,
+    (node, version): (NodeId, u16),
     connection: &Connection,
     purpose: Purpose,
 ) -> Result<CallStreams, ConnectionError> {
@@ -196,7 +196,7 @@ async fn open_streams(
             let stream = CallStream::start(
                 tasks,
                 (shared.ticks, shared.pace),
-                (class, node),
+                (class, node, version),
                 connection,
                 halves,
             );
@@ -226,6 +226,7 @@ async fn run(
     let Dialled {
         identity: _,
         subject,
+        version: _,
         control,
         early_answers: _,
         registration: _registration,

@@ -19,13 +19,19 @@ const DEADLINE_LEN: usize = 4;
 const MAX_JOIN_REQUEST: usize = 16 << 10;
 
 /// Longest header in bytes.
-pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + TRACE_LEN;
+pub(super) const MAX_HEAD: usize = PREFIX_LEN + DEADLINE_LEN + NAME_HASH_LEN + TRACE_LEN;
+
+/// Size of the hash of a method's name in bytes.
+const NAME_HASH_LEN: usize = 4;
 
 /// Size of an encoded trace context in bytes: trace id, span id, flags.
 const TRACE_LEN: usize = 16 + 8 + 1;
 
-/// Flag of a request: a trace context follows the remaining time.
+/// Flag of a request: its header ends with a trace context.
 const TRACED: u8 = 0x01;
+
+/// Flag of a request, from protocol version 2 on: the hash of the method's name follows the remaining time.
+const NAMED: u8 = 0x02;
 
 /// Kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +40,8 @@ pub(super) enum Kind {
     Request {
         /// Milliseconds until the caller stops waiting.
         deadline_ms: u32,
+        /// Hash of the name of the caller's method.
+        name_hash: Option<u32>,
         /// Trace context of the caller.
         trace: Option<TraceContext>,
     },
@@ -60,12 +68,12 @@ impl Kind {
 
     const fn flags(self) -> u8 {
         match self {
-            Self::Request { trace: Some(_), .. } => TRACED,
-            Self::Request { trace: None, .. }
-            | Self::Response
-            | Self::Rejection
-            | Self::Cancel
-            | Self::Lost => 0,
+            Self::Request { name_hash, trace, .. } => {
+                let named = if name_hash.is_some() { NAMED } else { 0 };
+                let traced = if trace.is_some() { TRACED } else { 0 };
+                named | traced
+            }
+            Self::Response | Self::Rejection | Self::Cancel | Self::Lost => 0,
         }
     }
 }
@@ -101,15 +109,17 @@ pub(super) enum FrameError {
 }
 
 impl Head {
-    /// Length of a request's header in bytes, with or without a trace context.
-    pub(super) const fn request_len(traced: bool) -> usize {
-        PREFIX_LEN + DEADLINE_LEN + if traced { TRACE_LEN } else { 0 }
+    /// Length of the header of a request with these `flags`, in bytes.
+    const fn request_len(flags: u8) -> usize {
+        let name_hash = if flags & NAMED != 0 { NAME_HASH_LEN } else { 0 };
+        let trace = if flags & TRACED != 0 { TRACE_LEN } else { 0 };
+        PREFIX_LEN + DEADLINE_LEN + name_hash + trace
     }
 
     /// Length of the header in bytes.
     const fn head_len(self) -> usize {
         match self.kind {
-            Kind::Request { trace, .. } => Self::request_len(trace.is_some()),
+            Kind::Request { .. } => Self::request_len(self.kind.flags()),
             Kind::Response | Kind::Rejection | Kind::Cancel | Kind::Lost => PREFIX_LEN,
         }
     }
@@ -127,8 +137,16 @@ impl Head {
         out.put_u8(self.kind.flags());
         out.put_u16(self.method);
         out.put_u64(self.call);
-        if let Kind::Request { deadline_ms, trace } = self.kind {
+        if let Kind::Request {
+            deadline_ms,
+            name_hash,
+            trace,
+        } = self.kind
+        {
             out.put_u32(deadline_ms);
+            if let Some(name_hash) = name_hash {
+                out.put_u32(name_hash);
+            }
             if let Some(trace) = trace {
                 out.put_slice(&trace.trace_id());
                 out.put_slice(&trace.span_id());
@@ -152,16 +170,17 @@ impl Head {
             return Err(FrameError::TooLong { len, limit });
         }
         let mut left = counted.checked_sub(COUNTED).ok_or(FrameError::TooShort)?;
-        let traced = match (kind, flags) {
-            (0..=4, 0) => false,
-            (0, TRACED) => true,
+        match (kind, flags) {
+            (0..=4, 0) => {}
+            (0, flags) if flags & !(TRACED | NAMED) == 0 => {}
             (0..=4, flags) => return Err(FrameError::Flags(flags)),
             (kind, _) => return Err(FrameError::Kind(kind)),
-        };
+        }
+        let traced = flags & TRACED != 0;
         let mut head_len = PREFIX_LEN;
         let kind = match kind {
             0 => {
-                head_len = Self::request_len(traced);
+                head_len = Self::request_len(flags);
                 let own = head_len - PREFIX_LEN;
                 left = left.checked_sub(own).ok_or(FrameError::TooShort)?;
                 if rest.len() < own {
@@ -169,6 +188,7 @@ impl Head {
                 }
                 Kind::Request {
                     deadline_ms: rest.get_u32(),
+                    name_hash: (flags & NAMED != 0).then(|| rest.get_u32()),
                     trace: rest.first_chunk().filter(|_| traced).and_then(decode_trace),
                 }
             }

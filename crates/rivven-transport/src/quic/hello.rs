@@ -24,7 +24,10 @@ const MAGIC: &[u8; 4] = b"RVVN";
 
 /// Oldest and newest protocol version of this release. Each release also supports the version before its own, except
 /// for version 0, which was unstable.
-pub(super) const VERSIONS: Versions = (1, 1);
+pub(super) const VERSIONS: Versions = (1, 2);
+
+/// First protocol version in which a request may carry the hash of its method's name.
+pub(super) const NAMED_CALLS: u16 = 2;
 
 /// Length of a hello of version 1 in bytes. Later versions may append fields, up to [`MAX_LEN`].
 const LEN: usize = 4 + 2 + 2 + 1 + 16 + 8 + 16 + 8 + 1 + 16 + 2;

@@ -31,6 +31,8 @@ const LOG_TARGET: &str = "rivven_transport::quic::greet";
 pub(super) struct Dialled {
     pub(super) identity: PeerIdentity,
     pub(super) subject: Subject,
+    /// Newest protocol version that both sides support.
+    pub(super) version: u16,
     pub(super) control: control::Streams,
     pub(super) early_answers: EarlyAnswers,
     /// `None` for discovery.
@@ -104,6 +106,7 @@ async fn greet(
     let registration = register(shared, connection, purpose, &hello.identity)?;
     shared.observe(hello.identity.node, hello.observed.ip());
     Ok(Dialled {
+        version: hello.versions.1.min(shared.versions.1),
         identity: hello.identity,
         subject: name.subject,
         control: streams.take().ok_or_else(|| broken(connection))?,

@@ -22,7 +22,7 @@ use super::{
     class::purpose,
     dial::keep_connected,
     discover::{discover, discover_all},
-    frame::Head,
+    frame::MAX_HEAD,
     hello::{Purpose, Refusal},
     limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
     outbound::Outbound,
@@ -194,7 +194,7 @@ impl Network for QuicNetwork {
             if self.shared.is_closing() {
                 return Err(failures::shut_down());
             }
-            if body.len() + Head::request_len(ctx.trace.is_some()) > max_frame(method.class) {
+            if body.len() + MAX_HEAD > max_frame(method.class) {
                 let cause = format!("{}: {} bytes are too many for its class", method.name, body.len());
                 return Err(CallError::NotSent { cause });
             }

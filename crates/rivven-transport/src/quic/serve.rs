@@ -172,10 +172,14 @@ impl ServedStream {
         while let Some(part) = decoder.next()? {
             match part {
                 Part::Head(head) => match head.kind {
-                    Kind::Request { deadline_ms, trace } => {
+                    Kind::Request {
+                        deadline_ms,
+                        name_hash,
+                        trace,
+                    } => {
                         let permit = self.acquire(head.len, calls).await?;
                         let remaining = Duration::from_millis(deadline_ms.into()).min(MAX_CALL_TIME);
-                        let memory = match self.admit(head.method, head.len) {
+                        let memory = match self.admit(head.method, name_hash, head.len) {
                             Ok(memory) => memory,
                             Err(rejection) => {
                                 decoder.skip();
@@ -223,8 +227,14 @@ impl ServedStream {
     }
 
     /// Checks a request before its body is read, and takes the memory for that of a client.
-    fn admit(&self, method: u16, len: usize) -> Result<Option<MemoryPermit>, Rejection> {
-        if let Some(rejection) = self.refuse(method, len) {
+    fn admit(
+        &self,
+        method: u16,
+        name_hash: Option<u32>,
+        len: usize,
+    ) -> Result<Option<MemoryPermit>, Rejection> {
+        let namesake = self.shared.router.refuse_namesake(method, name_hash);
+        if let Some(rejection) = namesake.or_else(|| self.refuse(method, len)) {
             return Err(rejection);
         }
         match &self.principal {

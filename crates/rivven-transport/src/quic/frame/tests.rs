@@ -22,6 +22,7 @@ fn trace() -> TraceContext {
 const fn request(trace: Option<TraceContext>) -> Kind {
     Kind::Request {
         deadline_ms: 0x0506,
+        name_hash: None,
         trace,
     }
 }
@@ -75,7 +76,7 @@ fn invalid_frames_are_refused() {
         FrameError::TooShort,
     );
     check(Kind::Response, |bytes| bytes[4] = 5, FrameError::Kind(5));
-    check(request(None), |bytes| bytes[5] = 2, FrameError::Flags(2));
+    check(request(None), |bytes| bytes[5] = 4, FrameError::Flags(4));
     check(
         Kind::Response,
         |bytes| bytes[5] = TRACED,
@@ -148,7 +149,13 @@ fn a_complete_body_shares_the_received_chunk_and_a_split_one_is_joined() {
 fn frame() -> impl Strategy<Value = (Head, Vec<u8>)> {
     let traced = prop_oneof![Just(None), Just(Some(trace()))];
     let kind = prop_oneof![
-        (any::<u32>(), traced).prop_map(|(deadline_ms, trace)| Kind::Request { deadline_ms, trace }),
+        (any::<u32>(), any::<Option<u32>>(), traced).prop_map(|(deadline_ms, name_hash, trace)| {
+            Kind::Request {
+                deadline_ms,
+                name_hash,
+                trace,
+            }
+        }),
         Just(Kind::Response),
         Just(Kind::Rejection),
         Just(Kind::Cancel),
@@ -238,7 +245,7 @@ proptest! {
     fn a_decoded_header_encodes_to_the_same_bytes(bytes in prop::collection::vec(any::<u8>(), MAX_HEAD)) {
         if let Ok(Some((head, _))) = Head::decode(&bytes, LIMIT) {
             let again = encoded(head, &[]);
-            let forgotten = matches!(head.kind, Kind::Request { trace: None, .. }) && bytes[5] == TRACED;
+            let forgotten = matches!(head.kind, Kind::Request { trace: None, .. }) && bytes[5] & TRACED != 0;
             prop_assert!(forgotten || bytes.starts_with(&again));
         }
     }
