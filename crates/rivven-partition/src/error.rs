@@ -316,6 +316,12 @@ pub enum PartitionError {
         /// Size up to which moves fill the node.
         limit: u64,
     },
+    /// The command would change the count or the replicas of a set of shards, or turn a topic into such a set or back.
+    #[error(
+        "a set of shards keeps its count and its one replica, and never becomes a topic or the reverse; create a set with \
+         another name"
+    )]
+    FixedShardSet,
 }
 
 /// Rule for partitions that a change would violate.
@@ -409,6 +415,7 @@ impl PartitionError {
             Self::DamagedState { .. } => "damaged-state",
             Self::InvalidMove { .. } => "invalid-move",
             Self::NoRoom { .. } => "no-room",
+            Self::FixedShardSet => "fixed-shard-set",
         }
     }
 }

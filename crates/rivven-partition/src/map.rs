@@ -136,9 +136,28 @@ impl PartitionMap {
         Some(TopicRef { map: self, topic })
     }
 
-    /// Topics in order of creation.
+    /// Topics in order of creation, without [sets of shards](Self::shard_sets).
     pub fn topics(&self) -> impl Iterator<Item = TopicRef<'_>> {
-        self.topics.iter().map(|topic| TopicRef { map: self, topic })
+        self.topics
+            .replicated()
+            .map(|topic| TopicRef { map: self, topic })
+    }
+
+    /// Sets of shards, in order of creation. The owner of a shard is the leader of its partition.
+    ///
+    /// A set is found by its name like a topic, and counts towards the limits of topics and partitions. It has no data, so
+    /// it is no part of the replicas and leaders of a node, of a rebalance or of a backup of records.
+    pub fn shard_sets(&self) -> impl Iterator<Item = TopicRef<'_>> {
+        self.topics
+            .shard_sets()
+            .map(|topic| TopicRef { map: self, topic })
+    }
+
+    /// Whether a node owns a shard, or leads a partition.
+    #[must_use]
+    pub fn owns_any(&self, node: NodeId) -> bool {
+        let mut shards = self.shard_sets().flat_map(TopicRef::partitions);
+        self.leaders_of(node) > 0 || shards.any(|shard| shard.leader() == Some(node))
     }
 
     /// Number of topics.

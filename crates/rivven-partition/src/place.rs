@@ -264,7 +264,7 @@ fn assignment(
         ZoneRule::Hard => zones,
     };
     let replicas = room.min(usize::from(wanted));
-    let walks = RingWalks::new(asked.virtual_nodes, &nodes, name);
+    let walks = RingWalks::new(asked.virtual_nodes, nodes.iter().map(|node| node.node), name);
     let turns: BTreeMap<NodeId, usize> = walks.walk(0).zip(0..).collect();
     let quotas = Quotas::new(&nodes, (numbers.len(), replicas), asked.zones, |node| {
         (map.replicas_of(node), turns.get(&node).copied())
@@ -275,25 +275,29 @@ fn assignment(
 }
 
 /// Hash ring of the nodes, which orders them differently for each partition.
-struct RingWalks {
+pub(crate) struct RingWalks {
     ring: Ring,
     topic: TopicKey,
 }
 
 impl RingWalks {
-    fn new(virtual_nodes: u32, nodes: &[Candidate<'_>], topic: &TopicName) -> Self {
+    pub(crate) fn new(
+        virtual_nodes: u32,
+        nodes: impl ExactSizeIterator<Item = NodeId>,
+        topic: &TopicName,
+    ) -> Self {
         let most = u32::try_from(MAX_TOKENS / nodes.len().max(1)).unwrap_or(u32::MAX);
         let mut ring = Ring::new(virtual_nodes.min(most));
         // The ids are valid names, distinct, and within the limits of a ring. If the ring refused them, the sets would
         // be too small, and applying the command would fail.
-        let _ = ring.add_all(nodes.iter().map(|node| node.node.to_string()));
+        let _ = ring.add_all(nodes.map(|node| node.to_string()));
         Self {
             ring,
             topic: TopicKey::new(topic),
         }
     }
 
-    fn walk(&self, partition: u32) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn walk(&self, partition: u32) -> impl Iterator<Item = NodeId> {
         let walk = self.ring.walk(self.topic.partition(partition));
         walk.filter_map(|node| node.name().parse().ok())
     }

@@ -3,7 +3,7 @@
 //!
 //! After the death of a node: `index` lists the partitions to examine, `need` decides for each of them whether it
 //! needs another leader, and `batch` combines the changes into commands. `repair` moves the replicas of a node that
-//! stays away, and `balance` evens out the leaders.
+//! stays away, and `balance` evens out the leaders. `shards` chooses the owners of shards, which have no replicas.
 
 mod balance;
 mod batch;
@@ -11,6 +11,7 @@ mod index;
 mod need;
 mod repair;
 mod room;
+mod shards;
 #[cfg(test)]
 mod tests;
 mod unverified;
@@ -26,7 +27,7 @@ use rivven_types::NodeId;
 use self::{batch::Change, index::Index, need::Need, view::View};
 use crate::{
     MAX_CHANGES_PER_RECONCILE, MAX_STATUS_CHANGES_PER_RECONCILE, NodeStatus, PartitionCommand,
-    PartitionState, RebalanceCommand, RebalanceStatus, Usage,
+    PartitionState, RebalanceCommand, RebalanceStatus, Start, TopicId, Usage,
     cell::Cell,
     ids::PartitionKey,
     settings::policy::{Liveness, Policy},
@@ -66,6 +67,7 @@ pub struct Reconciler {
     index: Index,
     slow: BTreeSet<NodeId>,
     replaced: BTreeSet<NodeId>,
+    shard_servers: BTreeMap<TopicId, BTreeSet<Start>>,
     failed_targets: repair::FailedTargets,
     reports: room::Reports,
     /// State that balancing last failed to improve.
@@ -98,6 +100,11 @@ impl Reconciler {
     /// these wait for it as long as for a node that is down.
     pub fn set_replaced(&mut self, nodes: BTreeSet<NodeId>) {
         self.replaced = nodes;
+    }
+
+    /// Sets the processes that serve each [set of shards](crate::PartitionMap::shard_sets). Only they become owners.
+    pub fn set_shard_servers(&mut self, servers: BTreeMap<TopicId, BTreeSet<Start>>) {
+        self.shard_servers = servers;
     }
 
     /// Sets the sizes and capacities by which new replicas are placed. They never start a move. Until the first call
@@ -158,6 +165,7 @@ impl Reconciler {
             let moves = balance::moves(&view, &mut self.last_attempt);
             commands.extend(batch::commands(&view, moves));
         }
+        commands.extend(shards::commands(&view, &self.shard_servers));
         commands
     }
 

@@ -62,6 +62,13 @@ impl Known {
     }
 }
 
+/// Setting that makes a new topic a set of shards, with its only value. It is in no table of settings, because nobody can
+/// set it for the cluster, or change it later.
+pub(crate) const SHARDS: (&str, &str) = ("shards", "true");
+
+/// Level of the feature `rivven` from which on [`SHARDS`] is known.
+const SHARDS_LEVEL: u32 = 9;
+
 /// Prefix of application-defined keys.
 const OWN: &str = "x-";
 
@@ -205,6 +212,10 @@ impl Settings {
         }
     }
 
+    pub(crate) fn has_shards(&self) -> bool {
+        self.get(SHARDS.0).is_some()
+    }
+
     fn number(&self, key: &str) -> Option<u64> {
         self.get(key)?.parse().ok()
     }
@@ -223,6 +234,9 @@ fn check(scope: Scope, key: &str, value: &str, known: Known) -> Result<(), Setti
             let key = key.chars().take(MAX_SETTING_KEY_LEN).collect();
             return Err(SettingError::TooMuch { key });
         }
+        return Ok(());
+    }
+    if (key, value) == SHARDS && scope == Scope::Topic && known.finalized >= SHARDS_LEVEL {
         return Ok(());
     }
     let row = Key::up_to(u32::MAX).find(|row| row.name == key && row.scope >= scope && known.has(row));

@@ -252,6 +252,7 @@ impl PartitionState {
         let mut cells = cells.into_iter().peekable();
         while let Some(id) = cells.peek().map(|(key, _)| key.topic()) {
             // Finding a topic for a change costs more than replacing a partition, so it is done once for each run.
+            let has_load = !topics.is_shard_set(id);
             let mut topic = topics.get_mut(id);
             while let Some((key, next)) = cells.next_if(|(key, _)| key.topic() == id) {
                 let Some(cell) = topic
@@ -260,8 +261,10 @@ impl PartitionState {
                 else {
                     continue;
                 };
-                loads.remove(cell);
-                loads.add(&next);
+                if has_load {
+                    loads.remove(cell);
+                    loads.add(&next);
+                }
                 let was = planned(cell);
                 let is = planned(&next);
                 if was != is {

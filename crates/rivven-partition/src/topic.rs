@@ -2,7 +2,10 @@
 
 pub(crate) mod name;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use rivven_hashring::TopicKey;
 use serde::{Deserialize, Serialize};
@@ -42,6 +45,13 @@ impl Topic {
     #[must_use]
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.cells.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Whether the partitions are shards: each has an owner and no data. See
+    /// [`PartitionMap::shard_sets`](crate::PartitionMap::shard_sets).
+    #[must_use]
+    pub fn is_shard_set(&self) -> bool {
+        self.settings.has_shards()
     }
 }
 
@@ -128,6 +138,8 @@ impl Cells {
 pub(crate) struct Topics {
     pages: BTreeMap<u64, Arc<Page>>,
     names: Directory,
+    /// Topics that are sets of shards.
+    shard_sets: BTreeSet<TopicId>,
     len: usize,
 }
 
@@ -173,6 +185,7 @@ impl Topics {
     /// Adds a topic with a new id and name.
     pub(crate) fn insert(&mut self, topic: Topic) {
         self.names.insert(hash(&topic.name), topic.id);
+        self.shard_sets.extend(topic.is_shard_set().then_some(topic.id));
         let page = self.pages.entry(topic.id.0 / PAGE).or_default();
         Arc::make_mut(page).insert(topic.id, Arc::new(topic));
         self.len += 1;
@@ -185,6 +198,7 @@ impl Topics {
             self.pages.remove(&(id.0 / PAGE));
         }
         self.names.remove(hash(&topic.name), id);
+        self.shard_sets.remove(&id);
         self.len -= 1;
         Some(topic)
     }
@@ -194,6 +208,25 @@ impl Topics {
         self.pages
             .values()
             .flat_map(|page| page.values().map(|topic| &**topic))
+    }
+
+    pub(crate) fn is_shard_set(&self, id: TopicId) -> bool {
+        self.shard_sets.contains(&id)
+    }
+
+    /// Sets of shards, in order of their ids.
+    pub(crate) fn shard_sets(&self) -> impl Iterator<Item = &Topic> {
+        self.shard_sets.iter().filter_map(|id| self.get(*id))
+    }
+
+    /// Topics that are no sets of shards, in order of their ids.
+    pub(crate) fn replicated(&self) -> impl Iterator<Item = &Topic> {
+        self.iter().filter(|topic| !self.is_shard_set(topic.id))
+    }
+
+    /// Like [`Self::cells`], without shards.
+    pub(crate) fn replicated_cells(&self) -> impl Iterator<Item = (PartitionKey, &Cell)> {
+        self.cells().filter(|(key, _)| !self.is_shard_set(key.topic()))
     }
 
     /// All partitions in the order of batches.

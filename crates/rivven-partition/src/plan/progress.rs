@@ -103,7 +103,7 @@ pub fn awaited_nodes(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
     let Some(running) = map.rebalance() else {
         return moves;
     };
-    for cell in map.topics.iter().flat_map(|topic| topic.cells.iter()) {
+    for cell in map.topics.replicated().flat_map(|topic| topic.cells.iter()) {
         let planned = cell.moving().filter(|moving| moving.planned);
         let is_pending = planned.is_some_and(|moving| match moving.phase {
             MovePhase::Adding | MovePhase::Undoing => true,

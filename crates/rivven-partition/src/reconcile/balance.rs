@@ -43,7 +43,7 @@ pub(super) fn moves(view: &View<'_>, last_attempt: &mut Option<LastAttempt>) -> 
         best.is_some_and(|(_, _, gap)| gap > balance.threshold)
     };
     let mut moves = Vec::new();
-    if view.map.topics.cells().any(|(_, cell)| uneven(cell)) {
+    if view.map.topics.replicated_cells().any(|(_, cell)| uneven(cell)) {
         // First only moves from nodes above the mean to nodes below it, which are never reversed; if there are none,
         // any move that improves the balance.
         moves = balance.clone().greedy(view, true);
@@ -136,7 +136,7 @@ impl Balance {
     /// Moves partitions in order, wherever a move improves the balance.
     fn greedy(mut self, view: &View<'_>, across_mean: bool) -> Vec<Change> {
         let mut moves = Vec::new();
-        for (key, cell) in view.map.topics.cells() {
+        for (key, cell) in view.map.topics.replicated_cells() {
             if moves.len() == MAX_LEADER_MOVES_PER_RECONCILE {
                 break;
             }
@@ -187,7 +187,7 @@ fn move_leader(view: &View<'_>, key: PartitionKey, cell: &Cell, at: usize) -> Ch
 
 /// Whether balancing may give leaders to a node: it is alive, active, and has been back and able to lead for long
 /// enough.
-fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
+pub(super) fn is_recipient(view: &View<'_>, slot: Slot) -> bool {
     let node = view.map.nodes.at(slot);
     let settled = |node: &Node| {
         let hold_ms = view.map.effective().leader_return_hold_ms() << node.flaps.min(MAX_FLAPS);

@@ -47,7 +47,7 @@ impl Index {
         self.generation = Some(map.generation);
         let Some(changes) = changes else {
             self.rebuild(view);
-            return map.topics.cells().map(|(key, _)| key).collect();
+            return map.topics.replicated_cells().map(|(key, _)| key).collect();
         };
         self.held.resize_with(view.seen.len(), Vec::new);
         self.led.resize_with(view.seen.len(), Vec::new);
@@ -82,6 +82,9 @@ impl Index {
                 }
                 Changed::Node(_) | Changed::Endpoints(_) | Changed::Settings | Changed::Rebalance => continue,
             };
+            if map.topics.is_shard_set(topic) {
+                continue;
+            }
             for key in partitions.filter_map(|partition| PartitionKey::new(topic, partition)) {
                 if let Some(cell) = cursor.cell(key) {
                     self.index_cell(key, cell);
@@ -116,7 +119,7 @@ impl Index {
         };
         self.held.resize_with(view.seen.len(), Vec::new);
         self.led.resize_with(view.seen.len(), Vec::new);
-        for (key, cell) in view.map.topics.cells() {
+        for (key, cell) in view.map.topics.replicated_cells() {
             self.index_cell(key, cell);
         }
     }

@@ -75,7 +75,9 @@ impl PartitionState {
             ensure(self.is_sound(cell), || {
                 format!("partition {number} of topic {}", topic.name)
             })?;
-            counted.loads.add(cell);
+            if !topic.is_shard_set() {
+                counted.loads.add(cell);
+            }
             counted.partitions += 1;
             counted.phases.extend(planned(cell));
         }

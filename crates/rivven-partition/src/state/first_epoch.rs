@@ -37,8 +37,11 @@ impl PartitionState {
             && let Some(topic) = Arc::make_mut(&mut self.map.topics).get_mut(topic)
         {
             let epoch = self.map.generation.saturating_add(1);
+            let is_shard_set = topic.is_shard_set();
             for partition in first..topic.partition_count() {
                 if let Some(cell) = topic.cells.get_mut(partition) {
+                    // The owner of a deleted shard of the same name may act until its lease ends.
+                    cell.cleared &= !is_shard_set;
                     (cell.leader_epoch, cell.partition_epoch) = (LeaderEpoch(epoch), PartitionEpoch(epoch));
                 }
             }

@@ -46,6 +46,9 @@ impl PartitionState {
         }
         let settings = settings.into_iter().map(|(key, value)| (key, Some(value)));
         let settings = Settings::default().with_keys(Scope::Topic, &settings.collect(), known)?;
+        if settings.has_shards() && replication_factor != 1 {
+            return Err(PartitionError::FixedShardSet);
+        }
         let cells = self.cells(assignment, (replication_factor, allow_fewer_replicas))?;
 
         let id = TopicId(self.next_topic);
@@ -59,7 +62,10 @@ impl PartitionState {
             settings,
             cells: Cells::default(),
         };
-        self.count_in(&cells);
+        match topic.is_shard_set() {
+            true => self.map.partitions += cells.len(),
+            false => self.count_in(&cells),
+        }
         cells.into_iter().for_each(|cell| topic.cells.push(cell));
         topic.cells.shrink();
         Arc::make_mut(&mut self.map.topics).insert(topic);
@@ -73,8 +79,10 @@ impl PartitionState {
         let id = self.map.topic(name).ok_or(PartitionError::UnknownTopic)?.id;
         let mut effect = Effect::placed(Changed::Resized(id));
         if let Some(topic) = Arc::make_mut(&mut self.map.topics).remove(id) {
-            let loads = Arc::make_mut(&mut self.map.loads);
-            topic.cells.iter().for_each(|cell| loads.remove(cell));
+            if !topic.is_shard_set() {
+                let loads = Arc::make_mut(&mut self.map.loads);
+                topic.cells.iter().for_each(|cell| loads.remove(cell));
+            }
             self.map.partitions -= topic.cells.len();
             let phases = topic.cells.iter().map(planned).filter(Option::is_some);
             let phases: Vec<_> = phases.map(|phase| (phase, None)).collect();
@@ -92,7 +100,7 @@ impl PartitionState {
         first: u32,
         assignment: &[Vec<NodeId>],
     ) -> Result<Effect, PartitionError> {
-        let topic = self.map.topics.get(id).ok_or(PartitionError::UnknownTopic)?;
+        let topic = self.resizable(id)?;
         let partitions = topic.partition_count();
         if partitions != first {
             return Err(PartitionError::PartitionCountChanged { partitions });
@@ -118,7 +126,7 @@ impl PartitionState {
         id: TopicId,
         replication_factor: u16,
     ) -> Result<Effect, PartitionError> {
-        let topic = self.map.topics.get(id).ok_or(PartitionError::UnknownTopic)?;
+        let topic = self.resizable(id)?;
         check_counts(topic.cells.len(), replication_factor)?;
         if topic.replication_factor == replication_factor {
             return Ok(Effect::none());
@@ -174,6 +182,9 @@ impl PartitionState {
     ) -> Result<Effect, PartitionError> {
         let topic = self.map.topics.get(id).ok_or(PartitionError::UnknownTopic)?;
         let next = topic.settings.with_keys(Scope::Topic, changes, known)?;
+        if next.has_shards() != topic.is_shard_set() {
+            return Err(PartitionError::FixedShardSet);
+        }
         if next == topic.settings {
             return Ok(Effect::none());
         }
@@ -181,6 +192,16 @@ impl PartitionState {
             topic.settings = next;
         }
         Ok(Effect::placed(Changed::Topic(id)))
+    }
+
+    /// Topic that may get other numbers of partitions and replicas. Another number of shards would give a key a second
+    /// owner.
+    fn resizable(&self, id: TopicId) -> Result<&Topic, PartitionError> {
+        match self.map.topics.get(id) {
+            None => Err(PartitionError::UnknownTopic),
+            Some(topic) if topic.is_shard_set() => Err(PartitionError::FixedShardSet),
+            Some(topic) => Ok(topic),
+        }
     }
 
     fn count_in(&mut self, cells: &[Cell]) {

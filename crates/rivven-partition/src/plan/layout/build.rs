@@ -82,7 +82,7 @@ impl Layout {
         let preferred: Vec<usize> = factors.map(|factor| spread_level(&sizes, factor)).collect();
         let mut spans = Vec::with_capacity(map.topic_count());
         let has_frozen = self.has_frozen();
-        let topics: Vec<&Topic> = map.topics.iter().collect();
+        let topics: Vec<&Topic> = map.topics.replicated().collect();
         for topic in topics.chunks(PREFETCHED_TOPICS).flat_map(prefetched) {
             let factor = usize::from(topic.replication_factor);
             let (level, room) = match zone_rule(map, topic, options) {

@@ -146,8 +146,7 @@ impl World {
             let node = state.map().node(node).unwrap();
             node.status == NodeStatus::Draining || node.weight() == 0
         };
-        let current =
-            |start: crate::Start| state.map().node(start.node).unwrap().registration.start() == start;
+        let current = |start: Start| state.map().node(start.node).unwrap().registration.start() == start;
         for partition in state.map().topics().flat_map(crate::TopicRef::partitions) {
             let live: BTreeSet<_> = partition.replicas().filter(|node| alive(*node)).collect();
             prop_assert!(live.is_empty() || partition.leader().is_some());

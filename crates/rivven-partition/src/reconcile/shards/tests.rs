@@ -1,0 +1,152 @@
+use rivven_types::NodeId;
+
+use super::*;
+use crate::{
+    Liveness, NodeStatus, PartitionError, PartitionState, Reconciler, TopicSpec, place,
+    testing::{Members, apply, cluster, set_status},
+};
+
+const LEVEL: u32 = 9;
+
+/// A time at which every node has been back for long enough.
+const NOW_MS: u64 = 3_600_000;
+
+/// Four nodes with a set of twelve shards.
+struct World {
+    state: PartitionState,
+    members: Members,
+    servers: Vec<NodeId>,
+}
+
+impl World {
+    fn new(servers: &[NodeId]) -> Self {
+        let (mut state, members) = cluster(&[""; 4]);
+        let spec = TopicSpec::new(12).replication_factor(1).setting("shards", "true");
+        let command = place(&state, &members, "carts", &spec).unwrap();
+        state
+            .apply_at_level(LEVEL, state.generation() + 1, command)
+            .unwrap();
+        let mut world = Self {
+            state,
+            members,
+            servers: servers.to_vec(),
+        };
+        world.settle();
+        world
+    }
+
+    /// Reconciles until the controller waits for owners to release shards, or has nothing to do.
+    fn reconcile(&mut self) {
+        for _ in 0..10 {
+            let map = self.state.map();
+            let start = |node: &NodeId| map.node(*node).unwrap().registration.start();
+            let servers = self.servers.iter().map(start).collect();
+            let mut reconciler = Reconciler::default();
+            reconciler.set_shard_servers([(map.topic("carts").unwrap().id, servers)].into());
+            let commands = reconciler.reconcile(&self.state, &self.members, NOW_MS);
+            if commands.is_empty() {
+                return;
+            }
+            commands
+                .into_iter()
+                .for_each(|command| apply(&mut self.state, command));
+        }
+        panic!("the shards keep moving");
+    }
+
+    fn release(&mut self) {
+        let map = self.state.map().clone();
+        let set = map.topic("carts").unwrap();
+        for (number, shard) in (0..)
+            .zip(set.partitions())
+            .filter(|(_, shard)| shard.hand_over_to().is_some())
+        {
+            let command = PartitionCommand::Release {
+                leader: shard.leader_start().unwrap(),
+                released: vec![(set.id, number, shard.leader_epoch())],
+            };
+            apply(&mut self.state, command);
+        }
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..3 {
+            self.reconcile();
+            self.release();
+        }
+    }
+
+    fn owners(&self) -> Vec<NodeId> {
+        let shards = self.state.map().topic("carts").unwrap().partitions();
+        shards.map(|shard| shard.leader().unwrap_or(0)).collect()
+    }
+
+    fn counts(&self) -> [usize; 4] {
+        [1, 2, 3, 4].map(|node| self.owners().iter().filter(|owner| **owner == node).count())
+    }
+}
+
+fn moved(before: &[NodeId], after: &[NodeId]) -> usize {
+    before.iter().zip(after).filter(|(was, is)| was != is).count()
+}
+
+#[test]
+fn only_servers_own_shards_and_a_new_server_takes_only_its_share() {
+    let mut world = World::new(&[1, 2, 3]);
+    assert_eq!(world.counts(), [4, 4, 4, 0]);
+    assert_eq!(world.state.map().replicas_of(1), 0, "shards are no load of data");
+    let before = world.owners();
+    world.servers.push(4);
+    world.settle();
+    assert_eq!(world.counts(), [3; 4]);
+    assert_eq!(moved(&before, &world.owners()), 3);
+}
+
+#[test]
+fn a_drained_owner_keeps_its_shards_until_it_has_released_them() {
+    let mut world = World::new(&[1, 2, 3]);
+    let before = world.owners();
+    set_status(&mut world.state, 2, NodeStatus::Draining);
+    world.reconcile();
+    assert_eq!(world.owners(), before);
+    world.settle();
+    assert_eq!(world.counts(), [6, 0, 6, 0]);
+    assert_eq!(moved(&before, &world.owners()), 4);
+}
+
+#[test]
+fn the_successors_of_a_dead_owner_wait_for_its_lease() {
+    let mut world = World::new(&[1, 2, 3]);
+    let before = world.owners();
+    world.members.insert(2, Liveness::Dead);
+    world.reconcile();
+    assert_eq!(world.counts(), [6, 0, 6, 0]);
+    let shards = world.state.map().topic("carts").unwrap().partitions();
+    for (shard, _) in shards.zip(before).filter(|(_, owner)| *owner == 2) {
+        assert!(!shard.is_cleared());
+        assert_eq!(shard.replicas().len(), 1);
+    }
+}
+
+#[test]
+fn the_last_server_keeps_its_shards_while_it_is_drained() {
+    let mut world = World::new(&[1]);
+    set_status(&mut world.state, 1, NodeStatus::Draining);
+    world.settle();
+    assert_eq!(world.counts(), [12, 0, 0, 0]);
+    world.servers.clear();
+    world.settle();
+    assert_eq!(world.owners(), [0; 12]);
+}
+
+#[test]
+fn a_set_keeps_its_count() {
+    let mut world = World::new(&[1]);
+    let command = PartitionCommand::AddPartitions {
+        topic: world.state.map().topic("carts").unwrap().id,
+        first: 12,
+        assignment: vec![vec![1]],
+    };
+    let refused = world.state.apply(world.state.generation() + 1, command);
+    assert_eq!(refused.unwrap_err(), PartitionError::FixedShardSet);
+}
