@@ -9,6 +9,7 @@ pub mod client;
 mod error;
 pub mod kv;
 mod leader;
+mod owner;
 pub mod requester;
 mod retry;
 
@@ -19,6 +20,7 @@ pub use kv::{
     Lock, LockError, LockGuard, LockLost, MAX_LOCK_NAME_BYTES, Swap,
 };
 pub use leader::{Lapsed, LeaderError, PartitionLeader};
+pub use owner::OwnerMethod;
 pub use requester::Requester;
 pub use retry::Retry;
 pub use rivven_cluster_state::{

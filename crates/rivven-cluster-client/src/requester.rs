@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use rivven_partition::TopicId;
 use rivven_raft_proto::Consistency;
-use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_transport_rpc::internal::TransportParts as _;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep};
@@ -79,6 +79,15 @@ impl Requester {
         match &*self.0 {
             Side::Node(node) => node.tasks.child(),
             Side::Client(_) => TaskGroup::current(),
+        }
+    }
+
+    /// Phases of the node, in which the protocol can take part. A client always takes new work.
+    #[must_use]
+    pub fn lifecycle(&self) -> Lifecycle {
+        match &*self.0 {
+            Side::Node(node) => node.lifecycle.clone(),
+            Side::Client(_) => Lifecycle::default(),
         }
     }
 
@@ -263,6 +272,19 @@ impl Requester {
         Ok(count.unwrap_or(0))
     }
 
+    /// Number of shards in `set`, as far as this process knows.
+    pub(crate) async fn shard_count(&self, set: &str, ctx: CallCtx) -> Result<u32, LeaderError> {
+        let count = match &*self.0 {
+            Side::Node(node) => node
+                .published
+                .read(|state| Some(state.map().topic(set)?.partition_count())),
+            Side::Client(client) => client.count_partitions(set, ctx.remaining()).await?,
+        };
+        count.ok_or_else(|| LeaderError::UnknownTopic {
+            topic: set.to_owned(),
+        })
+    }
+
     async fn known_partition(&self, topic: &str, partition: u32) -> Result<TopicId, LeaderError> {
         match self.leader_of(topic, partition).await {
             Ok(_) | Err(LeaderError::Leaderless { .. }) => {}
@@ -276,7 +298,7 @@ impl Requester {
         }
     }
 
-    fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         match &*self.0 {
             Side::Node(node) => node.is_running(),
             Side::Client(client) => client.is_running(),

@@ -112,6 +112,11 @@ impl Retry {
         self.outcome
     }
 
+    /// Returns to the first pause, because a new leader is about to serve.
+    pub(crate) const fn shorten_pause(&mut self) {
+        self.pause = FIRST_PAUSE;
+    }
+
     /// Returns the pause before the next attempt, or `None` if the pause would reach the deadline.
     pub(crate) fn next_pause(&mut self) -> Option<Duration> {
         let pause = self.pause;

@@ -24,6 +24,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 use self::{lease::LeaseKeeper, pace::Pace, reports::Reports};
+use crate::shards::servers;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::controller";
@@ -157,9 +158,12 @@ impl Controller<'_> {
         let state = self
             .raft
             .read(Consistency::Linearizable, PROPOSE_TIMEOUT, |state| {
-                state.partitions.clone()
+                (
+                    state.partitions.clone(),
+                    servers::of_all_sets(&state.kv, state.partitions.map()),
+                )
             });
-        let state = match state.await {
+        let (state, shard_servers) = match state.await {
             Ok(read) => read.value,
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, node_id = self.context.local.node, %error, "the controller cannot read its state");
@@ -172,7 +176,7 @@ impl Controller<'_> {
             return false;
         }
         let mut changed = false;
-        let mut decided = self.reconcile(reconciler, &state).await;
+        let mut decided = self.reconcile(reconciler, &state, shard_servers).await;
         if !self.leads() {
             // A scan of many partitions can outlast the term.
             return false;
@@ -211,7 +215,12 @@ impl Controller<'_> {
     }
 
     /// Commands that adapt `state` to the live nodes. The first call of a term scans all partitions.
-    async fn reconcile(&self, reconciler: &mut Reconciler, state: &PartitionState) -> Vec<PartitionCommand> {
+    async fn reconcile(
+        &self,
+        reconciler: &mut Reconciler,
+        state: &PartitionState,
+        shard_servers: servers::BySet,
+    ) -> Vec<PartitionCommand> {
         let policy = Policy {
             in_sync: state.map().effective().in_sync(),
             // A new leader itself waits out the lease of its predecessor, by its own clock (`duty::machine`).
@@ -224,6 +233,7 @@ impl Controller<'_> {
         let mut slow = self.peers.avoided();
         slow.extend(self.predecessor.filter(|node| state.map().leaders_of(*node) == 0));
         reconciler.set_slow(slow);
+        reconciler.set_shard_servers(shard_servers);
         reconciler.set_replaced(self.replaced_nodes(state));
         reconciler.set_usage(self.reports.current(state.map()));
         let liveness = self.liveness(state);
@@ -285,7 +295,7 @@ impl Controller<'_> {
             let registration = &node.registration;
             node.status != NodeStatus::Removed
                 && self.raft.is_shut_out(registration.node, registration.instance)
-                && state.map().leaders_of(registration.node) == 0
+                && !state.map().owns_any(registration.node)
         });
         let commands = shut_out.map(|node| PartitionCommand::SetNodeStatus {
             node: node.registration.node,
@@ -314,7 +324,7 @@ impl Controller<'_> {
             if id == local {
                 return (id, Liveness::Alive);
             }
-            let leads = state.map().leaders_of(id) > 0;
+            let leads = state.map().owns_any(id);
             (
                 id,
                 self.peers

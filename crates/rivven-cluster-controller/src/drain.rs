@@ -1,12 +1,13 @@
 //! Draining: moves leaderships away from a node, so that it can be stopped without an interruption.
 //!
 //! The replicated mark [`NodeStatus::Draining`] does most of the work: the controller moves partition leaders,
-//! singletons move by themselves, and the node hands over Raft leadership (`local`). A shutdown sets the same mark,
-//! and then also leaves the in-sync sets (`in_sync`).
+//! singletons move by themselves, and the node finishes its work (`phases`) and hands over Raft leadership (`local`).
+//! A shutdown sets the same mark, and then also leaves the in-sync sets (`in_sync`).
 
 mod in_sync;
 mod led_partitions;
 mod local;
+mod phases;
 mod status;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -122,7 +123,7 @@ impl<'a> Drainer<'a> {
     /// Drains a node that is about to be removed, and waits a few seconds until it leads nothing that another node can
     /// lead. Returns whether this call may have drained it. Does nothing if the node is not active, or no quorum answers.
     pub async fn before_removal(&self, partitions: &PartitionManager, node: NodeId) -> bool {
-        let deadline = Instant::now() + REMOVAL_WAIT;
+        let deadline = Instant::now() + REMOVAL_WAIT.max(self.context.lifecycle.finish_time());
         let is_active = self
             .published
             .read(|state| self.peers.may_lead(state.map(), node));
@@ -133,10 +134,14 @@ impl<'a> Drainer<'a> {
             return error.outcome() != Outcome::NotDone;
         }
         let leads = |blocker: &DrainBlocker| {
-            use DrainBlocker::{Leaders, RaftLeader, Singletons, StateLeader};
+            use DrainBlocker::{Leaders, RaftLeader, Singletons, StateLeader, Work};
             matches!(
                 blocker,
-                Leaders { .. } | Singletons { .. } | StateLeader { .. } | RaftLeader { replaceable: true }
+                Leaders { .. }
+                    | Singletons { .. }
+                    | Work { .. }
+                    | StateLeader { .. }
+                    | RaftLeader { replaceable: true }
             )
         };
         let none = BTreeSet::new();
@@ -184,6 +189,11 @@ impl<'a> Drainer<'a> {
         }
         if jobs > 0 && status == NodeStatus::Draining {
             blockers.push(DrainBlocker::Singletons { jobs });
+        }
+        // A node that leads partitions still answers its clients, so its work has no end yet.
+        if status == NodeStatus::Draining && map.leaders_of(node) == 0 {
+            let names = self.work_on(node, &map).await;
+            blockers.extend((!names.is_empty()).then_some(DrainBlocker::Work { names }));
         }
         if status == NodeStatus::Draining {
             let states = self.context.services.reports().built_in.states.into_iter();

@@ -182,6 +182,14 @@ impl Release {
         self.to
     }
 
+    /// Copy with which to repeat a confirmation whose outcome is unknown.
+    pub(crate) fn again(&self) -> Self {
+        Self {
+            lead: Arc::clone(&self.lead),
+            to: self.to,
+        }
+    }
+
     /// Confirms that this process no longer acts as the leader, so that the successor starts at once.
     ///
     /// Every [`Lead::check`] of this leadership fails from the call on. Without the confirmation the controller waits
@@ -230,6 +238,7 @@ pub struct DutySource {
     pub(crate) peers: Arc<Peers>,
     pub(crate) tasks: TaskGroup,
     pub(crate) sizes: crate::usage::cache::Cache,
+    pub(crate) shards: Arc<crate::shards::ShardService>,
     assignments: OnceLock<Arc<Assignments>>,
 }
 
@@ -249,6 +258,7 @@ impl DutySource {
             peers: Arc::clone(peers),
             tasks: tasks.clone(),
             sizes: Default::default(),
+            shards: Arc::default(),
             assignments: OnceLock::new(),
         }
     }
@@ -276,9 +286,18 @@ impl DutySource {
 
     /// Duties of this node from now on.
     pub(crate) fn duties(&self) -> Duties {
+        self.stream(Machine::new(self.context.start()))
+    }
+
+    /// Duties of this node in the set of shards `name`.
+    pub(crate) fn shard_duties(&self, name: TopicName) -> Duties {
+        self.stream(Machine::for_shards(self.context.start(), name))
+    }
+
+    fn stream(&self, machine: Machine) -> Duties {
         let assignments = Arc::clone(self.assignments());
         Duties(Some(DutyStream {
-            machine: Machine::new(assignments.me),
+            machine,
             changed: assignments.published.subscribe(),
             stage: assignments.stage.clone(),
             assignments,

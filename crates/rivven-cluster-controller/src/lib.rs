@@ -10,6 +10,7 @@ pub mod drain;
 pub mod duty;
 mod partitions;
 pub mod registration;
+mod shards;
 pub mod shutdown;
 pub mod singleton;
 mod usage;
@@ -23,5 +24,6 @@ pub use partitions::{
     AssignmentUpdate, AssignmentWatch, PartitionManager,
     rebalance::{RebalanceAction, TopicChange},
 };
+pub use shards::{Shard, ShardOwner, Shards};
 pub use shutdown::ShutdownReport;
 pub use singleton::{Singleton, SingletonRun};

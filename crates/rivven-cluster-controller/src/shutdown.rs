@@ -1,26 +1,31 @@
-//! Moves leaderships away from a node that shuts down, and takes it out of the in-sync sets.
+//! Phases of a shutdown, up to the point at which the node closes.
+//!
+//! | Phase | Steps |
+//! |---|---|
+//! | Take no new work | refuse clients, and end loops, singletons and workers |
+//! | Finish | wait for running work, while partitions and shards move; leave the in-sync sets |
+//! | Hand over | services, then locks, Raft and replicated states. Each step may use those after it |
 
 use std::time::Duration;
 
 use rivven_cluster_client::kv::Guards;
 use rivven_cluster_peers::{hand_over::Reason, peers::Peers};
-use rivven_cluster_runtime::running::Running;
+use rivven_cluster_runtime::context::Context;
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{RaftNode, Role, internal::ClusterHooks as _};
+use rivven_transport::Lifecycle;
+use rivven_transport_rpc::internal::Phases as _;
 use rivven_types::NodeId;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{data_plane::host::PlaneHost, drain::Drainer, singleton::JOB_GRACE};
+use crate::{data_plane::host::PlaneHost, drain::Drainer};
 
 /// Timeout for moving partition leaderships.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for leaving the in-sync sets.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time limit for the jobs of singletons to end and to be released.
-const JOBS_TIMEOUT: Duration = JOB_GRACE.saturating_add(Duration::from_secs(1));
 
 /// Time limit for the results of writes that were sent through this node.
 const WRITES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,44 +48,89 @@ pub struct ShutdownReport {
 }
 
 impl Drainer<'_> {
-    /// Moves leaderships to other nodes before this one stops: those of partitions and the jobs of singletons, then that
-    /// of Raft. In between it leaves the in-sync sets. Then accepts no more writes, and waits for the results of the others.
-    pub async fn hand_over_all(
-        self,
-        jobs: &Running,
-        guards: &Guards,
-        plane: Option<&PlaneHost>,
-    ) -> ShutdownReport {
+    /// Goes through the phases of a shutdown. Afterwards the node accepts no more calls of the program, and no writes.
+    pub async fn hand_over_all(self, guards: &Guards, plane: Option<&PlaneHost>) -> ShutdownReport {
+        let context = self.context;
         let mut report = ShutdownReport::default();
-        if let Some(raft) = self.raft.get() {
-            let jobs = timeout(JOBS_TIMEOUT, jobs.ended());
-            let ((), ended) = tokio::join!(drain(self, raft, &mut report), jobs);
-            if ended.is_err() {
-                let warning =
-                    "the job of a singleton has not ended in time; another node starts it after this one has";
-                report.warnings.push(warning.into());
-            }
-            // Precedes the release, which ends the calls of `follow`: until then the replicas keep up.
-            report.warnings.extend(leave(self, raft).await);
-            if let Some(plane) = plane {
-                report.warnings.extend(plane.release().await);
-            }
-            if !guards.release_dropped().await {
-                let warning =
-                    "a lock or an election was not released in time; it is free after its time to live";
-                report.warnings.push(warning.into());
-            }
-            transfer(self.peers, raft, &mut report).await;
-            report.warnings.extend(raft.see_off_clients().await);
-            let closed = self.raft.close_writes();
-            if timeout(WRITES_TIMEOUT, closed).await.is_err() {
-                report
-                    .warnings
-                    .push("some writes have no result yet; their outcome is unknown".into());
-            }
+        let Some(raft) = self.raft.get() else {
+            report.warnings.extend(finish(&context.lifecycle).await);
+            report.warnings.extend(hand_over_services(context).await);
+            report
+                .warnings
+                .extend(context.services.hand_over_required().await);
+            return report;
+        };
+        let ((), cut) = tokio::join!(drain(self, raft, &mut report), finish(&context.lifecycle));
+        report.warnings.extend(cut);
+        // Precedes the release, which ends the calls of `follow`: until then the replicas keep up.
+        report.warnings.extend(leave(self, raft).await);
+        if let Some(plane) = plane {
+            report.warnings.extend(plane.release().await);
+        }
+        report.warnings.extend(hand_over_services(context).await);
+        report.warnings.extend(release_locks(guards).await);
+        transfer(self.peers, raft, &mut report).await;
+        report.warnings.extend(raft.see_off_clients().await);
+        let closed = self.raft.close_writes();
+        if timeout(WRITES_TIMEOUT, closed).await.is_err() {
+            let warning = "some writes have no result yet; their outcome is unknown";
+            report.warnings.push(warning.into());
         }
         report
+            .warnings
+            .extend(context.services.hand_over_required().await);
+        report
     }
+}
+
+/// Waits for the work that is running. Returns a warning that names the work that was cut.
+async fn finish(lifecycle: &Lifecycle) -> Option<String> {
+    let time = lifecycle.finish_time();
+    let cut = lifecycle.finish(time).await;
+    (!cut.is_empty()).then(|| {
+        format!(
+            "calls or other work did not end within {time:?}, and were cut: {}; `Lifecycle::set_finish_time` gives them \
+             more time",
+            cut.join(", ")
+        )
+    })
+}
+
+/// Lets the program's services hand over, and ends the calls of other nodes. Returns warnings.
+///
+/// The first hand-over may need calls of other nodes, for example if the successor fetches the data. But such calls can
+/// also bring new work, which a second hand-over must pass on.
+async fn hand_over_services(context: &Context) -> Vec<String> {
+    let lifecycle = &context.lifecycle;
+    let mark = lifecycle.mark();
+    let was_idle = lifecycle.unfinished(mark).is_empty();
+    let mut warnings = context.services.hand_over_optional().await;
+    lifecycle.refuse_all();
+    warnings.extend(finish(lifecycle).await);
+    if !was_idle || lifecycle.mark() != mark {
+        let mut again = context.services.hand_over_optional().await;
+        again.retain(|warning| !warnings.contains(warning));
+        warnings.extend(again);
+    }
+    warnings
+}
+
+/// Releases the locks and elections that protect no work any more. Returns warnings.
+async fn release_locks(guards: &Guards) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !guards.release_dropped().await {
+        warnings
+            .push("a lock or an election was not released in time; it is free after its time to live".into());
+    }
+    let held = guards.still_held();
+    if !held.is_empty() {
+        warnings.push(format!(
+            "the program still holds the locks or elections {}, so they are free only after their time to live; drop the \
+             guards at `Lifecycle::winding_down`",
+            held.join(", ")
+        ));
+    }
+    warnings
 }
 
 fn led(drainer: Drainer<'_>) -> u64 {
@@ -102,15 +152,20 @@ async fn quorum_lost(peers: &Peers, raft: &RaftNode<ClusterState>) {
     }
 }
 
-/// Marks this node as draining and waits until it leads no partition that another node could lead.
+/// Marks this node as draining and waits until it has no partition or shard that another node could take.
 ///
 /// The mark applies only to this boot epoch, so it ends with the process in any case.
 async fn drain(drainer: Drainer<'_>, raft: &RaftNode<ClusterState>, report: &mut ShutdownReport) {
     report.led = led(drainer);
-    if raft.status().voters.len() > 1 {
+    // A shard moves only after its running calls.
+    let limit = match drainer.movable_shards().await {
+        0 => DRAIN_TIMEOUT,
+        _ => DRAIN_TIMEOUT + drainer.context.lifecycle.finish_time(),
+    };
+    if raft.status().voters.len() > 1 || limit > DRAIN_TIMEOUT {
         let drained = tokio::select! {
             biased;
-            drained = timeout(DRAIN_TIMEOUT, drained(drainer)) => {
+            drained = timeout(limit, drained(drainer)) => {
                 drained.unwrap_or_else(|_| Err("some partitions did not get another leader in time".into()))
             }
             () = quorum_lost(drainer.peers, raft) => match led(drainer) {

@@ -24,11 +24,11 @@ use rivven_cluster_client::{
     Kv, LockError, LockLost, ReadError, Swap,
     kv::{Held, Holder, check_name},
 };
-use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, running::Running, status::Stage};
+use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_partition::PartitionMap;
 use rivven_raft::{Consistency, KeyRange, KvEntry, KvStore, KvUpdate, WatchFrom};
-use rivven_transport::TaskGroup;
+use rivven_transport::{TaskGroup, Work};
 use rivven_types::NodeId;
 use tokio::{
     sync::watch,
@@ -37,9 +37,6 @@ use tokio::{
 };
 
 use self::record::{Candidate, Record, may_run, may_take};
-
-/// Time that a job gets to end after its cancellation, before it is dropped.
-pub(crate) const JOB_GRACE: Duration = Duration::from_secs(5);
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::singleton";
@@ -115,7 +112,8 @@ impl SingletonRun {
     /// Waits until the job has to end: the node shuts down or is drained, [`Singleton::stop`] was called, or
     /// [`Self::check`] fails.
     ///
-    /// Except in the last case, the job has five seconds to finish its work, during which checks succeed.
+    /// Except in the last case, the job has the node's [finish time](rivven_transport::Lifecycle::finish_time) to end its
+    /// work, during which checks succeed.
     ///
     /// Cancel safety: a dropped future has no effect.
     pub async fn cancelled(&self) {
@@ -139,8 +137,6 @@ pub struct JobHost {
     pub published: Arc<Published>,
     /// Stores the record of the job.
     pub kv: Kv,
-    /// Counts the job while it runs, or is about to run or to be released.
-    pub jobs: Arc<Running>,
     /// Tasks of the node.
     pub tasks: TaskGroup,
 }
@@ -246,11 +242,15 @@ impl JobRunner {
     /// Takes the job if its record is still at revision `expected`, waits until no other run can act, runs the job, and
     /// releases it.
     async fn take(&self, expected: Option<u64>, wait: Duration) {
-        let _running = self.host.jobs.begin();
-        // A node that shuts down waits only for jobs that have begun before.
-        if self.has_to_stop() {
+        let lifecycle = &self.host.context.lifecycle;
+        let name = self.key.strip_prefix(SINGLETONS).unwrap_or(&self.key);
+        let Some(work) = lifecycle.begin(format!("singleton {name}")) else {
+            tokio::select! {
+                _ = lifecycle.resumed() => {}
+                () = self.stopped() => {}
+            }
             return;
-        }
+        };
         let until_free = wait.max(self.lease);
         let taken = self.write(expected, Record::new(Some(self.me), until_free));
         let Some(token) = taken.await else {
@@ -261,12 +261,13 @@ impl JobRunner {
             () = self.must_move() => false,
         };
         let ended = match waited {
-            true => self.hold(token).await,
+            true => self.hold(token, &work).await,
             false => Ended::Cancelled,
         };
         // Earlier runs may still act if this one has not begun.
         let until_free = if waited { Duration::ZERO } else { until_free };
         self.write(Some(token), Record::new(None, until_free)).await;
+        drop(work);
         if ended == Ended::ByItself {
             let _ = timeout(RESTART_DELAY, self.stopped()).await;
         }
@@ -287,7 +288,7 @@ impl JobRunner {
     }
 
     /// Runs the job while the record is at revision `token`.
-    async fn hold(&self, token: u64) -> Ended {
+    async fn hold(&self, token: u64, work: &Work) -> Ended {
         let asked = Instant::now();
         match self.read(self.lease).await {
             Ok(view) if view.is_at(token) => {}
@@ -320,7 +321,11 @@ impl JobRunner {
                     biased;
                     ended = &mut job => Some(ended),
                     () = &mut lost => None,
-                    () = sleep(JOB_GRACE) => None,
+                    () = work.cut() => None,
+                    () = self.overdue() => {
+                        tracing::warn!(target: LOG_TARGET, node_id, key = self.key, "the job of a singleton has not ended within the finish time, and is dropped");
+                        None
+                    }
                 }
             }
         };
@@ -341,6 +346,16 @@ impl JobRunner {
         match has_ended && !*cancel.borrow() {
             true => Ended::ByItself,
             false => Ended::Cancelled,
+        }
+    }
+
+    /// Waits until a cancelled job has used up the finish time.
+    async fn overdue(&self) {
+        let context = &self.host.context;
+        sleep(context.lifecycle.finish_time()).await;
+        // A shutdown cuts the job itself, and so can name it.
+        if context.stage() > Stage::Up {
+            std::future::pending::<()>().await;
         }
     }
 

@@ -4,6 +4,7 @@ mod disk;
 mod farewells;
 pub(super) mod measurements;
 pub(super) mod stalls;
+mod unready;
 pub(super) mod watch;
 
 use std::{
@@ -14,7 +15,7 @@ use std::{
 
 use rivven_cluster_peers::{observe, peers::Peers};
 use rivven_cluster_runtime::{
-    BackupStatus, ClusterStatus, Phase, Problem, ProblemKind,
+    BackupStatus, ClusterStatus, HealthState, Phase, Problem, ProblemKind,
     context::Context,
     quotas::{self, memory::MemoryWatch},
     raft_handle::RaftHandle,
@@ -67,6 +68,7 @@ pub struct Monitor {
     pub(crate) keyring: Arc<KeyRingStore>,
     /// Observer of the free space.
     pub disk: Arc<DiskMonitor>,
+    unready: unready::Unready,
     /// Generation of the map that was counted last, and its counts.
     counted: Mutex<(u64, PartitionCounts)>,
 }
@@ -91,6 +93,7 @@ impl Monitor {
             stalls: Mutex::default(),
             keyring: Arc::clone(keyring),
             disk: DiskMonitor::new(&context.config.data_dir),
+            unready: unready::Unready::default(),
             counted: Mutex::default(),
         }
     }
@@ -121,7 +124,9 @@ impl Monitor {
             self.peers.steady_leader(&status);
             let all = self.peers.call_members(&status).await;
             self.disk.review(&self.context);
-            log_changes(&self.facts(), &mut reported);
+            let facts = self.facts();
+            self.unready.observe(&facts);
+            log_changes(&facts, &mut reported);
             let pause = if all { ASK_INTERVAL } else { RETRY_INTERVAL };
             self.context.pause(pause).await;
         }
@@ -141,12 +146,22 @@ impl Monitor {
         let mut problems = context.problems();
         problems.extend(node_health::problems(&facts));
         let is_fenced = self.raft.get().is_some_and(RaftNode::is_fenced);
+        let mut failed = self.unready.observe(&facts);
+        let unexplained = facts.services.unexplained_checks.clone();
         let mut status = context.status(
             self.phase(),
             problems,
             self.raft_status().map(|raft| (raft, is_fenced)),
             facts.services,
         );
+        // Any problem may be the cause of the node's own checks, but not of those of a service that reports none.
+        let has_cause = status.problems.iter().any(|problem| {
+            problem
+                .kind()
+                .is_none_or(|kind| kind.state() > HealthState::Healthy)
+        });
+        failed.retain(|check| !has_cause || unexplained.contains(check));
+        status.problems.extend(unready::problem(&failed));
         status.founding_id = founding.map(|founding| founding.id.to_string());
         status.generation = self.published.read(PartitionState::generation);
         status.backup = self.backups.borrow().clone();

@@ -18,7 +18,7 @@ pub use self::entry::Command;
 pub use self::problems::Problems;
 
 /// Problems that follow from any problem that impairs a node. Each can also follow from those before it.
-const SYMPTOMS: [ProblemKind; 7] = [
+const SYMPTOMS: [ProblemKind; 8] = [
     ProblemKind::FollowerStalled,
     ProblemKind::FollowerBehind,
     ProblemKind::LeaderStalled,
@@ -26,6 +26,7 @@ const SYMPTOMS: [ProblemKind; 7] = [
     ProblemKind::PartitionsLeaderless,
     ProblemKind::PartitionsBelowMinimum,
     ProblemKind::PartitionsUnderReplicated,
+    ProblemKind::NodeNotReady,
 ];
 
 impl ProblemKind {

@@ -19,7 +19,7 @@ use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
 use rivven_swim::SwimNode;
-use rivven_transport::{CallError, LocalIdentity, Router, Transport, identity::IdentityWatch};
+use rivven_transport::{CallError, Lifecycle, LocalIdentity, Router, Transport, identity::IdentityWatch};
 use rivven_transport_rpc::internal::{TransportParts as _, lock};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{sync::watch, time::Sleep};
@@ -58,6 +58,8 @@ pub struct Context {
     pub machine: Option<Machine>,
     /// Protocols that run on this node.
     pub services: Services,
+    /// Work that a drain and a shutdown wait for.
+    pub lifecycle: Lifecycle,
     /// Starts of this data directory that the cluster may know.
     pub(crate) starts: Arc<Starts>,
     /// Finder of the nodes behind `raft.peers`.
@@ -112,6 +114,7 @@ impl Context {
             problems: Problems::new(local.node),
             bound: transport.local_addr().unwrap_or(config.bind_address),
             services: Services::new(&local, &config.data_dir, is_simulated),
+            lifecycle: router.lifecycle(),
             config,
             local,
             identity,

@@ -17,7 +17,6 @@ pub mod members;
 pub mod offline;
 pub mod quotas;
 pub mod raft_handle;
-pub mod running;
 pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
@@ -28,7 +27,7 @@ pub use catalogue::{
     problem::Problem,
     shell_quoted,
 };
-pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture};
+pub use context::service::{BackupPart, Service, ServiceBudget, ServiceFuture, ServiceNode};
 pub use error::{RotateError, StartError, TransferError};
 pub use members::{Member, Members, changes::MembershipError};
 pub use quotas::{Resources, TotalUse, client_use::ClientUse};

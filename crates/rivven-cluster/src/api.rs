@@ -7,6 +7,7 @@ mod data_plane;
 pub(super) mod features;
 mod health;
 mod members;
+mod shards;
 mod singleton;
 pub(crate) mod start;
 mod streams;

@@ -18,7 +18,8 @@ use rivven_hashring::{HashRing, RingError, RingNode, Weight};
 use rivven_partition::{Node, NodeStatus, Start};
 use rivven_raft::RaftNode;
 use rivven_transport::{
-    CallCtx, CallError, Method, Router, TaskGroup, TlsServer, Transfer, TransferCtx, join::JoinToken,
+    CallCtx, CallError, Lifecycle, Method, Router, TaskGroup, TlsServer, Transfer, TransferCtx,
+    join::JoinToken,
 };
 use rivven_types::NodeId;
 
@@ -148,6 +149,12 @@ impl Cluster {
     #[must_use]
     pub fn tasks(&self) -> TaskGroup {
         self.0.tasks.child()
+    }
+
+    /// Phases of this node. Use it to make a drain and a shutdown wait for work of your own, and to set their time limit.
+    #[must_use]
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.0.router.lifecycle()
     }
 
     /// Calls method `M` of node `to`, over the cluster's mutual TLS.
@@ -384,11 +391,12 @@ impl Cluster {
         self.0.context.audit.clone()
     }
 
-    /// Stops the node gracefully: fails readiness, moves partition leaderships, releases the locks and elections whose
-    /// guards were dropped, transfers Raft leadership, leaves gossip, flushes everything, including the
-    /// [data plane](crate::DataPlane::stopping), and releases the data directory. Idempotent.
+    /// Stops the node gracefully. It fails readiness, takes no new work, and [finishes](Lifecycle) running work. It hands
+    /// over partitions, shards, services and Raft leadership, and releases the locks whose guards were dropped. Then it
+    /// flushes everything, including the [data plane](crate::DataPlane::stopping), and releases the data directory. The
+    /// report names whatever was cut. Idempotent.
     ///
-    /// Takes about a second with live peers, and somewhat longer without. Cancel safety: a dropped future leaves the
+    /// Takes about a second beyond the running work with live peers, and somewhat longer without. Cancel safety: a dropped future leaves the
     /// shutdown incomplete; call again.
     pub async fn shutdown(&self) -> ShutdownReport {
         self.0.shutdown().await

@@ -9,6 +9,7 @@
 //! | Share keys | [`Kv`], [`KvTxn`], [`KvWatch`], [`Consistency`] | [`keys`] | `counter` |
 //! | Decide whether to retry | [`WriteError`], [`Outcome`], [`ReadError`] | | |
 //! | Run a job on one node only | [`Cluster::singleton`], [`SingletonRun`] | [`locks`] | `singleton` |
+//! | Route a request to the owner of its key | [`Cluster::shards`], [`Cluster::call_owner`] | [`shards`] | `carts` |
 //! | Take turns, or elect one of several programs | [`Lock`], [`Election`] | [`locks`] | `lock` |
 //! | Use a cluster from another program | [`Client`], [`ClientConfig`] | | `embed` |
 //! | Create topics, find and watch leaders | [`PartitionManager`], [`TopicSpec`], [settings](PartitionManager#settings) | [`topics`] | `embed` |
@@ -112,6 +113,15 @@ pub mod calls {
     pub use rivven_cluster_client::{Requester, Retry};
 }
 
+/// Gives each key one owner among the nodes, with [`Cluster::shards`], and calls it with [`Cluster::call_owner`].
+///
+/// A key belongs to one of a fixed number of shards. The nodes that serve the set share them by their weights. A shard
+/// moves when its node is drained, stops or fails, and when another node joins. A planned move waits for running calls.
+pub mod shards {
+    pub use rivven_cluster_client::OwnerMethod;
+    pub use rivven_cluster_controller::{Shard, ShardOwner, Shards};
+}
+
 /// Errors and observers of a [`Lock`], an [`Election`] or a [`Singleton`].
 pub mod locks {
     pub use rivven_cluster_client::{
@@ -174,13 +184,14 @@ pub mod lifecycle {
     pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
     pub use rivven_cluster_runtime::{BackupStatus, Phase, SavedBackup};
     pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
+    pub use rivven_transport::{Lifecycle, Work};
 }
 
 /// Protocols of your own in the status, the backups and the shutdown of a node, through [`Cluster::add_service`].
 pub mod services {
     pub use rivven_cluster_runtime::{
-        BackupPart, BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport,
-        ServiceStatus, ServiceSurvey,
+        BackupPart, BuiltInRows, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceNode,
+        ServiceReport, ServiceStatus, ServiceSurvey,
     };
 }
 

@@ -39,7 +39,6 @@ use rivven_cluster_runtime::{
     members::{self, PeerCheck, compare_foundings, watch_gossip},
     offline,
     raft_handle::RaftHandle,
-    running::Running,
     status::Stage,
 };
 use rivven_cluster_state::published::Published;
@@ -49,11 +48,11 @@ use rivven_transport::{
     identity::{IdentityWatch, NodeIdentity},
     random_bytes,
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{Dispatch as _, Phases as _, lock};
 use tokio::{sync::watch, time::timeout};
 
 /// Function that adds the first services to a node, before Raft starts.
-pub(crate) type AddServices = Box<dyn FnOnce(&LocalNode) -> Result<(), StartError> + Send>;
+pub(crate) type AddServices = Box<dyn FnOnce(&Arc<LocalNode>) -> Result<(), StartError> + Send>;
 
 /// Timeout for the gossip goodbye to spread.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,8 +73,6 @@ pub(crate) struct LocalNode {
     pub(crate) context: Arc<Context>,
     pub(crate) published: Arc<Published>,
     pub(crate) peers: Arc<Peers>,
-    /// Jobs of singletons that run on this node.
-    pub(crate) jobs: Arc<Running>,
     /// Locks and elections that a shutdown releases.
     pub(crate) guards: Guards,
     pub(crate) token_uses: Arc<TokenUses>,
@@ -101,9 +98,10 @@ impl LocalNode {
         kind: DataPlaneKind,
         plane: Option<Arc<dyn AnyPlane>>,
         add_services: AddServices,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
             let (node, check) = Self::open(config, plane).await?;
+            let node = Arc::new(node);
             let launched = match add_services(&node) {
                 Ok(()) => node.launch(kind, check).await,
                 refused => refused,
@@ -135,6 +133,7 @@ impl LocalNode {
         let first_key = gossip_keys::bootstrap(&config.tls_dir)?;
         let keys = GossipKeys::open(first_key.clone(), dir.path(), &tasks)?;
         let router = Router::new();
+        router.run_abandoned_on(tasks.clone());
         let founders = Arc::new(Founders::open(local.clone(), dir.path(), tasks.clone())?);
         let check = serve_founding(&router, &founders, &starts);
         let stage = watch::Sender::new(Stage::Up);
@@ -170,7 +169,6 @@ impl LocalNode {
             context,
             published,
             peers,
-            jobs: Arc::default(),
             guards: Guards::default(),
             token_uses: Arc::default(),
             keys,
@@ -246,7 +244,7 @@ impl LocalNode {
         let peers = Arc::clone(&self.peers);
         let keys = Arc::clone(&self.keys);
         let token_uses = Arc::clone(&self.token_uses);
-        let admission = self.router.admission().clone();
+        let router = self.router.clone();
         let raft = Arc::clone(&self.raft);
         let context = Arc::clone(&self.context);
         let published = Arc::clone(&self.published);
@@ -260,11 +258,14 @@ impl LocalNode {
                 controller::run(raft, context, published, &peers).boxed(),
                 gossip_keys::lead(&keys, raft, context, published, &peers).boxed(),
                 bootstrap::announce(context, published, &node).boxed(),
-                drainer.follow_mark(&node).boxed(),
+                drainer.follow_mark(&node, &router).boxed(),
                 monitor.watch(&node).boxed(),
                 registration::run(raft, context, published, &peers, plane).boxed(),
                 members::run(raft, context, published).boxed(),
-                monitor.memory.run(raft, context, published, &admission).boxed(),
+                monitor
+                    .memory
+                    .run(raft, context, published, router.admission())
+                    .boxed(),
                 revocation::run(raft, context, published).boxed(),
                 api_tokens::run(raft, &token_uses).boxed(),
                 compare_foundings(raft, context, published).boxed(),
@@ -283,15 +284,12 @@ impl LocalNode {
             }
             self.stage.send_replace(Stage::Stopping);
             let context = &self.context;
+            context.lifecycle.stop();
             let node_id = context.local.node;
             tracing::info!(node_id, "shutting down");
             self.monitor.say_farewell().await;
             let plane = self.plane();
-            let mut report = self
-                .drainer()
-                .hand_over_all(&self.jobs, &self.guards, plane.as_deref())
-                .await;
-            report.warnings.extend(context.services.hand_over().await);
+            let mut report = self.drainer().hand_over_all(&self.guards, plane.as_deref()).await;
             // Must precede the goodbye: nodes that receive it do not wait for this node's lease.
             self.duties.end_lease();
             // An unheard goodbye is harmless: the other nodes then detect a crash.
@@ -338,6 +336,7 @@ impl LocalNode {
     /// Stops Raft, gossip, tasks and transport, and releases the data directory. Returns whether all tasks have ended.
     async fn stop(&self, report: &mut ShutdownReport) -> bool {
         self.duties.end_lease();
+        self.context.lifecycle.stop();
         self.tasks.abort();
         if let Some(raft) = self.raft.get() {
             raft.shutdown().await;
@@ -361,6 +360,7 @@ impl LocalNode {
 impl Drop for LocalNode {
     fn drop(&mut self) {
         self.duties.end_lease();
+        self.context.lifecycle.stop();
         self.context.services.clear();
         if *self.stage.borrow() == Stage::Stopped {
             return;

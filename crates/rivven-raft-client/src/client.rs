@@ -37,6 +37,9 @@ use crate::submit::{
 
 pub use self::kv_watch::KvClientWatch;
 
+/// Time limit for connecting to a member that takes a call in place of a drained leader.
+const STAND_IN_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Default time limit of a proposal or a read of a key.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -269,7 +272,8 @@ impl<S: StateMachine> Client<S> {
     /// Calls method `M` of any member that can be reached, preferably the leader.
     ///
     /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that
-    /// takes long leaves a member that has lost contact with the leader.
+    /// takes long leaves a member that has lost contact with the leader. If the leader is drained or stops, the call goes
+    /// to the others at once.
     ///
     /// # Errors
     /// That of the last attempt, if no member has answered within `within`, or one has refused the call.
@@ -280,8 +284,23 @@ impl<S: StateMachine> Client<S> {
     ) -> Result<M::Response, CallError> {
         let deadline = Instant::now() + within;
         let search = &self.inner.search;
+        let mut stand_ins = Vec::new();
         loop {
-            let node = search.find(Need::Member, deadline).await?.node;
+            let stand_in = stand_ins.pop();
+            let node = match stand_in {
+                Some(node) => {
+                    let limit = deadline.min(Instant::now() + STAND_IN_TIMEOUT);
+                    if search.reach(node, limit).boxed().await.is_err() {
+                        // The last one is followed by a pause, like a failed call.
+                        if stand_ins.is_empty() {
+                            may_retry(deadline).await;
+                        }
+                        continue;
+                    }
+                    node
+                }
+                None => search.find(Need::Member, deadline).await?.node,
+            };
             let call = self
                 .inner
                 .transport
@@ -293,6 +312,9 @@ impl<S: StateMachine> Client<S> {
                     return Err(CallError::Rejected(refusal));
                 }
                 Some(Err(error)) => {
+                    if stand_in.is_none() && error.code() == "shutting-down" {
+                        stand_ins = search.others(node);
+                    }
                     search.call_failed(node, &error);
                     error
                 }
@@ -301,7 +323,8 @@ impl<S: StateMachine> Client<S> {
                     cause: "it has lost contact with the leader".into(),
                 },
             };
-            if !may_retry(deadline).await {
+            let goes_on = !stand_ins.is_empty() && Instant::now() < deadline;
+            if !goes_on && !may_retry(deadline).await {
                 return Err(error);
             }
         }

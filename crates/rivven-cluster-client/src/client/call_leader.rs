@@ -109,8 +109,29 @@ impl Client {
                 self.topics.recheck();
                 return Err(error);
             };
-            let _ = timeout(pause, watch.until_other(partition, &leader)).await;
+            if timeout(pause, watch.until_other(partition, &leader))
+                .await
+                .is_ok()
+            {
+                retry.shorten_pause();
+            }
         }
+    }
+
+    /// Number of partitions of `topic`; `None` if it does not exist.
+    pub(crate) async fn count_partitions(
+        &self,
+        topic: &str,
+        limit: Duration,
+    ) -> Result<Option<u32>, LeaderError> {
+        let count = self
+            .topics
+            .watch(topic, limit)
+            .boxed()
+            .await?
+            .current()
+            .partition_count();
+        Ok(u32::try_from(count).ok().filter(|count| *count > 0))
     }
 
     /// Calls `leader` once, as long as it leads.

@@ -4,7 +4,13 @@
 //! creation revision is first and holds the lock. The others wait, each for the deletion of the key before its own, so
 //! that a release wakes one contender. This is the recipe of etcd's package `concurrency`.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use rivven_kv::{KeyRange, KvCompare, KvEntry, KvOp, KvOpResult, KvTxn, LeaseId, Lifetime};
@@ -68,12 +74,17 @@ impl Queue {
 
     /// Joins the queue, and waits until the contender is first.
     pub(super) async fn acquire(&self, value: Bytes) -> Result<Contender, LockError> {
-        let contender = self.join(value).await?;
+        let is_waiting = Arc::new(AtomicBool::new(true));
+        let contender = self.enter(value, Arc::clone(&is_waiting)).await?;
         if !contender.joined_first {
             tokio::select! {
                 () = contender.wait_until_first() => {}
                 () = contender.lost() => {}
             }
+        }
+        // A shutdown clears the flag when it gives up the place.
+        if !is_waiting.swap(false, Ordering::AcqRel) {
+            contender.lost().await;
         }
         contender.check()?;
         Ok(contender)
@@ -81,11 +92,19 @@ impl Queue {
 
     /// Joins the end of the queue.
     pub(super) async fn join(&self, value: Bytes) -> Result<Contender, LockError> {
+        self.enter(value, Arc::default()).await
+    }
+
+    /// Like [`Self::join`]. While `is_waiting` is set, no protected work can be running.
+    async fn enter(&self, value: Bytes, is_waiting: Arc<AtomicBool>) -> Result<Contender, LockError> {
         let keys = self.keys()?;
         let id = u128::from_be_bytes(random_bytes()?);
+        let key = keys.key(id);
         let place = Place {
             kv: self.kv.clone(),
-            key: keys.key(id),
+            name: self.name.clone(),
+            is_waiting,
+            key: key.clone(),
             range: keys.range(),
             ttl: self.ttl,
         };
@@ -98,6 +117,7 @@ impl Queue {
         Ok(Contender {
             kv: self.kv.clone(),
             keys,
+            key,
             token: joined.token,
             joined_first: joined.first,
             held: joined.held,
@@ -116,6 +136,7 @@ fn runtime_ended() -> WriteError {
 pub(super) struct Contender {
     kv: Kv,
     keys: QueueKeys,
+    key: String,
     /// Creation revision of the key.
     pub(super) token: u64,
     /// Whether the queue was empty.
@@ -129,6 +150,11 @@ impl Contender {
     /// Fails once the lease may have ended, and always from then on.
     pub(super) fn check(&self) -> Result<(), LockLost> {
         self.held.check()
+    }
+
+    /// Condition that the key of this contender exists. No other contender ever has that key.
+    pub(super) fn is_in_queue(&self) -> KvCompare {
+        KvCompare::exists(&self.key)
     }
 
     /// Waits until [`Self::check`] fails.
@@ -209,6 +235,8 @@ struct Joined {
 /// Key of a contender, as its task sees it.
 struct Place {
     kv: Kv,
+    name: String,
+    is_waiting: Arc<AtomicBool>,
     key: String,
     range: KeyRange,
     ttl: Duration,
@@ -249,9 +277,11 @@ impl Place {
                 _ = self.kv.renew_for(&holder, (lease, self.ttl), asked) => released.await,
             }
         };
-        let reply = awaited.unless_held(given_up).await;
+        let is_held = || !self.is_waiting.swap(false, Ordering::AcqRel);
+        let reply = awaited.unless_held(given_up, &self.name, is_held).await;
+        holder.end();
         let deleted = self.delete().await;
-        if let Ok(reply) = reply {
+        if let Some(Ok(reply)) = reply {
             let _ = reply.send(deleted);
         }
     }

@@ -1,8 +1,13 @@
 //! [`Guards`]: lets a node or client that shuts down wait for the releases of dropped guards.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::FutureExt as _;
+use rivven_transport_rpc::internal::lock;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -11,12 +16,17 @@ use tokio::{
 /// Time limit for the releases.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Maximum number of held locks that a shutdown names.
+const MAX_NAMES: usize = 16;
+
 /// Places in the queues of locks and elections, of one node or client. Clones share them.
 ///
 /// Each place holds a receiver of the channel, which tells that the shutdown has begun.
 #[derive(Clone, Debug)]
 pub struct Guards {
     stops: watch::Sender<bool>,
+    /// Names of the locks and elections that were held when the shutdown began.
+    held: Arc<Mutex<BTreeSet<String>>>,
     /// Origin of the times at which the places, and other leases, are renewed together.
     pub(super) created: Instant,
 }
@@ -25,13 +35,14 @@ impl Default for Guards {
     fn default() -> Self {
         Self {
             stops: watch::Sender::default(),
+            held: Arc::default(),
             created: Instant::now(),
         }
     }
 }
 
 impl Guards {
-    /// Waits until the places whose guards were dropped are released. Returns `false` if that takes too long.
+    /// Waits until the places whose guards were dropped, and those of waiting contenders, are released. Returns `false` if that takes too long.
     ///
     /// A guard that the program still holds keeps its lock until the time to live ends: the protected work may be
     /// running.
@@ -40,30 +51,59 @@ impl Guards {
         timeout(RELEASE_TIMEOUT, self.stops.closed()).await.is_ok()
     }
 
+    /// Names of some locks and elections that [`Self::release_dropped`] has left to their holders.
+    #[must_use]
+    pub fn still_held(&self) -> Vec<String> {
+        lock(&self.held).iter().cloned().collect()
+    }
+
     pub(super) fn register(&self) -> Awaited {
-        Awaited(Some(self.stops.subscribe()))
+        Awaited {
+            stops: Some(self.stops.subscribe()),
+            held: Arc::clone(&self.held),
+        }
     }
 }
 
 /// Makes a shutdown wait until it is dropped.
 #[derive(Debug)]
-pub(super) struct Awaited(Option<watch::Receiver<bool>>);
+pub(super) struct Awaited {
+    stops: Option<watch::Receiver<bool>>,
+    held: Arc<Mutex<BTreeSet<String>>>,
+}
 
 impl Awaited {
-    /// Waits until the guard is `given_up`. A shutdown that begins before that does not wait for this place.
-    pub(super) async fn unless_held<T>(&mut self, given_up: impl Future<Output = T>) -> T {
+    /// Waits until the guard is `given_up`. If a shutdown begins before that, `is_held` decides. A place that is not held
+    /// ends at once, with `None`. A held one goes on, and the shutdown does not wait for it.
+    pub(super) async fn unless_held<T>(
+        &mut self,
+        given_up: impl Future<Output = T>,
+        name: &str,
+        is_held: impl FnOnce() -> bool,
+    ) -> Option<T> {
         let mut given_up = std::pin::pin!(given_up);
-        if let Some(stops) = &mut self.0 {
+        if let Some(stops) = &mut self.stops {
             tokio::select! {
                 biased;
                 _ = stops.wait_for(|stops| *stops).map(drop) => {}
-                result = &mut given_up => return result,
+                result = &mut given_up => return Some(result),
             }
         }
         if let Some(result) = given_up.as_mut().now_or_never() {
-            return result;
+            return Some(result);
         }
-        self.0 = None;
-        given_up.await
+        if !is_held() {
+            return None;
+        }
+        self.note_held(name);
+        self.stops = None;
+        Some(given_up.await)
+    }
+
+    fn note_held(&self, name: &str) {
+        let mut held = lock(&self.held);
+        if held.len() < MAX_NAMES {
+            held.insert(name.to_owned());
+        }
     }
 }

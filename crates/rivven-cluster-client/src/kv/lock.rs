@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivven_kv::KvCompare;
 
 use super::{
     Kv,
@@ -16,7 +17,7 @@ use crate::WriteError;
 /// [`Client::lock`](crate::Client::lock) and [`Kv::lock`].
 ///
 /// Contenders get the lock in the order in which they asked for it, wherever they run. Each has a key
-/// `rivven/locks/NAME@ID`, which expires if its program dies or is cut off.
+/// `rivven/locks/NAME@ID`, which expires if its program dies or is cut off. An `@` in the name is `%40` in the key.
 ///
 /// A holder can be suspended between a [check](LockGuard::check) and the action that follows, and other clocks say
 /// nothing about that. So send the [token](LockGuard::token) with each request to the protected resource, which must
@@ -133,6 +134,13 @@ impl LockGuard {
     /// The lock was lost.
     pub fn check(&self) -> Result<(), LockLost> {
         self.0.check()
+    }
+
+    /// Condition that is true as long as this guard holds the lock. Put it into a [`KvTxn`](crate::KvTxn), so that the
+    /// transaction writes nothing once another contender may have the lock.
+    #[must_use]
+    pub fn is_held(&self) -> KvCompare {
+        self.0.is_in_queue()
     }
 
     /// Waits until [`Self::check`] fails. Use it in `select!` to cancel the protected work.

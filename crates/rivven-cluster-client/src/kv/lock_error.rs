@@ -14,7 +14,7 @@ pub enum LockError {
     /// The name is empty, too long, or contains another character. Correct it.
     #[error(
         "the name {found}; use 1 to {MAX_LOCK_NAME_BYTES} ASCII letters, digits, dots, hyphens, underscores, \
-         colons and slashes"
+         colons, slashes, `@` and `+`"
     )]
     InvalidName {
         /// Fault of the name.

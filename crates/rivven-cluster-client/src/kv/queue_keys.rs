@@ -14,8 +14,8 @@ use super::{
 };
 use crate::ReadError;
 
-/// Characters of a name besides ASCII letters and digits. The separator between the name and the id is not among them.
-const NAME_PUNCTUATION: &str = ".-_:/";
+/// Characters of a name besides ASCII letters and digits.
+const NAME_PUNCTUATION: &str = ".-_:/@+";
 
 /// Kind of a queue. Each has names of its own.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +36,8 @@ impl QueueKeys {
     /// Keys of the queue `name`. Fails if the name is invalid.
     pub fn new(kind: QueueKind, name: &str) -> Result<Self, LockError> {
         check_name(name)?;
+        // Otherwise the queue of `a` would contain that of `a@b`. No name contains a `%`.
+        let name = name.replace('@', "%40");
         let prefix = match kind {
             QueueKind::Lock => format!("rivven/locks/{name}@"),
             QueueKind::Election => format!("rivven/elections/{name}@"),

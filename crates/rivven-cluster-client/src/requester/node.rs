@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use rivven_cluster_state::published::Published;
 use rivven_partition::{PartitionMap, TopicId};
-use rivven_transport::{CallCtx, CallError, Method, TaskGroup, Transport};
+use rivven_transport::{CallCtx, CallError, Lifecycle, Method, TaskGroup, Transport};
 use rivven_types::NodeId;
 use tokio::time::{sleep, timeout};
 
@@ -23,6 +23,8 @@ pub struct NodeRequester {
     pub published: Arc<Published>,
     /// Group of all tasks of the node.
     pub tasks: TaskGroup,
+    /// Phases of the node.
+    pub lifecycle: Lifecycle,
     /// Returns the node's transport, or `None` once the node was dropped.
     pub transport: Box<dyn Fn() -> Option<Transport> + Send + Sync>,
 }
@@ -80,7 +82,12 @@ impl NodeRequester {
             let Some(pause) = retry.next_pause().filter(|_| self.is_running()) else {
                 return Err(error);
             };
-            let _ = timeout(pause, self.until_other(topic, partition, &leader)).await;
+            if timeout(pause, self.until_other(topic, partition, &leader))
+                .await
+                .is_ok()
+            {
+                retry.shorten_pause();
+            }
             if self.topic_id(topic) != id {
                 let topic = topic.to_owned();
                 return Err(not_called(LeaderError::UnknownTopic { topic }));

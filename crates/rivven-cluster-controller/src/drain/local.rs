@@ -7,10 +7,12 @@ use rivven_cluster_peers::hand_over::Reason;
 use rivven_cluster_runtime::status::Stage;
 use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{Node, NodeStatus, PartitionCommand};
-use rivven_raft::{RaftNode, Role};
+use rivven_raft::{Consistency, RaftNode, Role};
+use rivven_transport::Router;
 use rivven_transport_rpc::internal::unix_ms;
 
 use super::Drainer;
+use crate::shards::servers;
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::drain::local";
@@ -23,7 +25,11 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Drainer<'_> {
     /// Follows the mark of this process. Never returns.
-    pub async fn follow_mark(self, node: &RaftNode<ClusterState>) {
+    pub async fn follow_mark(self, node: &RaftNode<ClusterState>, router: &Router) {
+        tokio::join!(self.keep_mark(node), self.follow_phases(router));
+    }
+
+    async fn keep_mark(self, node: &RaftNode<ClusterState>) {
         let mut mark = Mark::default();
         let mut changes = self.published.subscribe();
         loop {
@@ -57,11 +63,21 @@ impl Drainer<'_> {
         self.raft.propose_partitions(mark, timeout).await.map(drop)
     }
 
-    /// Number of partitions that this node leads and another node could take over.
+    /// Number of partitions and shards that this node has and another node could take over.
     pub(crate) async fn movable(&self) -> u64 {
         let map = self.published.read(|state| state.map().clone());
         let led = self.led_by(map, self.context.local.node, BTreeSet::new()).await;
-        led.movable
+        led.movable + self.movable_shards().await
+    }
+
+    /// Number of shards that this node owns and another node could take over.
+    pub(crate) async fn movable_shards(&self) -> u64 {
+        let node = self.context.local.node;
+        let read = self.raft.read(Consistency::Stale, MARK_TIMEOUT, |state| {
+            let map = state.partitions.map();
+            servers::movable(&state.kv, map, node, |other| self.peers.may_lead(map, other))
+        });
+        read.await.map_or(0, |read| read.value)
     }
 
     /// Transfers Raft leadership to a voter that is not drained, once the partition leaders have moved. Keeps it if

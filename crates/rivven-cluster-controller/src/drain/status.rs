@@ -91,6 +91,11 @@ pub enum DrainBlocker {
         /// Name of the state.
         name: String,
     },
+    /// The node has not finished its calls and other work, or has not handed over its shards and services.
+    Work {
+        /// Names of that work.
+        names: Vec<String>,
+    },
 }
 
 impl DrainBlocker {
@@ -110,6 +115,7 @@ impl DrainBlocker {
             Self::OtherImpaired { .. } => "other-impaired",
             Self::LinksCut => "links-cut",
             Self::StateLeader { .. } => "state-leader",
+            Self::Work { .. } => "work",
         }
     }
 }
@@ -155,6 +161,7 @@ impl fmt::Display for DrainBlocker {
                 "node {node} is sick or does not answer: `rivven-node status` names the cause"
             ),
             Self::StateLeader { name } => write!(f, "leadership of state {name} is moving to another voter"),
+            Self::Work { names } => write!(f, "the node is finishing its work: {}", names.join("; ")),
             Self::LinksCut => f.write_str(
                 "the node leads Raft, and no other voter reaches as many nodes: repair the links that `rivven-node \
                  status` names",

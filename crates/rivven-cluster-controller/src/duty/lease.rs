@@ -135,11 +135,7 @@ impl Lease {
         let read = granted.as_ref().map(|granted| &granted.map);
         let has_unread_leadership =
             read.map_or(0, PartitionMap::generation) < self.opened.load(Ordering::Acquire);
-        has_unread_leadership
-            || read
-                .into_iter()
-                .chain([current])
-                .any(|map| map.leaders_of(node) > 0)
+        has_unread_leadership || read.into_iter().chain([current]).any(|map| map.owns_any(node))
     }
 
     /// Requests a renewal for a leadership that the generation `since` has granted. Returns a receiver that is notified

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_partition::{LeaderEpoch, Partition, PartitionMap, Start, TopicId, TopicName};
+use rivven_partition::{LeaderEpoch, Partition, PartitionMap, Start, Topic, TopicId, TopicName};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
@@ -65,6 +65,8 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct Machine {
     me: Start,
+    /// Set of shards whose duties are delivered. `None` stands for all topics with data.
+    shard_set: Option<TopicName>,
     /// Time to wait for an earlier leader that may still act.
     successor_wait: fn(&PartitionMap) -> Duration,
     /// Generation up to which all changes were processed. `None` before the first one.
@@ -84,6 +86,7 @@ impl Machine {
     pub(super) const fn new(me: Start) -> Self {
         Self {
             me,
+            shard_set: None,
             successor_wait,
             seen: None,
             delivered: BTreeMap::new(),
@@ -91,6 +94,21 @@ impl Machine {
             dirty_topics: BTreeSet::new(),
             examined: 0,
             waits: BTreeSet::new(),
+        }
+    }
+
+    /// Machine for the shards of the set `name` only.
+    pub(super) fn for_shards(me: Start, name: TopicName) -> Self {
+        Self {
+            shard_set: Some(name),
+            ..Self::new(me)
+        }
+    }
+
+    fn covers(&self, topic: &Topic) -> bool {
+        match &self.shard_set {
+            Some(name) => topic.name == *name && topic.is_shard_set(),
+            None => !topic.is_shard_set(),
         }
     }
 
@@ -112,7 +130,10 @@ impl Machine {
                 });
                 self.dirty_topics
                     .extend(last_of_each.map(|((topic, _), _)| *topic));
-                self.dirty_topics.extend(map.topics().map(|topic| topic.id));
+                match self.shard_set {
+                    Some(_) => self.dirty_topics.extend(map.shard_sets().map(|set| set.id)),
+                    None => self.dirty_topics.extend(map.topics().map(|topic| topic.id)),
+                }
             }
         }
     }
@@ -180,6 +201,7 @@ impl Machine {
     /// Examines one partition and records its duty.
     fn examine(&mut self, key: PartitionKey, map: &PartitionMap, now: Instant) -> Option<(TopicName, Step)> {
         let held = map.partition_of(key.0, key.1).zip(map.topic_of(key.0));
+        let held = held.filter(|(_, topic)| self.covers(topic));
         let held = held.filter(|(partition, _)| partition.replicas().any(|node| node == self.me.node));
         let before = self.delivered.get(&key).map(|(_, delivered)| *delivered);
         let Some((partition, topic)) = held else {

@@ -104,13 +104,16 @@ impl Peers {
         }
     }
 
-    /// Returns a problem message if the disk hangs or refuses writes, or did so in the last few seconds.
+    /// Returns a problem message if the disk hangs or refuses writes. The problem outlasts a slow write by a few seconds,
+    /// unless a later write is quick.
     pub fn hung_disk(&self) -> Option<String> {
         let disk = &self.disk;
         let limit = Limits::current(&self.published).disk;
-        let slowest = disk.latency(&self.raft.get()?.log_activity()).slowest;
+        let log = self.raft.get()?.log_activity();
+        let Latency { writing, slowest } = disk.latency(&log);
+        let has_recovered = writing.max(disk.last_sync(&log)) < limit / 4;
         let dir = self.context.config.data_dir.display();
-        (slowest >= limit).then(|| match disk.refusal() {
+        (slowest >= limit && !has_recovered).then(|| match disk.refusal() {
             Some(error) => format!(
                 "the disk of {dir} refuses writes ({error}), so the next write of the log stops this node; repair or \
                  replace the disk, and start the node again"

@@ -637,4 +637,22 @@ catalogue! {
         impairs: Voting,
         explains: &[SnapshotNotWritten, BackupFailed, AuditFailed, ReplicaFailed, PlaneImpaired, StateImageFailed],
     }
+
+    // Programs on a node
+
+    /// The program asks for a set of shards that cannot be created or has another count, or it fails to gain a shard.
+    ShardsNotServed("shards-not-served", Degraded, "it does not serve some shards") {
+        remedy: "do what the message says; the node tries again by itself",
+        command: OnNode("rivven-node status --node"),
+    }
+    /// The consumers of a group have failed three times or more to process some records. They repeat each after a growing pause.
+    ItemsFailing("items-failing", Degraded, "some records keep failing") {
+        remedy: "correct the consumer or the system that it calls, or let it move such records to a topic of dead letters",
+        command: Anywhere("rivven-node group list"),
+    }
+    /// A readiness check of the node has failed for some seconds, so a load balancer sends it no requests. The cluster is unhealthy if no node is ready.
+    NodeNotReady("node-not-ready", Degraded, "it is not ready") {
+        remedy: "remove the cause that the check names; the problem ends when the check passes",
+        command: OnNode("rivven-node status --node"),
+    }
 }

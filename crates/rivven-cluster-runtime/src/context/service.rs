@@ -1,12 +1,16 @@
 //! [`Service`]: the boundary between a node and the protocols that run on it.
 
 use std::{
+    any::Any,
     fmt,
     future::ready,
     io::{self, Write},
     pin::Pin,
+    sync::Arc,
     time::Duration,
 };
+
+use rivven_transport::{Lifecycle, Router, TaskGroup};
 
 use crate::status::services::{ServiceFinding, ServiceReport, ServiceSurvey};
 
@@ -31,6 +35,17 @@ pub trait Service: Send + Sync + 'static {
         ServiceBudget::default()
     }
 
+    /// Gives the service its node. Register the service's methods and spawn its tasks here. Called once, on the thread that
+    /// adds the service, so it must not block.
+    ///
+    /// A service from `ClusterBuilder::service` starts before the node takes part in the cluster.
+    ///
+    /// # Errors
+    /// A message with cause and remedy. The service is then not added, and a node that is starting does not start.
+    fn start_on(self: Arc<Self>, _node: &ServiceNode) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Returns the status rows, findings and readiness of the service on this node. Called about once a second, and for
     /// each health report.
     fn report(&self) -> ServiceReport;
@@ -50,15 +65,60 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(ready(Ok(Vec::new())))
     }
 
-    /// Hands this node's work over to other nodes during a shutdown. Calls and tasks still work at this point. Returns
-    /// warnings for the shutdown report.
+    /// Hands this node's work over to other nodes during a shutdown. Returns warnings for the shutdown report.
+    ///
+    /// Running work has ended, and clients are refused. Reads, writes, tasks and calls between nodes still work. If other
+    /// nodes have called a method of the program meanwhile, this node then refuses them too, and calls `hand_over` once more.
     fn hand_over(&self) -> ServiceFuture<'_, Vec<String>> {
         Box::pin(ready(Vec::new()))
+    }
+
+    /// Whether the service can work again after [`Self::hand_over`]. Default: `false`.
+    ///
+    /// If so, a drain calls `hand_over` too, and repeats it every second while it returns warnings. Until then the node is
+    /// not safe to stop. [`Lifecycle::resumed`] tells the service that the drain has ended without a stop.
+    fn can_resume(&self) -> bool {
+        false
     }
 
     /// Releases the service's files and threads. Called after a shutdown or `kill` has ended the tasks of the node.
     fn close(&self) -> ServiceFuture<'_, ()> {
         Box::pin(ready(()))
+    }
+}
+
+/// Node on which a [`Service`] runs. `WeakCluster::from(node)` gives access to the rest of it, such as keys and calls.
+#[derive(Debug)]
+pub struct ServiceNode {
+    pub(super) router: Router,
+    pub(super) tasks: TaskGroup,
+    /// The `WeakCluster`, whose type belongs to a later layer.
+    pub(super) cluster: Box<dyn Any + Send + Sync>,
+}
+
+impl ServiceNode {
+    /// Handlers for the calls of other nodes and of clients.
+    #[must_use]
+    pub fn router(&self) -> Router {
+        self.router.clone()
+    }
+
+    /// New group for tasks that end with the node.
+    #[must_use]
+    pub fn tasks(&self) -> TaskGroup {
+        self.tasks.child()
+    }
+
+    /// Phases of the node, in which the service's own work can take part.
+    #[must_use]
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.router.lifecycle()
+    }
+}
+
+impl AsRef<dyn Any> for ServiceNode {
+    fn as_ref(&self) -> &dyn Any {
+        &*self.cluster
     }
 }
 

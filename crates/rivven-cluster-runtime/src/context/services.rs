@@ -4,6 +4,7 @@ mod backup;
 mod guard;
 
 use std::{
+    any::Any,
     collections::BTreeSet,
     fmt,
     path::Path,
@@ -13,7 +14,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_raft::Backup;
-use rivven_transport::LocalIdentity;
+use rivven_transport::{LocalIdentity, Router, TaskGroup};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::runtime::Handle;
@@ -23,7 +24,7 @@ use self::{
     backup::Assembler,
     guard::{Guarded, MAX_CAUSE_BYTES, Method},
 };
-use super::service::Service;
+use super::service::{Service, ServiceNode};
 use crate::{
     BuiltInRows, Check, StartError,
     status::services::{ServiceFinding, ServiceStatus, ServiceSurvey, is_name, shorten},
@@ -32,7 +33,7 @@ use crate::{
 /// `tracing` target of this module's log lines. Operators may refer to it in their log filters.
 const LOG_TARGET: &str = "rivven_cluster::problems";
 
-/// Maximum number of services on a node. The limit includes this project's own services, of which there are up to six.
+/// Maximum number of services on a node. The limit includes this project's own services, of which there are up to seven.
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
@@ -60,6 +61,8 @@ pub struct Reports {
     pub findings: Vec<ServiceFinding>,
     /// Readiness checks of the services.
     pub checks: Vec<Check>,
+    /// Those of `checks` that fail, although their service reports no problem.
+    pub unexplained_checks: Vec<Check>,
     /// Status rows of this project's own services. These rows have dedicated types, and are not part of `tables`.
     pub built_in: BuiltInRows,
 }
@@ -68,6 +71,29 @@ pub struct Reports {
 struct Registered {
     services: Vec<Arc<Guarded>>,
     is_closed: bool,
+}
+
+impl Registered {
+    /// Checks that a service `name` can be added.
+    fn check(&self, name: &str) -> Result<(), StartError> {
+        let cause = if !is_name(name, MAX_NAME_BYTES, b"-") {
+            format!("a name has 1 to {MAX_NAME_BYTES} of the characters a-z, 0-9 and `-`; choose another")
+        } else if self.services.iter().any(|other| other.name == name) {
+            "it is added twice; give each service its own name".to_owned()
+        } else if self.services.len() >= MAX_SERVICES {
+            format!("a node has at most {MAX_SERVICES} services; join some of them")
+        } else if self.is_closed {
+            "the node has stopped; add it to one that runs".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(invalid(name, &cause))
+    }
+}
+
+fn invalid(name: &str, cause: &str) -> StartError {
+    let message = format!("service {name:?}: {cause}");
+    StartError::InvalidService { message }
 }
 
 /// Services of this node. No method of this type hangs if a service hangs.
@@ -115,22 +141,38 @@ impl Services {
     /// The service's name is invalid or already in use, the node has too many services, or the node has stopped.
     pub fn add(&self, service: Arc<dyn Service>, is_required: bool) -> Result<(), StartError> {
         let guarded = Guarded::new(service, is_required, self.is_simulated, self.runtime.clone());
-        let name = &guarded.name;
         let mut registered = lock(&self.registered);
-        let cause = if !is_name(name, MAX_NAME_BYTES, b"-") {
-            format!("a name has 1 to {MAX_NAME_BYTES} of the characters a-z, 0-9 and `-`; choose another")
-        } else if registered.services.iter().any(|other| other.name == *name) {
-            "it is added twice; give each service its own name".to_owned()
-        } else if registered.services.len() >= MAX_SERVICES {
-            format!("a node has at most {MAX_SERVICES} services; join some of them")
-        } else if registered.is_closed {
-            "the node has stopped; add it to one that runs".to_owned()
-        } else {
-            registered.services.push(Arc::new(guarded));
-            return Ok(());
+        registered.check(&guarded.name)?;
+        registered.services.push(Arc::new(guarded));
+        Ok(())
+    }
+
+    /// Starts a service of the program, and adds it. `cluster` is the `WeakCluster` of the node.
+    ///
+    /// # Errors
+    /// As [`Self::add`], or the service refuses to start.
+    pub fn start(
+        &self,
+        service: Arc<dyn Service>,
+        router: Router,
+        tasks: TaskGroup,
+        cluster: Box<dyn Any + Send + Sync>,
+    ) -> Result<(), StartError> {
+        let guarded = Guarded::new(service, false, self.is_simulated, self.runtime.clone());
+        let name = &guarded.name;
+        lock(&self.registered).check(name)?;
+        let node = ServiceNode {
+            router,
+            tasks,
+            cluster,
         };
-        let message = format!("service {name:?}: {cause}");
-        Err(StartError::InvalidService { message })
+        let started = Arc::clone(&guarded.service).start_on(&node);
+        started.map_err(|cause| invalid(name, &cause))?;
+        // The lock was free during the start, in which the service may have added others.
+        let mut registered = lock(&self.registered);
+        registered.check(name)?;
+        registered.services.push(Arc::new(guarded));
+        Ok(())
     }
 
     /// Returns the latest reports of all services, without waiting for fresh reports.
@@ -153,6 +195,11 @@ impl Services {
             if !guarded.is_required {
                 to_log.extend(report.findings.iter().cloned());
             }
+            let failed = report
+                .checks
+                .iter()
+                .filter(|check| !check.ok && report.findings.is_empty());
+            reports.unexplained_checks.extend(failed.cloned());
             reports.findings.extend(report.findings);
             reports.checks.extend(report.checks);
             reports.built_in.merge(report.built_in, guarded.is_required);
@@ -225,9 +272,26 @@ impl Services {
             .await
     }
 
-    /// Lets all services hand over their work concurrently. Returns warnings.
-    pub async fn hand_over(&self) -> Vec<String> {
-        let handed_over = self.list().into_iter().map(|guarded| async move {
+    /// Lets the services that can work again afterwards hand over, for a drain. Returns warnings.
+    pub async fn hand_over_resumable(&self) -> Vec<String> {
+        self.hand_over(|guarded| guarded.can_resume).await
+    }
+
+    /// Lets the optional services hand over. They may use the required ones for that. Returns warnings.
+    pub async fn hand_over_optional(&self) -> Vec<String> {
+        self.hand_over(|guarded| !guarded.is_required).await
+    }
+
+    /// Lets the required services hand over. Returns warnings.
+    pub async fn hand_over_required(&self) -> Vec<String> {
+        self.hand_over(|guarded| guarded.is_required).await
+    }
+
+    /// Lets the services for which `is_chosen` holds hand over their work concurrently.
+    async fn hand_over(&self, is_chosen: fn(&Guarded) -> bool) -> Vec<String> {
+        let mut chosen = self.list();
+        chosen.retain(|guarded| is_chosen(guarded));
+        let handed_over = chosen.into_iter().map(|guarded| async move {
             let service = Arc::clone(&guarded.service);
             let call = async move { service.hand_over().await };
             let warnings = guarded

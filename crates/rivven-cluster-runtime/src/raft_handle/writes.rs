@@ -1,28 +1,23 @@
 //! [`RunningWrites`]: the writes that a node waits for before it stops, so that their callers learn the results.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use rivven_transport::{Lifecycle, Work};
+use rivven_transport_rpc::internal::Phases as _;
 
-use crate::running::{Operation, Running};
-
-/// Writes through this node that have no result yet.
+/// Writes through this node that have no result yet. They go on while the work of the node ends, so they have phases of
+/// their own.
 #[derive(Debug, Default)]
-pub(super) struct RunningWrites {
-    running: Running,
-    closed: AtomicBool,
-}
+pub(super) struct RunningWrites(Lifecycle);
 
 impl RunningWrites {
     /// Registers a write until the result is dropped. `None` once no more are accepted.
-    pub(super) fn begin(&self) -> Option<Operation<'_>> {
-        // Registered first, so that `close` waits for every write that finds it open.
-        let write = self.running.begin();
-        (!self.closed.load(Ordering::SeqCst)).then_some(write)
+    pub(super) fn begin(&self) -> Option<Work> {
+        self.0.begin("write")
     }
 
     /// Accepts no more writes, and waits until the others have ended.
     pub(super) async fn close(&self) {
-        self.closed.store(true, Ordering::SeqCst);
-        self.running.ended().await;
+        self.0.stop();
+        self.0.finished(self.0.mark()).await;
     }
 }
 

@@ -15,6 +15,7 @@ impl From<&Cluster> for Requester {
             kv: cluster.kv(),
             published: Arc::clone(&cluster.0.published),
             tasks: cluster.0.tasks.clone(),
+            lifecycle: cluster.lifecycle(),
             transport: Box::new(move || Some(node.upgrade()?.context.transport.clone())),
         };
         parts.into_requester()

@@ -16,7 +16,7 @@ impl Cluster {
     /// |---|---|
     /// | The node of the job dies or is cut off | [`SingletonRun::check`] fails there, and the job is dropped. Then another node starts it, about a second after the death with election timeouts of 150 to 300 ms |
     /// | The node shuts down, or gets the weight 0 | The job is [cancelled](SingletonRun::cancelled). Another node starts it as soon as it has returned |
-    /// | The job ignores the cancellation | It is dropped after five seconds, at its next `.await`. If it blocks its thread, no other node starts it before it returns or its node is down |
+    /// | The job ignores the cancellation | It is dropped after the [finish time](crate::lifecycle::Lifecycle::finish_time), at its next `.await`. If it blocks its thread, no other node starts it before it returns or its node is down |
     /// | The job returns or panics | Another node starts it at once, or this one after a second |
     ///
     /// So a job that is done for good has to remember that, for example in [`Self::kv`]. A job that holds a clone of
@@ -67,7 +67,6 @@ impl Cluster {
             context: Arc::clone(&self.0.context),
             published: Arc::clone(&self.0.published),
             kv: self.kv(),
-            jobs: Arc::clone(&self.0.jobs),
             tasks: self.0.tasks.clone(),
         };
         singleton::offer(host, name.into(), job)

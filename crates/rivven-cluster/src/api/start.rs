@@ -8,11 +8,11 @@ use rivven_cluster_controller::{
     registration::DataPlaneKind,
 };
 use rivven_cluster_runtime::{
-    Service, StartError,
+    Service, ServiceNode, StartError,
     bootstrap::{HostParts, Hosting},
 };
 
-use crate::{Cluster, DataPlane, MetadataOnly, data_plane::Erased, node::LocalNode, released};
+use crate::{Cluster, DataPlane, MetadataOnly, WeakCluster, data_plane::Erased, node::LocalNode, released};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::start";
@@ -37,7 +37,8 @@ struct Declared {
 }
 
 impl Declared {
-    fn add_to(self, node: &LocalNode) -> Result<(), StartError> {
+    fn add_to(self, cluster: &Cluster) -> Result<(), StartError> {
+        let node = &cluster.0;
         let services = &node.context.services;
         released::add_services(node, self.hosted)?;
         if let Some(start) = self.host {
@@ -45,7 +46,18 @@ impl Declared {
         }
         self.others
             .into_iter()
-            .try_for_each(|service| services.add(service, false))
+            .try_for_each(|service| cluster.add_service(service))
+    }
+}
+
+impl From<&ServiceNode> for WeakCluster {
+    #[expect(
+        clippy::expect_used,
+        reason = "only `Cluster::add_service` creates a `ServiceNode`"
+    )]
+    fn from(node: &ServiceNode) -> Self {
+        let cluster = node.as_ref().downcast_ref::<Self>();
+        cluster.expect("a service's node holds its cluster").clone()
     }
 }
 
@@ -87,9 +99,16 @@ impl Cluster {
     /// call, so add a service with data through [`ClusterBuilder::service`].
     ///
     /// # Errors
-    /// [`StartError::InvalidService`]: its name is not valid or in use, the node has 16 services, or it has stopped.
+    /// [`StartError::InvalidService`]: its name is not valid or in use, the node has 16 services or has stopped, or
+    /// [`Service::start_on`] has failed.
     pub fn add_service(&self, service: Arc<dyn Service>) -> Result<(), StartError> {
-        self.0.context.services.add(service, false)
+        let services = &self.0.context.services;
+        services.start(
+            service,
+            self.router(),
+            self.0.tasks.clone(),
+            Box::new(self.downgrade()),
+        )
     }
 
     /// Starts a node.
@@ -147,9 +166,9 @@ impl<D: DataPlane> ClusterBuilder<D> {
         };
         let plane = Arc::new(plane);
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
-        let add_services = Box::new(|node: &LocalNode| services.add_to(node));
+        let add_services = Box::new(|node: &Arc<LocalNode>| services.add_to(&Cluster(Arc::clone(node))));
         let node = LocalNode::start(config, plane_kind, erased, add_services).await?;
-        let cluster = Cluster(Arc::new(node));
+        let cluster = Cluster(node);
         let node = &cluster.0;
         let node_id = cluster.node_id();
         #[cfg(feature = "simulation")]

@@ -410,6 +410,11 @@ impl Routes {
             .is_some_and(|member| member.addr.is_some())
     }
 
+    /// Ids of the known members.
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied()
+    }
+
     /// Whether any node has answered or refused a question.
     pub(super) fn has_contact(&self) -> bool {
         let mut members = self.members.values();

@@ -139,6 +139,16 @@ impl Search {
         (own.follows && is_near).then_some(own.node)
     }
 
+    /// Members to call in place of `node`, in reverse order: the connected ones are last. Each client has another order.
+    pub(super) fn others(&self, node: NodeId) -> Vec<NodeId> {
+        let mut others = Vec::from_iter(self.routes.borrow().members().filter(|other| *other != node));
+        let [.., lot] = self.transport.local().instance.to_bytes();
+        let turn = usize::from(lot) % others.len().max(1);
+        others.rotate_left(turn);
+        others.sort_by_key(|other| self.is_up(*other));
+        others
+    }
+
     /// State of the stale reads.
     pub(super) fn spread(&self) -> MutexGuard<'_, Spread> {
         lock(&self.spread)

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use rivven_cluster::transport::Rejection;
-use rivven_cluster_runtime::running::Running;
-use tokio::{sync::watch, time::timeout};
+use rivven_cluster::transport::{Lifecycle, Rejection};
+use rivven_transport_rpc::internal::Phases as _;
+use tokio::time::timeout;
 
 /// Time that the commands in progress get to finish. Without a quorum they never do.
 const COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,19 +25,19 @@ pub(super) enum AtStop {
 /// Calls that other processes make to the states of this node.
 #[derive(Debug, Default)]
 pub(super) struct Redirect {
-    has_begun: watch::Sender<bool>,
-    commands: Running,
+    commands: Lifecycle,
 }
 
 impl Redirect {
     /// Rejects all further calls, and waits for the commands in progress.
     pub(super) async fn begin(&self) {
-        self.has_begun.send_replace(true);
-        drop(timeout(COMMANDS_TIMEOUT, self.commands.ended()).await);
+        self.commands.stop();
+        let finished = self.commands.finished(self.commands.mark());
+        drop(timeout(COMMANDS_TIMEOUT, finished).await);
     }
 
     pub(super) fn has_begun(&self) -> bool {
-        *self.has_begun.borrow()
+        !self.commands.takes_work()
     }
 
     /// Runs `call`, unless the node stops.
@@ -48,18 +48,13 @@ impl Redirect {
     ) -> Result<T, Rejection> {
         match at_stop {
             AtStop::Finish => {
-                // Counted first, so that `begin` waits for every command that passes the check.
-                let _running = self.commands.begin();
-                if self.has_begun() {
-                    return Err(rejection());
-                }
+                let _running = self.commands.begin("command").ok_or_else(rejection)?;
                 Ok(call.await)
             }
             AtStop::Reject => {
-                let mut has_begun = self.has_begun.subscribe();
                 tokio::select! {
                     biased;
-                    _ = has_begun.wait_for(|has_begun| *has_begun) => Err(rejection()),
+                    () = self.commands.winding_down() => Err(rejection()),
                     answer = call => Ok(answer),
                 }
             }

@@ -42,6 +42,7 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
         .collect();
     // Of the nodes with a mutual problem, one that has left Raft is the cause.
     reports.sort_by_key(|(node, _)| survey.takes_part(*node));
+    let running = reports.len();
     let mut findings: Vec<HealthFinding> = Vec::new();
     for (node, report) in reports {
         for problem in &report.problems {
@@ -57,6 +58,16 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
                 None => findings.push(finding(survey, node, problem)),
             }
         }
+    }
+    let unready = findings
+        .iter_mut()
+        .filter(|found| found.kind() == Some(ProblemKind::NodeNotReady));
+    let unready = Vec::from_iter(unready);
+    // A load balancer then has no node to send requests to.
+    if unready.len() == running {
+        unready
+            .into_iter()
+            .for_each(|found| found.state = HealthState::Unhealthy);
     }
     findings
 }

@@ -84,6 +84,7 @@ pub(super) struct Guarded {
     /// Whether a backup must fail if it cannot get this service's data. Set if the cluster's Raft log refers to that
     /// data.
     pub(super) is_required: bool,
+    pub(super) can_resume: bool,
     /// Whether the node runs in a simulation, which has no threads.
     is_simulated: bool,
     runtime: Handle,
@@ -106,6 +107,7 @@ impl Guarded {
         budget.never_blocks |= is_simulated;
         Self {
             name: service.name().to_owned(),
+            can_resume: service.can_resume(),
             service,
             budget,
             is_required,
