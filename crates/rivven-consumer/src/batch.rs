@@ -8,19 +8,20 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rivven_cluster::{Position, TopicId, transport::TaskGroup};
+use rivven_cluster::{TopicId, transport::TaskGroup};
 use rivven_group::{Claim, Group, GroupError, Groups, Offset, Subscription, Worker};
 use rivven_log::{Fetched, LogClient, LogError, Reader, Record};
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Interval, MissedTickBehavior, interval, sleep},
+    time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until},
 };
 
 use crate::{
     ConsumeError, ConsumerOptions,
+    checkpoint::Checkpoint,
     claims::{LOG_TARGET, News, Notice, RETRY_PAUSE, reported, watch},
     commits::{self, Commit},
-    delivery::{Delivery, Key, Partition},
+    delivery::{Awaited, Delivery, Key, Partition},
     starts::Starts,
 };
 
@@ -38,7 +39,7 @@ pub enum Event {
     /// A partition was assigned to the consumer. None of its records is delivered yet, so the program can
     /// [seek](BatchConsumer::seek) to an offset that it has stored itself.
     Assigned(Partition),
-    /// At least one record. The records of each partition are in offset order.
+    /// At least one record. The records of each partition are in offset order, except for repeats of failed ones.
     Records(Vec<Delivery>),
     /// The partition is about to move to another member, and delivers no more records.
     ///
@@ -74,6 +75,8 @@ pub struct BatchConsumer {
     /// Queue of the partitions to [review](Self::review), because they may be ready for their next phase.
     wake: mpsc::UnboundedSender<Key>,
     woken: mpsc::UnboundedReceiver<Key>,
+    /// Time of the next repeat, for each partition with a failed record that waits.
+    repeats: BTreeMap<Key, Instant>,
     tasks: Tasks,
 }
 
@@ -84,13 +87,19 @@ struct Owned {
     partition: Option<Partition>,
     phase: Phase,
     is_paused: bool,
-    /// Last position that was queued for a commit, or that was already stored when the partition was opened.
-    committed: Option<Position>,
+    /// Whether new records wait until the window has shrunk to half of `max_unacknowledged`. Resuming after each
+    /// acknowledgement would fetch the same batch repeatedly.
+    is_full: bool,
+    /// Offset of the next record that `fetched` or the reader can have.
+    read_to: u64,
+    /// Last progress that was queued for a commit, or that was already stored when the partition was opened.
+    committed: Option<Checkpoint>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The partition is not read: it is not open yet, is paused, or has too many unacknowledged records.
+    /// The partition is not read: it is not open yet, is paused, has too many unacknowledged records, or waits
+    /// for a repeat.
     Stopped,
     /// The reader fetches the partition's records.
     Reading,
@@ -176,6 +185,7 @@ impl BatchConsumer {
             notices,
             wake,
             woken,
+            repeats: BTreeMap::new(),
             tasks,
         })
     }
@@ -195,11 +205,13 @@ impl BatchConsumer {
                 return Err(error);
             }
             let has_records = !self.fetched.is_empty();
+            let repeat = self.repeats.iter().map(|(key, due)| (*due, *key)).min();
             let mut event = None;
             tokio::select! {
                 biased;
                 _ = self.ticks.tick() => self.send_commit(None),
                 Some(key) = self.woken.recv() => self.review(key),
+                Some(key) = key_at(repeat) => self.review(key),
                 Some(notice) = self.notices.recv() => event = self.handle(notice)?,
                 Some(error) = self.failures.recv() => return Err(error.into()),
                 claim = self.worker.next() => event = self.take(claim?),
@@ -319,25 +331,10 @@ impl BatchConsumer {
     /// batch has become full.
     fn deliver(&mut self, batch: &mut Vec<Delivery>, max_records: usize) {
         let key = self.fetched_from;
-        let owned = self.owned.get(&key).filter(|owned| !owned.claim.is_revoked());
-        if let Some(partition) = owned.and_then(|owned| owned.partition.as_ref()) {
-            let mut progress = partition.progress();
-            while !progress.is_rewound && progress.window.size() < self.options.max_unacknowledged.max(1) {
-                if batch.len() == max_records {
-                    return;
-                }
-                let Some(record) = self.fetched.pop_front() else {
-                    return;
-                };
-                batch.push(Delivery::new(partition, &mut progress.window, record));
-            }
-        }
-        // The partition cannot deliver more records now, for example because too many are unacknowledged. If the batch
-        // still has room, stop reading the partition, and discard its fetched records.
-        //
-        // If the batch is full, keep those records. By its next call, the program may have acknowledged enough records
-        // for delivery to continue.
-        if batch.len() < max_records {
+        let limit = self.options.max_unacknowledged.max(1);
+        let owned = self.owned.get_mut(&key).filter(|owned| !owned.claim.is_revoked());
+        let reads_on = owned.is_some_and(|owned| owned.deliver(&mut self.fetched, batch, max_records, limit));
+        if !reads_on {
             self.stop_reading(key);
             self.review(key);
         }
@@ -362,6 +359,7 @@ impl BatchConsumer {
     /// The next phase may have to wait until the program has acknowledged more records. In that case, the consumer is
     /// woken once enough records are acknowledged.
     fn review(&mut self, key: Key) {
+        self.repeats.remove(&key);
         let Some(owned) = self.owned.get_mut(&key) else {
             return;
         };
@@ -369,28 +367,35 @@ impl BatchConsumer {
             return;
         };
         let mut progress = partition.progress();
-        let is_rewound = std::mem::take(&mut progress.is_rewound);
-        // The window holds the delivered records from the oldest unacknowledged record on. Resume reading only when the
-        // window has shrunk to half of `max_unacknowledged`. Resuming after each acknowledgement would fetch the same
-        // batch repeatedly.
+        progress.is_woken = false;
         let resuming_size = self.options.max_unacknowledged / 2;
+        owned.is_full &= progress.window.size() > resuming_size;
+        progress.awaited = owned.is_full.then_some(Awaited::Size(resuming_size));
         match owned.phase {
-            Phase::Revoking if progress.window.size() > 0 && owned.claim.check().is_ok() => {
-                progress.awaited_size = Some(0);
+            Phase::Revoking if progress.window.is_busy() && owned.claim.check().is_ok() => {
+                progress.awaited = Some(Awaited::Idle);
             }
             Phase::Revoking => {
                 drop(progress);
                 self.give_up(key);
             }
-            Phase::Reading | Phase::Stopped if is_rewound => self.back_off(key),
-            Phase::Reading | Phase::BackingOff => {}
-            Phase::Stopped if owned.is_paused || owned.claim.is_revoked() => {}
-            Phase::Stopped if progress.window.size() > resuming_size => {
-                progress.awaited_size = Some(resuming_size)
-            }
-            Phase::Stopped => {
+            Phase::BackingOff => {}
+            Phase::Reading | Phase::Stopped if owned.is_paused || owned.claim.is_revoked() => {}
+            Phase::Reading | Phase::Stopped => {
+                let wanted = progress.window.wanted(Instant::now(), !owned.is_full);
+                self.repeats
+                    .extend(progress.window.failed().next_due().map(|due| (key, due)));
+                let is_on_its_way = |from: u64| owned.phase == Phase::Reading && from >= owned.read_to;
+                let Some(wanted) = wanted.filter(|wanted| !is_on_its_way(wanted.from.offset)) else {
+                    return;
+                };
                 owned.phase = Phase::Reading;
-                self.reader.insert(partition.log(), progress.window.cursor());
+                owned.read_to = wanted.from.offset;
+                if self.fetched_from == key {
+                    self.fetched.clear();
+                }
+                self.reader.remove(key);
+                self.reader.insert(partition.log(), wanted.from);
             }
         }
     }
@@ -422,10 +427,14 @@ impl BatchConsumer {
         let mut offsets = Vec::new();
         for owned in self.owned.values_mut() {
             let offset = owned.uncommitted();
-            let has_work = owned
-                .partition
-                .as_ref()
-                .is_some_and(|partition| partition.progress().window.size() > 0);
+            let mut has_work = false;
+            if let Some(partition) = &owned.partition {
+                let window = &partition.progress().window;
+                has_work = window.is_busy();
+                owned
+                    .claim
+                    .note_failing(window.failed().failing().try_into().unwrap_or(u32::MAX));
+            }
             if offset.is_some() || !has_work {
                 owned.claim.note_progress();
             }
@@ -460,6 +469,8 @@ impl BatchConsumer {
             partition: None,
             phase: Phase::Stopped,
             is_paused: false,
+            is_full: false,
+            read_to: 0,
             committed: None,
         };
         self.owned.insert(key, owned);
@@ -490,7 +501,7 @@ impl BatchConsumer {
                 is_stored,
             } => {
                 let topic = owned.claim.topic().unwrap_or_default();
-                owned.partition = Some(Partition::new(topic, token, log, start, self.wake.clone()));
+                owned.partition = Some(Partition::new(topic, token, log, &start, self.wake.clone()));
                 owned.committed = is_stored.then_some(start);
                 owned.partition.clone().map(Event::Assigned)
             }
@@ -533,7 +544,18 @@ impl BatchConsumer {
         };
         let topic = handle.topic().to_owned();
         let partition = handle.number();
+        let now = Instant::now();
+        let read_to = self.owned.get(&key).map_or(0, |owned| owned.read_to);
+        let mut progress = handle.progress();
+        // A read before the cursor was for the repeat of a failed record.
+        let is_repeat = read_to < progress.window.cursor().offset;
+        let offsets = progress.window.failed().iter().map(|(offset, _)| offset);
+        let repeat = offsets.filter(|offset| is_repeat && *offset >= read_to).min();
         let Some(position) = self.options.out_of_range.position_after(&cause) else {
+            if let Some(offset) = repeat {
+                progress.window.postpone(offset, now);
+            }
+            drop(progress);
             self.back_off(key);
             return reported(ConsumeError::Partition {
                 topic,
@@ -542,14 +564,13 @@ impl BatchConsumer {
             })
             .map_or(Ok(()), Err);
         };
-        let mut progress = handle.progress();
-        // The read has failed because its offset is out of range, so skip to `position`. Do not skip if the partition
-        // has been rewound meanwhile, to deliver a dropped record again. The error is then about an obsolete offset,
-        // and skipping would lose the records that await redelivery.
-        if !progress.is_rewound {
+        if let Some(offset) = repeat {
+            tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer gives up a failed record that the log no longer has");
+            progress.window.forget(offset);
+        } else if !is_repeat {
             let offset = position.offset;
             tracing::warn!(target: LOG_TARGET, topic, partition, offset, %cause, "a consumer continues at another offset");
-            progress.window.skip_to(position);
+            progress.window.skip_to(position, now);
         }
         drop(progress);
         self.stop_reading(key);
@@ -558,11 +579,64 @@ impl BatchConsumer {
     }
 }
 
+/// Returns the key at its time, or `None` at once.
+async fn key_at(due: Option<(Instant, Key)>) -> Option<Key> {
+    let (time, key) = due?;
+    sleep_until(time).await;
+    Some(key)
+}
+
 impl Owned {
-    /// Returns the offset to commit, and remembers it in `committed`. Returns `None` if the offset has not changed
+    /// Moves `fetched` records into `batch`, until it holds `max_records`. `limit` is `max_unacknowledged`. Returns whether
+    /// the reader should go on where it is.
+    fn deliver(
+        &mut self,
+        fetched: &mut VecDeque<Record>,
+        batch: &mut Vec<Delivery>,
+        max_records: usize,
+        limit: usize,
+    ) -> bool {
+        let Some(partition) = &self.partition else {
+            return false;
+        };
+        let window = &mut partition.progress().window;
+        let now = Instant::now();
+        // A full batch keeps the other records. By its next call, the program may have acknowledged enough for them.
+        while batch.len() < max_records {
+            self.is_full |= window.size() >= limit;
+            let wanted = window.wanted(now, !self.is_full);
+            let Some(wanted) = wanted.filter(|wanted| wanted.from.offset >= self.read_to) else {
+                return false;
+            };
+            let Some(record) = fetched.pop_front() else {
+                return wanted.from.offset == self.read_to;
+            };
+            let attempt = match wanted.repeat {
+                _ if record.offset < wanted.repeat.unwrap_or(wanted.from.offset) => None,
+                // Compaction has removed the failed record.
+                Some(offset) if record.offset > offset => {
+                    window.forget(offset);
+                    fetched.push_front(record);
+                    continue;
+                }
+                Some(_) => window.repeat(now),
+                None => Some(window.deliver(record.offset, record.position_after(), now)),
+            };
+            self.read_to = record.position_after().offset;
+            batch.extend(attempt.map(|attempt| Delivery::new(partition, attempt, record)));
+        }
+        // After a repeat, the reader may be far before the next new record.
+        !fetched.is_empty() || self.read_to == window.cursor().offset
+    }
+
+    /// Returns the offset to commit, and remembers it in `committed`. Returns `None` if the progress has not changed
     /// since the last commit.
-    fn uncommitted(&mut self) -> Option<(Arc<Claim>, Position)> {
-        let position = self.partition.as_ref()?.progress().window.processed();
-        (self.committed.replace(position) != Some(position)).then(|| (Arc::clone(&self.claim), position))
+    fn uncommitted(&mut self) -> Option<(Arc<Claim>, Offset)> {
+        let checkpoint = self.partition.as_ref()?.progress().window.checkpoint();
+        if self.committed.as_ref() == Some(&checkpoint) {
+            return None;
+        }
+        let offset = self.committed.insert(checkpoint).to_offset(Instant::now());
+        Some((Arc::clone(&self.claim), offset))
     }
 }

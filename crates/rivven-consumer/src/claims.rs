@@ -6,9 +6,12 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster::Position;
 use rivven_group::{Claim, GroupError};
 use rivven_log::{LogClient, LogError, PartitionLog};
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
 
-use crate::{ConsumeError, StartAt, delivery::Key};
+use crate::{ConsumeError, StartAt, checkpoint::Checkpoint, delivery::Key};
 
 /// `tracing` target of the consumer's log lines. Operators may refer to it in their log filters.
 pub(crate) const LOG_TARGET: &str = "rivven_consumer::consumer";
@@ -28,7 +31,7 @@ pub(crate) struct Notice {
 pub(crate) enum News {
     Opened {
         log: PartitionLog,
-        start: Position,
+        start: Checkpoint,
         /// Whether `start` is the offset that the group has committed. If `false`, the group has no offset for this
         /// partition, and `start` comes from the consumer's start policy.
         is_stored: bool,
@@ -105,14 +108,14 @@ async fn open(
     Ok(match claim.offset().await? {
         Some(offset) => News::Opened {
             log,
-            start: offset.into(),
+            start: Checkpoint::from_offset(offset, Instant::now()),
             is_stored: true,
         },
         None => {
             let offset = start.offset_in(&log).await.map_err(failed)?;
             News::Opened {
                 log,
-                start: Position::new(Position::EMPTY.epoch, offset),
+                start: Checkpoint::at(Position::new(Position::EMPTY.epoch, offset)),
                 is_stored: false,
             }
         }

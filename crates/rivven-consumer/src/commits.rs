@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use rivven_cluster::Position;
-use rivven_group::{Claim, GroupError, PartitionId};
+use rivven_group::{Claim, GroupError, Offset, PartitionId};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep},
@@ -19,12 +18,12 @@ const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(30);
 /// The claim is therefore held until its last offset is stored.
 #[derive(Debug)]
 pub(crate) struct Commit {
-    pub(crate) offsets: Vec<(Arc<Claim>, Position)>,
+    pub(crate) offsets: Vec<(Arc<Claim>, Offset)>,
     /// Receives the result of storing these offsets and all earlier offsets.
     pub(crate) done: Option<oneshot::Sender<Result<(), GroupError>>>,
 }
 
-type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Position)>;
+type Offsets = BTreeMap<PartitionId, (Arc<Claim>, Offset)>;
 
 /// Stores the offsets from `commits` until the consumer is dropped. Each attempt takes all queued commits, which keeps
 /// the queue short.
@@ -80,7 +79,7 @@ pub(crate) async fn run(mut commits: mpsc::UnboundedReceiver<Commit>, failures: 
 async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
     let all: Vec<_> = offsets
         .values()
-        .map(|(claim, position)| (&**claim, (*position).into()))
+        .map(|(claim, offset)| (&**claim, offset.clone()))
         .collect();
     match Claim::commit_all(&all).await {
         Ok(()) => {
@@ -93,8 +92,8 @@ async fn store(offsets: &mut Offsets) -> Result<(), GroupError> {
     // The commit of all offsets together has failed, because the consumer has lost at least one partition. Commit each
     // offset separately, so that the offsets of the other partitions are still stored.
     while let Some(first) = offsets.first_entry() {
-        let (claim, position) = first.get();
-        match claim.commit(*position).await {
+        let (claim, offset) = first.get();
+        match claim.commit(offset.clone()).await {
             Ok(()) | Err(GroupError::Fenced) => drop(first.remove()),
             Err(error) => return Err(error),
         }

@@ -1,12 +1,18 @@
 //! [`Delivery`] and [`Partition`]: the handles that a program gets from a [`BatchConsumer`](crate::BatchConsumer).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
-use rivven_cluster::{Position, TopicId};
+use rivven_cluster::TopicId;
 use rivven_log::{PartitionLog, Record};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 
-use crate::window::Window;
+use crate::{
+    checkpoint::Checkpoint,
+    window::{Answer, Attempt, Window},
+};
 
 /// Topic and number of a partition.
 pub(crate) type Key = (TopicId, u32);
@@ -31,11 +37,18 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) window: Window,
-    /// Whether the read position has moved back, because the program dropped a delivery without acknowledging it. The
-    /// records that were already fetched must then be discarded.
-    pub(crate) is_rewound: bool,
-    /// If set, the consumer is woken as soon as the window of unacknowledged records has shrunk to this size.
-    pub(crate) awaited_size: Option<usize>,
+    /// Whether the consumer was woken, and has not looked at the partition since.
+    pub(crate) is_woken: bool,
+    /// Condition at which the consumer is woken, besides a failure.
+    pub(crate) awaited: Option<Awaited>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Awaited {
+    /// The window has shrunk to this size.
+    Size(usize),
+    /// The program has no delivery any more.
+    Idle,
 }
 
 impl Partition {
@@ -43,13 +56,13 @@ impl Partition {
         topic: &str,
         token: u64,
         log: PartitionLog,
-        start: Position,
+        start: &Checkpoint,
         wake: mpsc::UnboundedSender<Key>,
     ) -> Self {
         let progress = Mutex::new(Progress {
-            window: Window::new(start),
-            is_rewound: false,
-            awaited_size: None,
+            window: Window::new(start, Instant::now()),
+            is_woken: false,
+            awaited: None,
         });
         Self(Arc::new(Shared {
             topic: topic.into(),
@@ -108,9 +121,12 @@ impl Eq for Partition {}
 
 /// Record that the program has to [acknowledge](Self::ack), in any order and from any task.
 ///
-/// A delivery may be dropped without an acknowledgement, for example after an error or a panic. The consumer then waits
-/// a second, and reads the partition again from this record on. A program that handles one batch at a time therefore
-/// never sees a gap in the records.
+/// A record whose delivery is [postponed](Self::postpone) or dropped, as after an error or a panic, has failed. Only that
+/// record is delivered again, after a pause that doubles from 1 s to 30 s. To give up on it, store it elsewhere and
+/// acknowledge it.
+///
+/// Later records wait behind a dropped one until the program has acknowledged or postponed any of them. So a program that
+/// drops the rest of its batch after an error never sees a gap.
 #[derive(Debug)]
 #[must_use = "a record that is not acknowledged is delivered again"]
 pub struct Delivery {
@@ -120,13 +136,26 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn new(partition: &Partition, window: &mut Window, record: Record) -> Self {
+    pub(crate) fn new(partition: &Partition, attempt: Attempt, record: Record) -> Self {
         let ticket = Ticket {
             partition: partition.clone(),
-            serial: window.deliver(record.position_after()),
-            is_acknowledged: false,
+            attempt,
+            answer: Answer::Dropped,
         };
         Self { record, ticket }
+    }
+
+    /// Number of this attempt at the record, from 1. It survives a move of the partition; a crash loses the attempts since
+    /// the last commit.
+    #[must_use]
+    pub const fn attempt(&self) -> u32 {
+        self.ticket.attempt.failures.saturating_add(1)
+    }
+
+    /// Time since the first attempt.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.ticket.attempt.since.elapsed()
     }
 
     /// Partition of the record.
@@ -135,9 +164,14 @@ impl Delivery {
         &self.ticket.partition
     }
 
-    /// Marks the record as processed. It is committed once all earlier records of its partition are acknowledged too.
+    /// Marks the record as processed. It is committed once the program has answered all earlier deliveries of its partition.
     pub fn ack(self) {
         self.ticket.acknowledge();
+    }
+
+    /// Marks the record as failed. It is delivered again after a pause, and later records do not wait for it.
+    pub fn postpone(mut self) {
+        self.ticket.answer = Answer::Postponed;
     }
 }
 
@@ -146,13 +180,13 @@ impl Delivery {
 #[derive(Debug)]
 pub(crate) struct Ticket {
     partition: Partition,
-    serial: u64,
-    is_acknowledged: bool,
+    attempt: Attempt,
+    answer: Answer,
 }
 
 impl Ticket {
     pub(crate) fn acknowledge(mut self) {
-        self.is_acknowledged = true;
+        self.answer = Answer::Acknowledged;
         drop(self);
     }
 }
@@ -160,17 +194,13 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut progress = self.partition.progress();
-        let was_rewound = progress.is_rewound;
-        match self.is_acknowledged {
-            true => progress.window.acknowledge(self.serial),
-            false => progress.is_rewound |= progress.window.rewind(self.serial),
-        }
-        let size = progress.window.size();
-        let ends_wait = progress
-            .awaited_size
-            .take_if(|awaited| size <= *awaited)
-            .is_some();
-        if ends_wait || progress.is_rewound != was_rewound {
+        let has_news = progress.window.answer(self.attempt, self.answer, Instant::now);
+        let ends_wait = match progress.awaited {
+            Some(Awaited::Size(size)) => progress.window.size() <= size,
+            Some(Awaited::Idle) => !progress.window.is_busy(),
+            None => false,
+        };
+        if (has_news || ends_wait) && !std::mem::replace(&mut progress.is_woken, true) {
             // The send fails only if the consumer has been dropped, which can be ignored.
             let _ = self.partition.0.wake.send(self.partition.key());
         }

@@ -6,11 +6,13 @@
 #![doc = include_str!("../README.md")]
 
 mod batch;
+mod checkpoint;
 mod claims;
 mod commits;
 mod consumer;
 mod delivery;
 mod error;
+mod failed;
 mod options;
 mod starts;
 mod window;

@@ -6,7 +6,7 @@ use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
     Consistency, Kv, NodeId,
     calls::{Requester, Retry},
-    transport::{CallCtx, CallError, TaskGroup},
+    transport::{CallCtx, CallError, Lifecycle, TaskGroup},
 };
 use tokio::{
     sync::watch,
@@ -53,6 +53,10 @@ impl Link {
             requester,
             route: Mutex::default(),
         }
+    }
+
+    pub(crate) fn lifecycle(&self) -> Lifecycle {
+        self.requester.lifecycle()
     }
 
     /// New task group for the task of a worker.

@@ -225,6 +225,14 @@ impl MemberId {
         Self { name, id }
     }
 
+    /// Member that takes the place of this one, with a new `id`.
+    pub(crate) fn successor(&self, id: String) -> Self {
+        match self.is_named() {
+            true => Self::named(&self.name, id),
+            false => Self::new(id),
+        }
+    }
+
     pub(crate) fn is_named(&self) -> bool {
         self.name != self.id
     }

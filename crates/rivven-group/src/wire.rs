@@ -67,8 +67,11 @@ pub(crate) struct Request {
     #[serde(deserialize_with = "appended")]
     pub(crate) untaken: Option<u32>,
     /// Origin of the request. The first node sets it from the connection.
-    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "appended")]
     pub(crate) host: Option<String>,
+    /// Number of items that keep failing in the partitions of the worker.
+    #[serde(deserialize_with = "appended", skip_serializing_if = "Option::is_none")]
+    pub(crate) failing: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +162,7 @@ impl Request {
             client: None,
             untaken: None,
             host: None,
+            failing: None,
         }
     }
 

@@ -4,16 +4,12 @@ pub(crate) mod claim;
 mod shared;
 pub(crate) mod state;
 
-use std::{
-    pin::pin,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use rivven_cluster::transport::random_bytes;
+use rivven_cluster::transport::{Lifecycle, random_bytes};
 use tokio::{
-    sync::{Notify, watch},
+    sync::watch,
     task::JoinHandle,
     time::{Instant, sleep_until, timeout_at},
 };
@@ -27,7 +23,6 @@ use crate::{
     error::GroupError,
     groups::Group,
     lock,
-    offsets::Committer,
     types::{MemberId, Subscription},
     wire::{Answer, Request, Step},
 };
@@ -41,13 +36,21 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a join or a leave is also sent through another node.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
+/// Latest membership of a worker, or the reason why there will be no further one.
+type Membership = Result<Arc<Shared>, GroupError>;
+
 /// Member of a group, which gets a [`Claim`] for each partition of its share. From [`Group::join`].
 ///
 /// A task sends its heartbeats, and joins again after a lost session. Dropping the worker is like [`Self::leave`]
 /// without waiting.
+///
+/// A worker on a node leaves by itself when the node is drained or shuts down, and the node waits until the program has
+/// dropped the revoked claims. It joins again when the node is resumed.
 #[derive(Debug)]
 pub struct Worker {
-    shared: Arc<Shared>,
+    current: watch::Receiver<Membership>,
+    /// Set when the program leaves.
+    leaves: watch::Sender<bool>,
     task: JoinHandle<Option<Result<(), GroupError>>>,
 }
 
@@ -80,7 +83,7 @@ impl Group {
 
 impl Worker {
     async fn start(group: &Group, member: MemberId, subscription: Subscription) -> Result<Self, GroupError> {
-        let mut state = WorkerState::new(Instant::now(), group.name(), member.clone(), subscription);
+        let mut state = WorkerState::new(Instant::now(), group.name(), member.clone(), subscription.clone());
         if let Some(request) = state.poll_request(Instant::now()) {
             let answer = group.link.send(&request, HEDGE_DELAY, JOIN_TIMEOUT).await?;
             state.handle_answer(Instant::now(), answer);
@@ -88,17 +91,30 @@ impl Worker {
         if let Some(failure) = state.failure() {
             return Err(failure.clone());
         }
-        let shared = Arc::new(Shared {
-            group: group.clone(),
-            committer: Committer::new(&group.link.kv, group.name(), &member),
-            id: member.id,
-            changes: watch::Sender::new(state.version()),
-            state: Mutex::new(state),
-            wake: Notify::new(),
-            can_read: watch::Sender::new(true),
-        });
-        let task = group.link.tasks().spawn(Driver(Arc::clone(&shared)).run());
-        Ok(Self { shared, task })
+        let shared = Shared::new(group, &member, state);
+        let (memberships, current) = watch::channel(Ok(Arc::clone(&shared)));
+        let leaves = watch::Sender::new(false);
+        let supervisor = Supervisor {
+            shared,
+            member,
+            subscription,
+            memberships,
+            leaves: leaves.subscribe(),
+        };
+        let task = group.link.tasks().spawn(supervisor.run());
+        Ok(Self {
+            current,
+            leaves,
+            task,
+        })
+    }
+
+    /// Revokes all claims at once, and makes the task leave the group.
+    fn stop(&self) {
+        self.leaves.send_replace(true);
+        if let Ok(shared) = &*self.current.borrow() {
+            shared.stop(None);
+        }
     }
 
     /// Waits for the next partition to work on. Cancel safety: no claim is lost.
@@ -107,20 +123,21 @@ impl Worker {
     /// The worker has stopped for good, and its claims are revoked: it was [replaced](GroupError::Replaced) or
     /// [evicted](GroupError::Evicted), is no longer admitted, or its node has stopped. An outage is no error.
     pub async fn next(&mut self) -> Result<Claim, GroupError> {
-        let mut changes = self.shared.changes.subscribe();
         loop {
+            let shared = self.current.borrow_and_update().clone()?;
+            let mut changes = shared.changes.subscribe();
             let next_offer = {
-                let mut state = lock(&self.shared.state);
+                let mut state = lock(&shared.state);
                 let now = Instant::now();
                 if let Some(failure) = state.failure() {
                     return Err(failure.clone());
                 }
                 if state.resume() {
-                    self.shared.wake.notify_one();
+                    shared.wake.notify_one();
                 }
                 if let Some((partition, token, topic)) = state.poll_claim(now) {
                     return Ok(Claim {
-                        shared: Arc::clone(&self.shared),
+                        shared: Arc::clone(&shared),
                         partition,
                         token,
                         topic,
@@ -131,6 +148,7 @@ impl Worker {
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
+                _ = self.current.changed() => {}
                 () = sleep_until_some(next_offer) => {}
             }
         }
@@ -143,7 +161,7 @@ impl Worker {
     /// # Errors
     /// No coordinator has answered, so the share moves when the session ends.
     pub async fn leave(mut self) -> Result<(), GroupError> {
-        self.shared.stop(None);
+        self.stop();
         (&mut self.task)
             .await
             .ok()
@@ -154,18 +172,85 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.shared.stop(None);
+        self.stop();
     }
 }
 
-/// Heartbeat task of a worker. Dropping it, as happens when its node stops, revokes all claims.
-struct Driver(Arc<Shared>);
+/// Task of a worker: keeps it in the group as long as its node takes work. Dropping it, as happens when the node stops,
+/// revokes all claims.
+struct Supervisor {
+    shared: Arc<Shared>,
+    member: MemberId,
+    subscription: Subscription,
+    memberships: watch::Sender<Membership>,
+    leaves: watch::Receiver<bool>,
+}
 
-impl Drop for Driver {
+impl Drop for Supervisor {
     fn drop(&mut self) {
-        self.0.stop(Some(node_stopped()));
+        self.shared.stop(Some(node_stopped()));
+        let failure = lock(&self.shared.state).failure().cloned();
+        drop(
+            self.memberships
+                .send_replace(Err(failure.unwrap_or_else(node_stopped))),
+        );
     }
 }
+
+impl Supervisor {
+    async fn run(mut self) -> Result<(), GroupError> {
+        let group = self.shared.group.clone();
+        let lifecycle = group.link.lifecycle();
+        loop {
+            let left = self.take_part(&lifecycle).await;
+            let has_failed = lock(&self.shared.state).failure().is_some();
+            let continues = !has_failed
+                && tokio::select! {
+                    biased;
+                    _ = self.leaves.wait_for(|leaves| *leaves) => false,
+                    is_resumed = lifecycle.resumed() => is_resumed,
+                };
+            if !continues {
+                return left;
+            }
+            // The coordinator may still get delayed requests of the old id.
+            let member = self.member.successor(random_id()?);
+            let state = WorkerState::new(
+                Instant::now(),
+                group.name(),
+                member.clone(),
+                self.subscription.clone(),
+            );
+            self.shared = Shared::new(&group, &member, state);
+            drop(self.memberships.send_replace(Ok(Arc::clone(&self.shared))));
+        }
+    }
+
+    /// Sends heartbeats until the worker has left, for whichever reason.
+    async fn take_part(&mut self, lifecycle: &Lifecycle) -> Result<(), GroupError> {
+        let shared = &self.shared;
+        let work = lifecycle.begin(format!("worker of group {}", shared.group.name()));
+        let mut left = pin!(Driver(Arc::clone(shared)).run());
+        tokio::select! {
+            biased;
+            _ = self.leaves.wait_for(|leaves| *leaves).map(drop) => {}
+            () = lifecycle.winding_down() => {}
+            left = &mut left => return left,
+        }
+        shared.stop(None);
+        let Some(work) = work else {
+            return left.await;
+        };
+        tokio::select! {
+            biased;
+            left = left => left,
+            () = work.cut() => Err(node_stopped()),
+        }
+    }
+}
+
+/// Sends the requests of one membership.
+struct Driver(Arc<Shared>);
 
 impl Driver {
     async fn run(self) -> Result<(), GroupError> {

@@ -128,6 +128,10 @@ pub(super) async fn run(service: Arc<Service>, partitions: PartitionManager) {
         report
             .findings
             .extend(stalled.map(|message| ServiceFinding::of(ProblemKind::GroupStalled, message)));
+        let failing = failing_items(&service);
+        report
+            .findings
+            .extend(failing.map(|message| ServiceFinding::of(ProblemKind::ItemsFailing, message)));
         *lock(&figures.0) = report;
     }
 }
@@ -206,10 +210,29 @@ async fn lags(service: &Service, partitions: &PartitionManager) -> Result<Lags, 
 fn untaken_claims(service: &Service) -> Option<String> {
     let active = lock(&service.active).clone()?;
     let state = lock(&active.state);
-    let ((group, member), count) = state.untaken.first_key_value()?;
+    let mut troubles = state.troubles.iter();
+    let ((group, member), count) = troubles.find_map(|(key, trouble)| Some((key, trouble.untaken?)))?;
     Some(format!(
         "worker {member} of group {group} leaves {count} of its claims untaken, so nobody works on them; restart it, or \
          give it a `progress_timeout`"
+    ))
+}
+
+/// Returns a warning if members have items that keep failing. Always `None` on a node that does not run the coordinator.
+fn failing_items(service: &Service) -> Option<String> {
+    let active = lock(&service.active).clone()?;
+    let state = lock(&active.state);
+    let mut by_group = BTreeMap::<&str, u64>::new();
+    for ((group, _), trouble) in &state.troubles {
+        if let Some(items) = trouble.failing {
+            *by_group.entry(group).or_default() += u64::from(items);
+        }
+    }
+    let (group, most) = by_group.iter().max_by_key(|(_, items)| **items)?;
+    let total: u64 = by_group.values().sum();
+    Some(format!(
+        "{total} records keep failing, {most} of them in group {group}, whose offsets cannot pass them; correct the \
+         consumer, or let it give up on them"
     ))
 }
 

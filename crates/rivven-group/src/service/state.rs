@@ -61,9 +61,16 @@ pub(super) struct State {
     /// See [`Reply::nodes`](crate::wire::Reply::nodes).
     pub(super) nodes: Vec<NodeId>,
     pub(super) has_ended: bool,
-    /// Number of untaken claims that each member has reported in its last heartbeat. Writing a member removes its
+    /// Troubles that members have reported in their last heartbeats, by group and member. Writing a member removes its
     /// entry.
-    pub(super) untaken: BTreeMap<(String, String), u32>,
+    pub(super) troubles: BTreeMap<(String, String), Trouble>,
+}
+
+/// Counts from [`Request::untaken`] and [`Request::failing`].
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Trouble {
+    pub(super) untaken: Option<u32>,
+    pub(super) failing: Option<u32>,
 }
 
 impl Active {
@@ -71,21 +78,23 @@ impl Active {
     pub(super) async fn answer(&self, request: &Request, room: Option<Room>) -> Result<Answer, Rejection> {
         let now = Instant::now();
         let handled = {
-            let State { core, untaken, .. } = &mut *lock(&self.state);
+            let State { core, troubles, .. } = &mut *lock(&self.state);
             let timeout = core.poll_timeout();
             let fits = room.map_or(Ok(()), |room| core.check_room(request, room));
             let handled = fits.and_then(|()| core.handle_request(now, request));
             if core.has_work() || core.poll_timeout() != timeout {
                 self.work.notify_one();
             }
-            if handled.is_ok() && (request.untaken.is_some() || !untaken.is_empty()) {
+            let trouble = Trouble {
+                untaken: request.untaken,
+                failing: request.failing,
+            };
+            let has_trouble = trouble != Trouble::default() && matches!(request.step, Step::Renew { .. });
+            if handled.is_ok() && (has_trouble || !troubles.is_empty()) {
                 let key = (request.group.clone(), request.member.name.clone());
-                match request
-                    .untaken
-                    .filter(|_| matches!(request.step, Step::Renew { .. }))
-                {
-                    Some(count) => untaken.insert(key, count),
-                    None => untaken.remove(&key),
+                match has_trouble {
+                    true => troubles.insert(key, trouble),
+                    false => troubles.remove(&key),
                 };
             }
             handled

@@ -89,7 +89,7 @@ async fn take_over(
         waiting: BTreeMap::new(),
         nodes: Vec::new(),
         has_ended: false,
-        untaken: BTreeMap::new(),
+        troubles: BTreeMap::new(),
     };
     let active = Arc::new(Active {
         run: run.clone(),
@@ -186,7 +186,7 @@ async fn write_changes(
         let mut state = lock(&active.state);
         for member in state.core.handle_written(head.after) {
             state.waiting.remove(&member);
-            state.untaken.remove(&member);
+            state.troubles.remove(&member);
         }
     }
 }

@@ -100,7 +100,17 @@ fn messages_keep_their_bytes() {
     assert_eq!(postcard::from_bytes::<Request>(released).unwrap(), request);
     let with_client = [released, &b"\0"[..]].concat();
     assert_eq!(postcard::from_bytes::<Request>(&with_client).unwrap(), request);
-    check_sent(&request, &[released, &b"\0\0"[..]].concat());
+    let without_host = [released, &b"\0\0"[..]].concat();
+    assert_eq!(postcard::from_bytes::<Request>(&without_host).unwrap(), request);
+    check_sent(&request, &[released, &b"\0\0\0"[..]].concat());
+    let failing = Some(7);
+    check_sent(
+        &Request {
+            failing,
+            ..request.clone()
+        },
+        &[released, &b"\0\0\0\x01\x07"[..]].concat(),
+    );
     let host = Some("h".into());
     check_sent(
         &Request {
@@ -112,7 +122,7 @@ fn messages_keep_their_bytes() {
     let untaken = Some(3);
     check_sent(
         &Request { untaken, ..request },
-        &[released, &b"\0\x01\x03"[..]].concat(),
+        &[released, &b"\0\x01\x03\0"[..]].concat(),
     );
     let join = Step::Join {
         attempt: 1,

@@ -104,6 +104,13 @@ impl Claim {
         let Some(shared) = offsets.first().map(|(first, _)| &first.shared) else {
             return Ok(());
         };
+        // A worker whose node was drained and resumed may still have lost claims from before.
+        let others = offsets
+            .iter()
+            .filter(|(claim, _)| !Arc::ptr_eq(&claim.shared, shared));
+        others
+            .chain(offsets.first())
+            .try_for_each(|(claim, _)| claim.check())?;
         require(
             offsets
                 .iter()
@@ -139,6 +146,12 @@ impl Claim {
     /// continues, although there is nothing to commit. Sends no message.
     pub fn note_progress(&self) {
         lock(&self.shared.state).handle_progress(Instant::now(), self.partition, self.token);
+    }
+
+    /// Reports the number of items in this partition that keep failing. The status of the cluster shows their sum, as the
+    /// problem `items-failing`. The next heartbeat carries the number.
+    pub fn note_failing(&self, items: u32) {
+        lock(&self.shared.state).handle_failing(self.partition, self.token, items);
     }
 
     fn standing(&self) -> Standing {

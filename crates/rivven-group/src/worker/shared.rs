@@ -1,6 +1,6 @@
 //! [`Shared`].
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use tokio::{
     sync::{Notify, watch},
@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::state::WorkerState;
-use crate::{error::GroupError, groups::Group, lock, offsets::Committer};
+use crate::{error::GroupError, groups::Group, lock, offsets::Committer, types::MemberId};
 
 /// State of a worker, its task and its claims.
 #[derive(Debug)]
@@ -26,6 +26,18 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    pub(super) fn new(group: &Group, member: &MemberId, state: WorkerState) -> Arc<Self> {
+        Arc::new(Self {
+            group: group.clone(),
+            committer: Committer::new(&group.link.kv, group.name(), member),
+            id: member.id.clone(),
+            changes: watch::Sender::new(state.version()),
+            state: Mutex::new(state),
+            wake: Notify::new(),
+            can_read: watch::Sender::new(true),
+        })
+    }
+
     /// Changes the state, and wakes the program if the change affects a claim.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut WorkerState, Instant) -> T) -> T {
         let mut state = lock(&self.state);

@@ -61,6 +61,8 @@ pub(crate) struct WorkerState {
     acted: Instant,
     /// Time of the last progress of each claim. Tracked only if there is a progress timeout.
     progress: BTreeMap<PartitionId, Instant>,
+    /// Number of items that keep failing, for each claim that has any.
+    failing: BTreeMap<PartitionId, u32>,
     /// Whether the worker lets its session end, until the program asks for a claim.
     is_paused: bool,
     /// Rises whenever a claim is offered, revoked or lost.
@@ -109,6 +111,7 @@ impl WorkerState {
             failure: None,
             acted: now,
             progress: BTreeMap::new(),
+            failing: BTreeMap::new(),
             is_paused: false,
             version: 0,
         }
@@ -181,6 +184,15 @@ impl WorkerState {
     pub(crate) fn handle_progress(&mut self, now: Instant, partition: PartitionId, token: u64) {
         if self.subscription.progress_timeout.is_some() && self.assigned.get(&partition) == Some(&token) {
             self.progress.insert(partition, now);
+        }
+    }
+
+    pub(crate) fn handle_failing(&mut self, partition: PartitionId, token: u64, items: u32) {
+        if self.assigned.get(&partition) == Some(&token) {
+            match items {
+                0 => self.failing.remove(&partition),
+                _ => self.failing.insert(partition, items),
+            };
         }
     }
 
@@ -275,8 +287,11 @@ impl WorkerState {
         };
         self.in_flight = Some((now, wait));
         let is_untaken = self.untaken_from().is_some_and(|from| from <= now);
+        self.failing
+            .retain(|partition, _| self.assigned.contains_key(partition));
         Some(Request {
             wait,
+            failing: self.failing.values().copied().reduce(u32::saturating_add),
             untaken: is_untaken.then(|| u32::try_from(self.offers.len()).unwrap_or(u32::MAX)),
             ..Request::new(&self.group, &self.member, step)
         })

@@ -46,6 +46,7 @@ impl Hash for WorkerState {
             subscription: _,
             failure: _,
             version: _,
+            failing: _,
             phase,
             attempt,
             assigned,

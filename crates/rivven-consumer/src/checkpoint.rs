@@ -1,0 +1,109 @@
+//! [`Checkpoint`]: the progress in one partition, as a committed offset stores it. See `docs/formats/groups.md`.
+
+use std::time::Duration;
+
+use rivven_cluster::{LeaderEpoch, Position};
+use rivven_group::Offset;
+use tokio::time::Instant;
+
+/// Maximum number of failed records that fit into the metadata of an offset.
+pub(crate) const MAX_STORED: usize = 256;
+
+/// Beginning of metadata that lists failed records.
+const MAGIC: &[u8] = b"RVF1";
+
+/// Committed progress. A consumer of an earlier release sees only `position`, and repeats all records from there on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Checkpoint {
+    /// Position before which all records are acknowledged.
+    pub(crate) position: Position,
+    /// Records from `position` up to `resume` that are not acknowledged, in ascending order.
+    pub(crate) failed: Vec<StoredFailure>,
+    /// Position of the next new record.
+    pub(crate) resume: Position,
+    /// Whether the program goes on after a failed record.
+    pub(crate) are_passed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredFailure {
+    pub(crate) offset: u64,
+    pub(crate) failures: u32,
+    /// Time of the first delivery, which is stored as an age.
+    pub(crate) since: Instant,
+}
+
+impl Checkpoint {
+    pub(crate) const fn at(position: Position) -> Self {
+        Self {
+            position,
+            failed: Vec::new(),
+            resume: position,
+            are_passed: false,
+        }
+    }
+
+    pub(crate) fn to_offset(&self, now: Instant) -> Offset {
+        let mut offset = Offset::from(self.position);
+        if self.failed.is_empty() {
+            return offset;
+        }
+        let mut bytes = MAGIC.to_vec();
+        bytes.push(self.are_passed.into());
+        for number in [self.position.offset, self.resume.epoch.0, self.resume.offset] {
+            bytes.extend(number.to_be_bytes());
+        }
+        for failed in &self.failed {
+            let age_s = now.saturating_duration_since(failed.since).as_secs();
+            bytes.extend(failed.offset.to_be_bytes());
+            bytes.extend(u16::try_from(failed.failures).unwrap_or(u16::MAX).to_be_bytes());
+            bytes.extend(u32::try_from(age_s).unwrap_or(u32::MAX).to_be_bytes());
+        }
+        offset.metadata = bytes.into();
+        offset
+    }
+
+    /// Ignores metadata of another form, and a list that was stored with another position.
+    pub(crate) fn from_offset(offset: Offset, now: Instant) -> Self {
+        let metadata = offset.metadata.clone();
+        let position = Position::from(offset);
+        Self::decode(&metadata, position, now).unwrap_or_else(|| Self::at(position))
+    }
+
+    fn decode(metadata: &[u8], position: Position, now: Instant) -> Option<Self> {
+        let mut rest = metadata.strip_prefix(MAGIC)?;
+        let [are_passed] = take(&mut rest)?;
+        let stored_at = u64::from_be_bytes(take(&mut rest)?);
+        let epoch = LeaderEpoch(u64::from_be_bytes(take(&mut rest)?));
+        let resume = Position::new(epoch, u64::from_be_bytes(take(&mut rest)?));
+        let mut failed = Vec::new();
+        let mut lowest = position.offset;
+        while !rest.is_empty() {
+            let offset = u64::from_be_bytes(take(&mut rest)?);
+            let failures = u16::from_be_bytes(take(&mut rest)?).into();
+            let age = Duration::from_secs(u32::from_be_bytes(take(&mut rest)?).into());
+            if !(lowest..resume.offset).contains(&offset) {
+                return None;
+            }
+            lowest = offset + 1;
+            let since = now.checked_sub(age).unwrap_or(now);
+            failed.push(StoredFailure {
+                offset,
+                failures,
+                since,
+            });
+        }
+        (stored_at == position.offset && !failed.is_empty()).then_some(Self {
+            position,
+            failed,
+            resume,
+            are_passed: are_passed != 0,
+        })
+    }
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    let (first, others) = rest.split_first_chunk()?;
+    *rest = others;
+    Some(*first)
+}
