@@ -1,12 +1,8 @@
 //! A job queue with visibility timeouts, retries and dead letters: `cargo run -p rivven-state --example jobs`.
 #![allow(clippy::print_stdout, reason = "example")]
-
-use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, SystemTime};
-
-use rivven_cluster::{Cluster, ClusterConfig};
 use rivven_state::{BoxError, Context, prelude::*};
 use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, collections::VecDeque, time::Duration, time::SystemTime};
 
 pub(crate) const VISIBILITY: Duration = Duration::from_secs(2);
 pub(crate) const TRIES: u64 = 3;
@@ -20,8 +16,7 @@ pub(crate) struct Job {
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Queue {
     ready: VecDeque<Job>,
-    /// By lease, which is the index of the `Take`. So the first one expires first.
-    taken: BTreeMap<u64, (SystemTime, Job)>,
+    taken: BTreeMap<u64, (SystemTime, Job)>, // By lease, the index of the `Take`: the first expires first.
     dead: BTreeMap<u64, Job>,
 }
 
@@ -34,36 +29,42 @@ pub(crate) enum Command {
     Reported(u64),
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Nothing, // An enum can grow: a later release adds variants at the end, and changes none.
+    Job(Job),
+    Counts(usize, usize), // Jobs that are ready, and all others.
+}
+
 impl State for Queue {
     type Command = Command;
-    type Answer = Option<Job>;
+    type Answer = Answer;
     type Query = ();
-    type Reply = (usize, usize); // Jobs that are ready, and all others.
+    type Reply = Answer;
     const USES_CONTEXT: bool = true;
     const SERVES_JSON: bool = true;
 
-    fn apply_with(&mut self, context: &Context, command: Command) -> Option<Job> {
+    fn apply_with(&mut self, context: &Context, command: Command) -> Answer {
+        let mut found = None;
         match command {
-            Command::Put(body) => self.ready.push_back(Job { body, tries: 0 }),
+            Command::Put(body) => self.ready.push_back(Job { body, tries: 1 }),
             Command::Take => {
-                let mut job = self.ready.pop_front()?;
-                job.tries += 1;
-                let due = context.time() + VISIBILITY;
-                self.taken.insert(context.index(), (due, job.clone()));
-                return Some(job);
+                found = self.ready.pop_front();
+                let lease = |job| (context.index(), (context.time() + VISIBILITY, job));
+                self.taken.extend(found.clone().map(lease));
             }
-            Command::Finish(lease) => return self.taken.remove(&lease).map(|(_, job)| job),
-            Command::Expire(lease) => match self.taken.remove(&lease)? {
-                (_, job) if job.tries < TRIES => self.ready.push_back(job),
-                (_, job) => drop(self.dead.insert(lease, job)),
+            Command::Finish(lease) => found = self.taken.remove(&lease).map(|(_, job)| job),
+            Command::Expire(lease) => match self.taken.remove(&lease).map(|(_, job)| (job.tries + 1, job)) {
+                Some((tries @ ..=TRIES, job)) => self.ready.push_back(Job { tries, ..job }),
+                last_try => self.dead.extend(last_try.map(|(_, job)| (lease, job))),
             },
             Command::Reported(id) => drop(self.dead.remove(&id)),
         }
-        None
+        found.map_or(Answer::Nothing, Answer::Job)
     }
 
-    fn query(&self, (): ()) -> (usize, usize) {
-        (self.ready.len(), self.taken.len() + self.dead.len())
+    fn query(&self, (): ()) -> Answer {
+        Answer::Counts(self.ready.len(), self.taken.len() + self.dead.len())
     }
 
     fn next_timer(&self) -> Option<(SystemTime, Command)> {
@@ -73,14 +74,13 @@ impl State for Queue {
 }
 
 pub(crate) fn dead_letters(queue: &Queue, most: usize) -> Result<Vec<(u64, Job)>, BoxError> {
-    let oldest = queue.dead.iter().take(most);
-    Ok(oldest.map(|(id, job)| (*id, job.clone())).collect())
+    Ok((queue.dead.iter().take(most).map(|(id, job)| (*id, job.clone()))).collect())
 }
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let config = ClusterConfig::dev_cluster("target/jobs", 1)?.remove(0);
-    let builder = Cluster::builder(config).state("jobs", Queue::default());
+    let config = rivven_cluster::ClusterConfig::dev_cluster("target/jobs", 1)?.remove(0);
+    let builder = rivven_cluster::Cluster::builder(config).state("jobs", Queue::default());
     let builder = builder.effects("jobs", dead_letters, async |job, run| {
         println!("dead letter: {job:?}");
         Ok(Command::Reported(run.id))
@@ -89,10 +89,10 @@ async fn main() -> Result<(), BoxError> {
     let queue = node.state::<Queue>("jobs")?.with_timeout(Duration::from_secs(60));
     queue.propose(Command::Put("mail".into())).await?;
     queue.propose(Command::Put("poison".into())).await?;
-    let has_work_or_is_empty = |(ready, others): &(usize, usize)| *ready > 0 || *others == 0;
-    while queue.watch(()).until(has_work_or_is_empty).await?.answer != (0, 0) {
+    let may_act = |counts: &Answer| !matches!(counts, Answer::Counts(0, 1..));
+    while let Answer::Counts(1.., _) = queue.watch(()).until(may_act).await?.answer {
         let lease = queue.propose(Command::Take).await?;
-        if lease.answer.is_some_and(|job| job.body != "poison") {
+        if matches!(lease.answer, Answer::Job(job) if job.body != "poison") {
             queue.propose(Command::Finish(lease.index)).await?;
         }
     }

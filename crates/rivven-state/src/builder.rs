@@ -85,8 +85,11 @@ impl<D> StateBuilder<D> {
     /// `run` carries out one effect, and returns the command that removes it from the state.
     ///
     /// Up to 64 effects run at a time. They run on the async runtime, so `run` must not block. If `run` fails, panics
-    /// or takes longer than 60 s, the effect is retried, with pauses of up to 30 s. When a node loses the leadership,
-    /// it drops the futures of `run`.
+    /// or takes longer than 60 s, only that effect is repeated, after a pause that doubles from 0.1 s to 30 s. It holds
+    /// no place meanwhile, and repeats take at most half of the places. [`EffectRun`] has the attempt and the age.
+    ///
+    /// A planned change of the leader waits for running effects, up to the node's finish time. After any other, the old
+    /// leader drops the futures of `run`.
     pub fn effects<S, E, F>(
         mut self,
         name: &str,

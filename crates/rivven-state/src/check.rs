@@ -36,7 +36,8 @@ impl fmt::Debug for CheckError {
 /// | fires its timer after each command | a timer that would fire forever, because its command changes nothing |
 ///
 /// The check covers only what the samples reach. Give it commands that change and delete data, and a query for each
-/// table.
+/// table. It cannot find a read of today's date, which changes too slowly: forbid `SystemTime::now` in your state with
+/// clippy's `disallowed-methods`.
 ///
 /// ```
 /// use rivven_state::{State, StateCheck};
@@ -127,6 +128,8 @@ impl<M: Messages> StateCheck<M> {
     /// The check applies the sample commands of `previous` to several replicas, which all start on the previous
     /// release. The first replica is upgraded to this release after 0 commands, the second after 1 command, and so on.
     /// After the migrations have run, all replicas must have the same data.
+    ///
+    /// It also finds answers, queries and replies with another encoding, and timers that would stop during the upgrade.
     pub fn upgraded_from<Old>(mut self, previous: StateCheck<Old>) -> Self {
         self.previous = Some(previous.samples);
         self

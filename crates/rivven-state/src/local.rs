@@ -2,8 +2,10 @@
 
 mod acknowledged;
 mod clock;
+mod effects;
 mod free_space;
 mod level;
+mod schedule;
 pub(crate) mod upgrade;
 
 use std::{
@@ -21,7 +23,7 @@ use rivven_cluster_runtime::bootstrap::HostParts;
 use rivven_cluster_state::states::StateRecord;
 use tokio::{sync::watch, time::Instant};
 
-use self::{acknowledged::Acknowledged, free_space::FreeSpace};
+use self::{acknowledged::Acknowledged, effects::Effects, free_space::FreeSpace};
 pub(crate) use self::{clock::Clock, level::Level};
 use crate::{
     queue::Queue,
@@ -113,6 +115,7 @@ pub(crate) struct Local {
     pub(crate) claimed: watch::Sender<u64>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) effects: Effects,
     /// Time at which the node has started.
     pub(crate) started: Instant,
 }
@@ -129,6 +132,7 @@ impl Local {
         Self {
             acknowledged: Acknowledged::new(dir.clone(), node.context.local.clone()),
             free_space: FreeSpace::new(&node.context.config.data_dir, node.context.disk_reserve()),
+            effects: Effects::default(),
             started: Instant::now(),
             dir,
             name,

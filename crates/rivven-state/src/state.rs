@@ -20,7 +20,8 @@ pub use self::{context::Context, effect_run::EffectRun};
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Compile-time error messages for a state that implements the wrong one of `apply` and `apply_with`, or neither.
-const NEEDS_APPLY: &str = "implement `apply`, or set `USES_CONTEXT` and implement `apply_with`";
+const NEEDS_APPLY: &str = "the state that the note below names has no `apply`; implement it, or add `const USES_CONTEXT: bool = true;` \
+     to the `impl` that has `apply_with`";
 const NEEDS_APPLY_WITH: &str = "a state that sets `USES_CONTEXT` must implement `apply_with`";
 
 /// Function that answers one query from a snapshot of the data. The snapshot is taken when the function is created. See

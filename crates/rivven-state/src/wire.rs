@@ -12,7 +12,7 @@ use rivven_cluster::{
         methods,
     },
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     error::{StateError, StateErrorKind},
@@ -110,6 +110,20 @@ methods! {
     pub(crate) AskOrigin = 0x070d, "state.origin", Control, 128 => 64, String => Option<DataOrigin>;
     /// Clock of the node, in milliseconds since 1970.
     pub(crate) AskTime = 0x070e, "state.time", Control, 16 => 16, () => u64;
+    /// Tells the next leader of the named state about the effects that have failed so far.
+    pub(crate) PassEffects = 0x070f, "state.pass-effects", Client, 1 << 20 => 0, (String, Vec<FailedEffect>) => ();
+}
+
+/// Effect that waits for a repeat.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct FailedEffect {
+    /// Number of the program's call of `effects` for this state, from 1.
+    pub(crate) kind: usize,
+    pub(crate) id: u64,
+    pub(crate) attempts: u32,
+    pub(crate) age: Duration,
+    /// Time until the next attempt.
+    pub(crate) pause: Duration,
 }
 
 /// Declared access rights and admission cost of a method with the request body `B` and the result `R`.
@@ -195,6 +209,15 @@ pub(crate) struct Request<T> {
     /// forwarded at most once.
     pub(crate) is_relayed: bool,
     pub(crate) body: T,
+    /// Hashes of the message types that the caller has checked against its own. A replica with other types refuses the
+    /// request. Empty if the caller has no types, or is of a release before 0.1.5.
+    #[serde(default, deserialize_with = "appended", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) types: Vec<u64>,
+}
+
+/// Reads a field that the message may end before.
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u64>, D::Error> {
+    Ok(Vec::deserialize(deserializer).unwrap_or_default())
 }
 
 /// Body of [`Query`] and of [`QueryJson`].

@@ -66,15 +66,15 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
     for _ in 0..2 {
         assert_eq!(
             prints(&mut admin(r#"state propose jobs {"Put":"mail"} --key a"#)),
-            "null\n"
+            "\"Nothing\"\n"
         );
     }
-    assert_eq!(prints(&mut admin("state query jobs")), "[1,0]\n");
+    assert_eq!(prints(&mut admin("state query jobs")), "{\"Counts\":[1,0]}\n");
     let taken: Value =
         serde_json::from_str(&prints(&mut admin(r#"state propose jobs "Take" -o json"#))).unwrap();
     assert_eq!(
         (&taken["index"], &taken["answer"]),
-        (&json!(2), &json!({"body": "mail", "tries": 1}))
+        (&json!(2), &json!({"Job": {"body": "mail", "tries": 1}}))
     );
     for (words, code, hint) in [
         ("state propose jobs Take", "bad-json", r#""Take" with its quotes"#),
@@ -118,7 +118,7 @@ async fn operators_query_and_change_a_state_within_their_grants_and_check_its_fi
     curl.args(["--silent", "--noproxy", "*", "--data", r#"{"Put":"bill"}"#]);
     curl.args(["--header", &format!("Authorization: Bearer {}", token.trim())]);
     let answer = prints(curl.arg(format!("http://{address}/v1/states/jobs/commands")));
-    assert!(answer.ends_with(",\"answer\":null}\n"), "{answer}");
+    assert!(answer.ends_with(",\"answer\":\"Nothing\"}\n"), "{answer}");
 
     node.shutdown().await;
     drop(node);

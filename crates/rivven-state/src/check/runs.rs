@@ -179,6 +179,8 @@ fn check_timers(subject: &Subject) -> Result<(), String> {
 
 fn check_upgrades(subject: &Subject, previous: Samples) -> Result<(), String> {
     let previous = &Subject::new(previous).map_err(|cause| format!("in the release before, {cause}"))?;
+    check_messages(subject, previous)?;
+    check_timer_versions(subject, previous)?;
     let upgraded_after = |count: usize| {
         let (before, after) = previous.commands.split_at(count);
         let view = || {
@@ -203,6 +205,50 @@ fn check_upgrades(subject: &Subject, previous: Samples) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that handles of one release can talk to nodes of the other.
+fn check_messages(subject: &Subject, previous: &Subject) -> Result<(), String> {
+    let new = &subject.program.shapes;
+    let old = &previous.program.shapes;
+    let types = [
+        ("Answer", &new.answer, &old.answer),
+        ("Query", &new.query, &old.query),
+        ("Reply", &new.reply, &old.reply),
+    ];
+    match types.into_iter().find(|(_, new, old)| new.contradicts(old)) {
+        Some((name, ..)) => Err(format!(
+            "`{name}` has another encoding than in the release before, so the nodes of each release refuse the handles of \
+             the other. Keep the old variant, and add a new one at the end of an enum"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Checks that an upgraded leader can fire the timers of the release before, while other members still run that release.
+fn check_timer_versions(subject: &Subject, previous: &Subject) -> Result<(), String> {
+    let old_version = previous.program.version;
+    let first_stopped = || {
+        let mut old = Replica::new(previous)?;
+        let new = Replica::new(previous)?;
+        new.sync()?;
+        let mut new = new.reopen(subject)?;
+        for command in &previous.commands {
+            old.apply(slice::from_ref(command))?;
+            new.apply(slice::from_ref(command))?;
+            if old.timer_version()?.is_some() && new.timer_version()? > Some(old_version) {
+                return Ok(Some(command.index()));
+            }
+        }
+        Ok(None)
+    };
+    match first_stopped().map_err(|failure: Failure| format!("in an upgrade after 0 commands, {failure}"))? {
+        Some(index) => Err(format!(
+            "after command {index} of the release before, the command of the timer needs a version above {old_version}, so no \
+             timer fires while an upgraded node leads older ones. Let `version_of` return the version that has introduced it"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn step_difference(expected: &Step, found: &Step) -> Option<String> {

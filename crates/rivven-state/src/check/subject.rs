@@ -166,6 +166,11 @@ impl<'a> Replica<'a> {
         })
     }
 
+    /// Version that the command of the next timer needs.
+    pub(super) fn timer_version(&self) -> Result<Option<u32>, Failure> {
+        Ok(self.machine.next_timer()?.map(|timer| timer.command.version))
+    }
+
     /// Whether the next timer is stuck. Applies the timer's command to a copy of this replica at the due time, and
     /// returns `true` if neither the data nor the timer changes.
     pub(super) fn has_stuck_timer(&self) -> Result<bool, Failure> {

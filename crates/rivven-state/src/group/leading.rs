@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{RaftNode, raft::internal::GroupControl as _, topics::NodeStatus};
+use rivven_cluster::{NodeId, RaftNode, raft::internal::GroupControl as _, topics::NodeStatus};
 use rivven_cluster_state::states::StateChange;
 use rivven_types::internal::Backoff;
 use tokio::time::{sleep, timeout};
@@ -154,7 +154,7 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
             let edited = timeout(EDIT_TIMEOUT, raft.edit_members(edit)).await;
             edited.unwrap_or_else(|late| Err(late.to_string()))
         }
-        Step::HandOver(to) => raft.transfer_leader(to).await.map_err(|error| error.to_string()),
+        Step::HandOver(to) => group.transfer(raft, to).await,
         Step::Found => change(StateChange::Found(generation)).await,
         Step::Upgrade(version) => change(StateChange::Upgrade(version)).await,
     };
@@ -176,6 +176,17 @@ async fn take(group: &Group, raft: &RaftNode<Sequencer>, generation: u64, step: 
 }
 
 impl Group {
+    /// Moves the leadership to `to`, unless it has moved while the running effects ended.
+    async fn transfer(&self, raft: &RaftNode<Sequencer>, to: NodeId) -> Result<(), String> {
+        let transfer = async {
+            if raft.watch().leadership().leader != Some(self.local.me()) {
+                return Ok(());
+            }
+            raft.transfer_leader(to).await.map_err(|error| error.to_string())
+        };
+        self.local.after_effects(to, transfer).await
+    }
+
     /// If this node leads the group, transfers the leadership to another voter.
     pub(crate) async fn hand_over(&self) -> Result<(), String> {
         let leads = |raft: &RaftNode<Sequencer>| raft.watch().leadership().leader == Some(self.local.me());
@@ -188,7 +199,7 @@ impl Group {
         let generation = self.view.borrow().generation;
         plan.reports = reports(self, generation).await;
         match plan.successor().filter(|_| leads(&raft)) {
-            Some(to) => raft.transfer_leader(to).await.map_err(|error| error.to_string()),
+            Some(to) => self.transfer(&raft, to).await,
             None => Ok(()),
         }
     }

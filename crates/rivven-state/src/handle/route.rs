@@ -63,6 +63,20 @@ pub(super) struct Called<R> {
     pub(super) may_have_acted: bool,
 }
 
+/// Request that can carry the hashes of the types which its handle has checked.
+pub(super) trait WithTypes {
+    fn with_types(&self, types: Vec<u64>) -> Self;
+}
+
+impl<B: Clone> WithTypes for Request<B> {
+    fn with_types(&self, types: Vec<u64>) -> Self {
+        Self {
+            types,
+            ..self.clone()
+        }
+    }
+}
+
 pub(super) struct Route {
     pub(super) name: String,
     requester: Requester,
@@ -94,6 +108,7 @@ impl Route {
             name: self.name.clone(),
             is_relayed: false,
             body,
+            types: Vec::new(),
         }
     }
 
@@ -107,8 +122,12 @@ impl Route {
         failed: impl Fn(&StateError),
     ) -> Result<Called<R>, StateError>
     where
-        M: Method<Response = Result<R, StateError>>,
+        M: Method<Request: WithTypes, Response = Result<R, StateError>>,
     {
+        let typed = match usage {
+            Use::Typed(half) => self.types.as_ref().map(|types| (types, half)),
+            Use::Json | Use::JsonOnce => None,
+        };
         let last_start = deadline.checked_sub(MIN_ATTEMPT).unwrap_or(deadline);
         let mut retry = Retry::until(last_start).also_after(UNAVAILABLE_CODES);
         if usage != Use::JsonOnce {
@@ -120,7 +139,11 @@ impl Route {
         let attempt = || async {
             let must_search = self.chosen.load(Ordering::Relaxed) == 0;
             let attempted = match self.check_types(usage, deadline).await {
-                Ok(Ok(())) => self.attempt::<M>(request, deadline).await,
+                Ok(Ok(())) => {
+                    let checked = typed.map(|(types, half)| request.with_types(types.checked(half)));
+                    self.attempt::<M>(checked.as_ref().unwrap_or(request), deadline)
+                        .await
+                }
                 Ok(Err(error)) => Ok(Err(error)),
                 Err(cause) => Err(cause),
             };
@@ -130,6 +153,9 @@ impl Route {
                     let Some(rejection) = as_rejection(&error) else {
                         return Ok(Err(error));
                     };
+                    if let Some((types, half)) = typed.filter(|_| error.is_transient()) {
+                        types.doubt(half);
+                    }
                     failed(&error);
                     *lock(&answered) = Some(error);
                     CallError::Rejected(rejection)
@@ -173,7 +199,7 @@ impl Route {
         }
     }
 
-    /// Before the handle's first call, compares the types of the handle with those of the state. If the check fails,
+    /// Before the handle's first call and after a refusal, compares the types of the handle with those of the state. If the check fails,
     /// the actual request has not been sent.
     async fn check_types(&self, usage: Use, deadline: Instant) -> Result<Result<(), StateError>, CallError> {
         let (Use::Typed(half), Some(types)) = (usage, &self.types) else {

@@ -17,6 +17,9 @@ use crate::{
 /// because the node may still have been starting up.
 const UNCHECKED_TIME: Duration = Duration::from_secs(10);
 
+/// Number of programs whose types a handle remembers, besides its own. Two run during an upgrade.
+const MAX_CHECKED: usize = 3;
+
 /// Half of a handle's types: commands with their answers, or queries with their replies. The halves are checked
 /// separately, so a program that only reads need not have the right command type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +37,26 @@ pub(super) struct TypeCheck {
 
 #[derive(Default)]
 struct Passed {
-    commands: bool,
-    queries: bool,
+    commands: Checked,
+    queries: Checked,
     unchecked_until: Option<Instant>,
+}
+
+impl Passed {
+    const fn of(&mut self, half: Half) -> &mut Checked {
+        match half {
+            Half::Commands => &mut self.commands,
+            Half::Queries => &mut self.queries,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Checked {
+    /// Whether the last check has passed, and no call has failed since.
+    is_current: bool,
+    /// Hashes of the other types that have passed, the latest first.
+    hashes: Vec<u64>,
 }
 
 impl TypeCheck {
@@ -51,13 +71,24 @@ impl TypeCheck {
     /// the types of commands or of queries are to be checked. Returns `None` if those types have already passed the
     /// check, or if the check is postponed.
     pub(super) fn question(&self, half: Half) -> Option<u64> {
-        let passed = lock(&self.passed);
-        let has_passed = match half {
-            Half::Commands => passed.commands,
-            Half::Queries => passed.queries,
-        };
+        let mut passed = lock(&self.passed);
+        let has_passed = passed.of(half).is_current;
         let is_due = || passed.unchecked_until.is_none_or(|until| until <= Instant::now());
         (!has_passed && is_due()).then_some(self.own.messages_hash)
+    }
+
+    /// Hashes of the types with which the handle can work. Empty while the check is postponed.
+    pub(super) fn checked(&self, half: Half) -> Vec<u64> {
+        let mut passed = lock(&self.passed);
+        let is_postponed = passed.unchecked_until.is_some_and(|until| Instant::now() < until);
+        let checked = passed.of(half);
+        let hashes = checked.hashes.iter().copied().chain([self.own.messages_hash]);
+        hashes.filter(|_| checked.is_current || !is_postponed).collect()
+    }
+
+    /// Makes the next call check the types again, since a deployment may have changed them.
+    pub(super) fn doubt(&self, half: Half) {
+        lock(&self.passed).of(half).is_current = false;
     }
 
     /// Postpones the check, because the node does not know the call `Describe`.
@@ -70,8 +101,15 @@ impl TypeCheck {
     pub(super) fn judge(&self, name: &str, half: Half, theirs: Option<&Shapes>) -> Result<(), StateError> {
         let difference = |half| theirs.and_then(|theirs| self.difference(half, theirs));
         let mut passed = lock(&self.passed);
-        passed.commands = difference(Half::Commands).is_none();
-        passed.queries = difference(Half::Queries).is_none();
+        for half in [Half::Commands, Half::Queries] {
+            let checked = passed.of(half);
+            checked.is_current = difference(half).is_none();
+            let hash = theirs.map(|theirs| theirs.messages_hash);
+            if let Some(hash) = hash.filter(|hash| checked.is_current && !checked.hashes.contains(hash)) {
+                checked.hashes.insert(0, hash);
+                checked.hashes.truncate(MAX_CHECKED);
+            }
+        }
         let Some(what) = difference(half) else {
             return Ok(());
         };

@@ -19,12 +19,13 @@ use super::{
     replicas::Replicas,
 };
 use crate::{
-    error::StateError,
+    error::{StateError, StateErrorKind},
     machine::Hashing,
+    replica::Replica,
     wire::{
-        AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers, GroupId,
-        Image, MayJoin, Propose, ProposeJson, Proposed, Query, QueryJson, Read, Request, SendImage,
-        Submission, Submit, Submitted,
+        Answered, AskAcknowledged, AskOrigin, AskReport, AskTime, Batch, Commands, Describe, FetchAnswers,
+        GroupId, Image, MayJoin, PassEffects, Propose, ProposeJson, Proposed, Query, QueryJson, Read,
+        Request, SendImage, Submission, Submit, Submitted,
     },
 };
 
@@ -45,6 +46,13 @@ fn register_commands(router: &Router, host: &Weak<Replicas>) {
             request.body.caller = name_of(&caller, request.body.caller.take());
             let mut routed = Routed::new(request, caller.deadline);
             routed.may_repeat = routed.request.body.key.is_some();
+            if routed.may_repeat {
+                routed.lacks_answer = |_, served| {
+                    served
+                        .as_ref()
+                        .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
+                };
+            }
             let served = route::<ProposeJson, _, _>(&host, routed, |replica, command, deadline| {
                 replica.propose_json(command.clone(), deadline).boxed()
             });
@@ -78,6 +86,7 @@ async fn propose(
             name: request.name,
             is_relayed: request.is_relayed,
             body: submission(request.body),
+            types: request.types,
         };
         return submit(host, caller, request).await.map(Proposed::from);
     }
@@ -101,10 +110,28 @@ async fn submit(
     request.body.caller = name_of(&caller, request.body.caller.take());
     let mut routed = Routed::new(request, caller.deadline);
     routed.may_repeat = routed.request.body.commands.may_repeat();
+    if matches!(routed.request.body.commands, Commands::Keyed { .. }) {
+        routed.lacks_answer = lacks_answer;
+    }
     let served = route::<Submit, _, _>(&host, routed, |replica, submission, deadline| {
         replica.submit(submission.clone(), deadline).boxed()
     });
     served.await
+}
+
+/// Whether an answer is missing from `served` that the handle cannot fetch from `replica` either.
+fn lacks_answer(replica: Option<&Replica>, served: &Result<Submitted, StateError>) -> bool {
+    let Ok(Submitted::Done(results)) = served else {
+        return false;
+    };
+    let is_lost = |result: &&Answered| {
+        result
+            .answer
+            .as_ref()
+            .is_err_and(|error| error.is(StateErrorKind::AnswerLost))
+    };
+    let mut lost = results.iter().filter(is_lost);
+    lost.any(|result| !replica.is_some_and(|replica| replica.has_answer(result.index)))
 }
 
 /// Returns the name of the client that has sent a command. `claimed` is the name that the request states. That name is
@@ -177,6 +204,11 @@ where
 
 fn register_members(router: &Router, host: &Weak<Replicas>) {
     serve::<AskTime, _>(router, host, |_, _, ()| async { unix_ms() });
+    serve::<PassEffects, _>(router, host, |host, _, (name, failed)| async move {
+        if let Some(replica) = host.all.get(&name) {
+            replica.local.effects.import(&failed);
+        }
+    });
     serve::<AskOrigin, _>(router, host, |host, _, name| async move {
         Some(host.all.get(&name)?.origin())
     });

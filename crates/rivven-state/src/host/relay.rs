@@ -37,6 +37,8 @@ pub(super) struct Routed<B, R> {
     pub(super) may_repeat: bool,
     /// Result to return if the request is relayed to a node whose release lacks the method.
     pub(super) fallback: Option<R>,
+    /// Whether a result lacks an answer that another replica may still have. Gets the replica of this node.
+    pub(super) lacks_answer: fn(Option<&Replica>, &Result<R, StateError>) -> bool,
 }
 
 impl<B, R> Routed<B, R> {
@@ -47,13 +49,14 @@ impl<B, R> Routed<B, R> {
             deadline: deadline - (remaining / 10).min(MARGIN),
             may_repeat: true,
             fallback: None,
+            lacks_answer: |_, _| false,
         }
     }
 
-    /// Serves the request on `replica`. If that replica is missing or cannot serve, relays the request to another node.
-    /// A request is relayed at most once.
+    /// Serves the request on one replica. If that one has lost the answer to a repeated command, as after its restart,
+    /// repeats the command on the others.
     pub(super) async fn serve<M>(
-        self,
+        mut self,
         node: &HostParts,
         replica: Result<Arc<Replica>, StateError>,
         here: Here<B, R>,
@@ -61,17 +64,61 @@ impl<B, R> Routed<B, R> {
     where
         M: Method<Request = Request<B>, Response = Result<R, StateError>>,
     {
-        let error = match &replica {
-            Ok(replica) => match here(replica, &self.request.body, self.deadline).await {
-                Err(error) if error.is_transient() && (self.may_repeat || !error.may_have_acted()) => error,
-                served => return served,
-            },
+        let was_relayed = self.request.is_relayed;
+        let served = self.serve_once::<M>(node, &replica, here).await;
+        if was_relayed || !(self.lacks_answer)(replica.as_deref().ok(), &served) {
+            return served;
+        }
+        self.request.is_relayed = true;
+        let context = &node.context;
+        let members = node
+            .raft
+            .get()
+            .into_iter()
+            .flat_map(|raft| raft.members().nodes.into_keys());
+        let others = Vec::from_iter(members.filter(|member| *member != context.local.node));
+        for other in others {
+            let limit = Instant::now() + SEARCH_TIMEOUT + context.round_trip(other) * 4;
+            let call =
+                context
+                    .transport
+                    .call::<M>(other, &self.request, CallCtx::until(limit.min(self.deadline)));
+            if let Ok(there @ Ok(_)) = Box::pin(call).await
+                && !(self.lacks_answer)(None, &there)
+            {
+                return there;
+            }
+        }
+        served
+    }
+
+    /// Serves the request on `replica`. If that replica is missing or cannot serve, relays the request to another node.
+    /// A request is relayed at most once.
+    async fn serve_once<M>(
+        &mut self,
+        node: &HostParts,
+        replica: &Result<Arc<Replica>, StateError>,
+        here: Here<B, R>,
+    ) -> Result<R, StateError>
+    where
+        M: Method<Request = Request<B>, Response = Result<R, StateError>>,
+    {
+        let error = match replica {
+            Ok(replica) => {
+                replica.check_caller_types(&self.request.types)?;
+                match here(replica, &self.request.body, self.deadline).await {
+                    Err(error) if error.is_transient() && (self.may_repeat || !error.may_have_acted()) => {
+                        error
+                    }
+                    served => return served,
+                }
+            }
             Err(unknown) => unknown.clone(),
         };
         if self.request.is_relayed || Instant::now() + MARGIN >= self.deadline {
             return Err(error);
         }
-        let other = match &replica {
+        let other = match replica {
             // Relay to the leader, because its replica is the most likely one to be able to serve the request.
             Ok(replica) => replica.leader().filter(|leader| *leader != replica.local.me()),
             Err(_) if node.published.states().records.contains_key(&self.request.name) => {
@@ -88,18 +135,16 @@ impl<B, R> Routed<B, R> {
     }
 
     /// Relays the request to the node `other`, after it has failed on this node with `error`.
-    async fn relay<M>(self, node: &HostParts, other: NodeId, error: StateError) -> Result<R, StateError>
+    async fn relay<M>(&mut self, node: &HostParts, other: NodeId, error: StateError) -> Result<R, StateError>
     where
         M: Method<Request = Request<B>, Response = Result<R, StateError>>,
     {
-        let request = Request {
-            is_relayed: true,
-            ..self.request
-        };
+        self.request.is_relayed = true;
+        let request = &self.request;
         let ctx = CallCtx::until(self.deadline);
         let answer = match (
-            node.context.transport.call::<M>(other, &request, ctx).await,
-            self.fallback,
+            node.context.transport.call::<M>(other, request, ctx).await,
+            self.fallback.take(),
         ) {
             (Ok(answer), _) => answer,
             (Err(failed), Some(fallback)) if failed.code() == "unknown-method" => Ok(fallback),

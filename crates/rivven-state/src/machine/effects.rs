@@ -22,8 +22,8 @@ pub(crate) struct Effect {
 
 impl Effect {
     /// Runs the effect, and returns the command that records its result.
-    pub(crate) async fn run(self, token: u64) -> Result<EncodedCommand, Failure> {
-        let attempt = (self.start)(EffectRun { id: self.id, token });
+    pub(crate) async fn run(self, attempt: EffectRun) -> Result<EncodedCommand, Failure> {
+        let attempt = (self.start)(attempt);
         match AssertUnwindSafe(attempt).catch_unwind().await {
             Ok(result) => run(HANDLER, || result),
             Err(panic) => Err(Failure::of_panic(HANDLER, &*panic)),

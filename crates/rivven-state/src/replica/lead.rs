@@ -22,6 +22,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn run(replica: Arc<Replica>, effects: Vec<EffectKind>) {
     let me = Some(replica.local.me());
     let mut view = replica.group.view.subscribe();
+    // The schedules must exist before another leader passes its failed effects on.
+    for number in 1..=effects.len() {
+        replica.local.effects.with_schedule(number, |_| ());
+    }
     loop {
         let leading = view.wait_for(|view| view.leader == me && view.start_index.is_some());
         let Ok(watch) = leading

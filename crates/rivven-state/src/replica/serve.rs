@@ -48,6 +48,15 @@ impl Replica {
         Ok((known != Some(shapes.messages_hash)).then(|| Shapes::clone(shapes)))
     }
 
+    /// Refuses a caller that has checked its types against those of other programs only. `checked` has their hashes.
+    pub(crate) fn check_caller_types(&self, checked: &[u64]) -> Result<(), StateError> {
+        match checked.is_empty() || checked.contains(&self.program.shapes.messages_hash) {
+            true => Ok(()),
+            false => Err(self
+                .unavailable("the types of this node are new to the handle, which has to check them first")),
+        }
+    }
+
     /// Returns the whole content of the state as a part of a backup.
     pub(crate) async fn backup_part(self: &Arc<Self>, is_stale: bool) -> Result<BackupPart, StateError> {
         let deadline = Instant::now() + BACKUP_TIMEOUT;

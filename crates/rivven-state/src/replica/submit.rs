@@ -92,6 +92,10 @@ impl Replica {
         Ok(indexes.take(MAX_BATCH).map(answer).collect())
     }
 
+    pub(crate) fn has_answer(&self, index: u64) -> bool {
+        lock(&self.answers).has(index)
+    }
+
     /// Time for a new command, in milliseconds since 1970.
     pub(super) async fn now_ms(&self) -> Result<u64, StateError> {
         let agreed = self.local.clock.now_ms().await;

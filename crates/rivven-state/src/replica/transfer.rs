@@ -139,6 +139,7 @@ impl Replica {
             name: self.local.name.clone(),
             is_relayed: true,
             body: None,
+            types: Vec::new(),
         };
         let transport = &self.local.node.context.transport;
         let ctx = CallCtx::timeout(CATCH_UP_TIMEOUT);

@@ -1,5 +1,7 @@
 //! [`EffectRun`]: one attempt to carry out an effect, which is an action of a state outside the cluster.
 
+use std::time::Duration;
+
 /// One attempt to carry out an effect: an action outside the cluster, such as sending a mail. See
 /// [`StateBuilder::effects`](crate::StateBuilder::effects).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,4 +15,9 @@ pub struct EffectRun {
     /// Pass the token to the external system that the effect acts on. That system can shut out a former leader by
     /// refusing any token below the highest token that it has seen.
     pub token: u64,
+    /// Number of this attempt, from 1. A planned change of the leader keeps the count, and a crash begins it anew.
+    pub attempt: u32,
+    /// Time since the first attempt, counted like [`Self::attempt`]. To give up on an effect, return the command that
+    /// removes it.
+    pub age: Duration,
 }
