@@ -4,12 +4,20 @@
 mod bursts;
 #[path = "world/checks.rs"]
 mod checks;
+#[path = "world/deploys.rs"]
+mod deploys;
+#[path = "world/failing_items.rs"]
+mod failing_items;
 #[path = "world/groups.rs"]
 mod groups;
 #[path = "world/requesters.rs"]
 mod requesters;
 #[path = "world/restarts.rs"]
 mod restarts;
+#[path = "world/shards.rs"]
+mod shards;
+#[path = "world/shop/mod.rs"]
+mod shop;
 #[path = "../examples/simulate.rs"]
 mod simulate;
 #[path = "world/stock.rs"]

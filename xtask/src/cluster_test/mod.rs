@@ -5,6 +5,7 @@ mod client;
 mod clocks;
 mod context;
 mod cuts;
+mod deploy;
 mod disks;
 mod facts;
 mod fail_over;

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use super::{
     addresses, client, clocks,
     context::Context,
-    cuts, disks, fail_over, foreign_nodes, fourth_node,
+    cuts, deploy, disks, fail_over, foreign_nodes, fourth_node,
     hosts::{Capability, DISK_MB},
     idle_strangers, kafka, kill_leader, members, monitoring, nemesis,
     nemesis::Extra,
@@ -76,6 +76,11 @@ pub(super) enum Scenario {
     Records,
     /// the same while the example `sales` counts the records in a state, with consumers that crash: each counts once
     ExactlyOnce,
+    /// the same with the example `carts`, whose callers also ask nodes that are not the owner: no two owners act at once
+    Shards,
+    /// an application with calls, a service, a state, a lock, a singleton, a consumer and shards goes through restarts,
+    /// drains, an upgrade of its types and a scale-down: nothing fails, is cut or is repeated
+    Deploy,
     /// an operator makes two mistakes, and follows the advice of `status`: no data is mixed, destroyed or lost in
     /// silence
     Mistakes,
@@ -134,6 +139,8 @@ impl Scenario {
                     | Self::States
                     | Self::Records
                     | Self::ExactlyOnce
+                    | Self::Shards
+                    | Self::Deploy
                     | Self::Mistakes
                     | Self::AllMistakes
                     | Self::Exhaustion
@@ -156,6 +163,7 @@ impl Scenario {
                 | Self::States
                 | Self::Records
                 | Self::ExactlyOnce
+                | Self::Shards
                 | Self::BesideEtcd
                 | Self::UnderLoad
                 | Self::EtcdUnderLoad
@@ -194,6 +202,7 @@ impl Scenario {
                 | Self::States
                 | Self::Records
                 | Self::ExactlyOnce
+                | Self::Shards
                 | Self::Mistakes
                 | Self::AllMistakes
                 | Self::Exhaustion
@@ -217,6 +226,7 @@ impl Scenario {
                 | Upgrade
                 | UpgradeFromWire0
                 | UpgradeFromWire1
+                | Self::Deploy
         ) {
             Capability::Loopback
         } else {
@@ -255,6 +265,8 @@ impl Scenario {
             Self::States => nemesis::random::run(context, Extra::States).await,
             Self::Records => nemesis::random::run(context, Extra::Records).await,
             Self::ExactlyOnce => nemesis::random::run(context, Extra::CountedRecords).await,
+            Self::Shards => nemesis::random::run(context, Extra::Shards).await,
+            Self::Deploy => deploy::run(context).await,
             Self::Mistakes => nemesis::mistakes::some(context).await,
             Self::AllMistakes => nemesis::mistakes::all(context).await,
             Self::Exhaustion => nemesis::mistakes::exhaustion(context).await,

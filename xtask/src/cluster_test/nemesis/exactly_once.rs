@@ -6,7 +6,6 @@ mod sales;
 
 use std::{
     convert::Infallible,
-    path::Path,
     sync::atomic::{AtomicBool, AtomicU64},
     time::Duration,
 };
@@ -20,25 +19,10 @@ use tokio::time::timeout;
 
 use self::sales::{Query, Reply, Sales, Total};
 use super::{records, tcp_clients::TcpClients};
-use crate::cluster_test::context::{Context, STEP_LIMIT, TOPIC};
+use crate::cluster_test::context::{STEP_LIMIT, TOPIC};
 
 /// Name under which this program is a node of the example. The harness passes fixed arguments.
-const PROGRAM: &str = "sales-node";
-
-pub(super) fn install(context: &mut Context<'_>) -> Result<()> {
-    let link = context.harness.dir().join(PROGRAM);
-    std::os::unix::fs::symlink(std::env::current_exe()?, &link)?;
-    for node in context.harness.ids() {
-        context.harness.node_mut(node)?.set_binary(&link);
-    }
-    Ok(())
-}
-
-pub(super) fn is_this_program() -> bool {
-    std::env::args_os()
-        .next()
-        .is_some_and(|program| Path::new(&program).ends_with(PROGRAM))
-}
+pub(super) const PROGRAM: &str = "sales-node";
 
 pub(super) async fn start(config: ClusterConfig) -> Result<Cluster> {
     Box::pin(sales::start(config))

@@ -4,6 +4,7 @@
 //! [`under_load`] those that only slow a node down. In [`mistakes`] the operator is the fault.
 
 mod balancer;
+pub(crate) mod carts;
 mod checker;
 pub(super) mod comparison;
 pub(super) mod etcd;

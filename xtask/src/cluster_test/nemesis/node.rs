@@ -1,4 +1,5 @@
-//! Node program with the admin API, and with records and groups, the states of a [`Release`], or the example `sales`.
+//! Node program with the admin API, and with records and groups, the states of a [`Release`], an example, or the
+//! application of the scenario `deploy`. The harness passes fixed arguments, so the file name of the program selects which.
 
 use std::{
     future::pending,
@@ -18,7 +19,8 @@ use tokio::{
 };
 use tracing_subscriber::EnvFilter;
 
-use super::{exactly_once, states::releases::Release};
+use super::{carts, exactly_once, states::releases::Release};
+use crate::cluster_test::{context::Context, deploy};
 
 /// Name of the directory of the records, which is beside the data directory.
 pub(super) const STORE: &str = "store";
@@ -43,6 +45,16 @@ pub(crate) struct NodeArgs {
     config: PathBuf,
     #[arg(long)]
     end_with_stdin: bool,
+}
+
+/// Makes all nodes run this program under the file name `name`, from their next start on.
+pub(in crate::cluster_test) fn install(context: &mut Context<'_>, name: &str) -> Result<()> {
+    let link = context.harness.dir().join(name);
+    std::os::unix::fs::symlink(std::env::current_exe()?, &link)?;
+    for node in context.harness.ids() {
+        context.harness.node_mut(node)?.set_binary(&link);
+    }
+    Ok(())
 }
 
 /// Runs the node until SIGTERM. Like `rivven-node`, it ends if its liveness check fails.
@@ -98,15 +110,22 @@ async fn run(
 }
 
 async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
-    let release = Release::of_process();
-    if release.is_none() && !exactly_once::is_this_program() {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let health_address = config.admin.health_address;
+    let cluster = if let Some(release) = Release::of_process() {
+        release.start(config).await?
+    } else if let Some(release) = deploy::release_of(&program) {
+        Box::pin(deploy::start(config, dir, release)).await?
+    } else if program.ends_with(exactly_once::PROGRAM) {
+        exactly_once::start(config).await?
+    } else if program.ends_with(carts::PROGRAM) {
+        let cluster = Cluster::start(config).await?;
+        carts::example::serve(&cluster)?;
+        cluster
+    } else {
         return with_records(config, dir).await;
-    }
-    let listener = TcpListener::bind(config.admin.health_address).await?;
-    let cluster = match release {
-        Some(release) => release.start(config).await?,
-        None => exactly_once::start(config).await?,
     };
+    let listener = TcpListener::bind(health_address).await?;
     cluster
         .tasks()
         .spawn(HealthService::new(cluster.clone()).serve(listener, pending()));

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     balancer::{IDLE_LIMIT, NODE_PORT},
-    exactly_once,
+    carts, exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
     probes::Attempt,
     records,
@@ -46,6 +46,9 @@ const REMOTE_WORKERS: usize = 2;
 /// Number of workers of each state, and the distance between the numbers of the pairs of keys and of each state.
 const STATE_WORKERS: usize = 3;
 const STATE_PAIRS: u64 = 1 << 32;
+/// Number of workers with carts, each of which has a cart of its own at a time, and the number of the first cart.
+const CART_WORKERS: usize = 6;
+const FIRST_CART: u64 = 3 * STATE_PAIRS;
 /// Pause of a worker between operations.
 const PAUSE: Duration = Duration::from_millis(40);
 /// Pause of a busy worker of keys over TCP.
@@ -68,6 +71,8 @@ pub(in crate::cluster_test) enum Extra {
     Records,
     /// Records, which the example `sales` counts in a state.
     CountedRecords,
+    /// The example `carts`.
+    Shards,
 }
 
 /// Running clients. They stop when this is dropped.
@@ -121,10 +126,11 @@ impl Workload {
         let counters = match extra {
             Extra::Nothing => 0,
             Extra::States => STATES,
+            Extra::Shards => CART_WORKERS,
             Extra::Records | Extra::CountedRecords => usize::try_from(PARTITIONS)?,
         };
         let tcp_counters = match extra {
-            Extra::Nothing => 0,
+            Extra::Nothing | Extra::Shards => 0,
             Extra::States => TCP_STATES,
             Extra::Records | Extra::CountedRecords => TCP_PARTITIONS,
         };
@@ -258,6 +264,8 @@ impl Shared {
         };
         let client = Client::connect(config.clone()).await?;
         let states = Accounts::both(&client, LIMIT)?;
+        let nodes = http.len() as u64;
+        let of_carts = (0..).zip(&self.commands).filter(|_| self.extra == Extra::Shards);
         let mut tcp = None;
         let mut tcp_states: Vec<Accounts> = Vec::new();
         if let Some(balancer) = balancer {
@@ -275,6 +283,7 @@ impl Shared {
             .filter(|_| self.extra == Extra::States);
         let (records, ..) = tokio::join!(
             self.run_extra(&client, tcp.as_ref()).inspect_err(note_failure),
+            join_all(of_carts.map(|(worker, adds)| self.shop(&client, worker, nodes, adds))),
             join_all(of_keys.into_iter().map(|worker| self.work(worker))),
             join_all(of_states.map(|((number, accounts), commands)| self.pay(
                 accounts,
@@ -291,6 +300,7 @@ impl Shared {
             let called_us = self.now_us();
             let read = match (pair / STATE_PAIRS, &states) {
                 (1, [accounts, _]) | (2, [_, accounts]) => accounts.balance(pair, key).await?,
+                (3, _) => carts::count(&client, pair, None).await?,
                 _ => {
                     let entry = client
                         .kv()
@@ -324,7 +334,7 @@ impl Shared {
                 Box::pin(self.jobs.run(client, over_tcp, &self.stopped, puts)).await?;
                 Ok(0)
             }
-            (Extra::Nothing | Extra::States, _) => Ok(0),
+            (Extra::Nothing | Extra::States | Extra::Shards, _) => Ok(0),
         }
     }
 
@@ -381,6 +391,28 @@ impl Shared {
                 10 * PAUSE
             })
             .await;
+        }
+    }
+
+    /// Adds an item to a cart, and then asks each of the `nodes` for that cart.
+    async fn shop(&self, client: &Client, worker: u64, nodes: u64, adds: &AtomicU64) {
+        for round in (0..).take_while(|_| !self.stopped.load(Relaxed)) {
+            let pair = FIRST_CART + round / OPERATIONS_PER_PAIR * CART_WORKERS as u64 + worker;
+            let called_us = self.now_us();
+            let added = carts::add(client, pair).await;
+            if let Some(added @ (_, is_answered)) = added {
+                adds.fetch_add(is_answered.into(), Relaxed);
+                self.record(pair, called_us, added);
+            }
+            let called_us = self.now_us();
+            let ask = async |node| {
+                if let Ok(read) = carts::count(client, pair, Some(node)).await {
+                    self.record(pair, called_us, (read, true));
+                }
+            };
+            join_all((1..=nodes).map(ask)).await;
+            let is_answered = added.is_some_and(|(_, is_answered)| is_answered);
+            sleep(if is_answered { PAUSE } else { 10 * PAUSE }).await;
         }
     }
 

@@ -15,7 +15,7 @@ use rivven_cluster::Client;
 use rivven_state::{Receipt, Replicated, prelude::*};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::examples::queue::{Command, Job, Queue, TRIES, VISIBILITY};
+use super::examples::queue::{Answer, Command, Job, Queue, TRIES, VISIBILITY};
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
     nemesis::history::{JobStep, Operation, Record},
@@ -74,7 +74,11 @@ impl Jobs {
                 sleep(PAUSE).await;
             }
             let mut counts = queue.watch(());
-            let emptied = timeout(STEP_LIMIT, counts.until(|counts| *counts == (0, 0))).await;
+            let emptied = timeout(
+                STEP_LIMIT,
+                counts.until(|counts| matches!(counts, Answer::Counts(0, 0))),
+            )
+            .await;
             emptied.context("the queue does not become empty")??;
             Ok(())
         };
@@ -112,14 +116,18 @@ impl Jobs {
     async fn work(&self, queue: &Replicated<Queue>) -> Result<()> {
         let mut counts = queue.watch(());
         loop {
-            if counts.until(|(ready, _)| *ready > 0).await.is_err() {
+            if counts
+                .until(|counts| matches!(counts, Answer::Counts(1.., _)))
+                .await
+                .is_err()
+            {
                 sleep(PAUSE).await;
                 continue;
             }
             let called = self.began.elapsed();
             let Some(Receipt {
                 index: lease,
-                answer: Some(Job { body, tries }),
+                answer: Answer::Job(Job { body, tries }),
                 ..
             }) = self.apply(queue, Command::Take).await?
             else {
@@ -153,18 +161,14 @@ impl Jobs {
             .entry(job)
             .or_default()
             .retain(|record| !is_this(record));
-        if receipt.answer.is_some() {
+        if matches!(receipt.answer, Answer::Job(_)) {
             self.record(job, called, Some(self.began.elapsed()), JobStep::Finish { tries });
         }
         Ok(())
     }
 
     /// Repeats `command` with one key until it is applied. `None` if its answer is lost.
-    async fn apply(
-        &self,
-        queue: &Replicated<Queue>,
-        command: Command,
-    ) -> Result<Option<Receipt<Option<Job>>>> {
+    async fn apply(&self, queue: &Replicated<Queue>, command: Command) -> Result<Option<Receipt<Answer>>> {
         let key = self.next_key.fetch_add(1, Relaxed).to_string();
         loop {
             match queue.propose_once(&key, command.clone()).await {

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use rivven_state::{BoxError, Context, Encoded, State};
 use serde::{Deserialize, Serialize};
 
-use super::examples::queue::{self, Job, Queue};
+use super::examples::queue::{self, Answer, Queue};
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct CountingQueue {
@@ -27,14 +27,14 @@ pub(super) enum Command {
 
 impl State for CountingQueue {
     type Command = Command;
-    type Answer = Option<Job>;
+    type Answer = Answer;
     type Query = ();
-    type Reply = (usize, usize);
+    type Reply = Answer;
 
     const VERSION: u32 = 2;
     const USES_CONTEXT: bool = true;
 
-    fn apply_with(&mut self, context: &Context, command: Command) -> Option<Job> {
+    fn apply_with(&mut self, context: &Context, command: Command) -> Answer {
         let command = match command {
             Command::Put(body) => {
                 self.counted.iter_mut().for_each(|(_, jobs)| *jobs += 1);
@@ -45,15 +45,16 @@ impl State for CountingQueue {
             Command::Expire(lease) => queue::Command::Expire(lease),
             Command::Reported(id) => queue::Command::Reported(id),
             Command::Count => {
-                let (ready, others) = self.queue.query(());
-                self.counted = Some((context.index(), ready + others));
-                return None;
+                if let Answer::Counts(ready, others) = self.queue.query(()) {
+                    self.counted = Some((context.index(), ready + others));
+                }
+                return Answer::Nothing;
             }
         };
         self.queue.apply_with(context, command)
     }
 
-    fn query(&self, (): ()) -> (usize, usize) {
+    fn query(&self, (): ()) -> Answer {
         self.queue.query(())
     }
 
