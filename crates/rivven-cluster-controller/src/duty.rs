@@ -238,7 +238,7 @@ pub struct DutySource {
     pub(crate) peers: Arc<Peers>,
     pub(crate) tasks: TaskGroup,
     pub(crate) sizes: crate::usage::cache::Cache,
-    pub(crate) shards: Arc<crate::shards::ShardService>,
+    pub(crate) shards: Arc<crate::shard_status::ShardService>,
     assignments: OnceLock<Arc<Assignments>>,
 }
 

@@ -10,6 +10,7 @@ pub mod drain;
 pub mod duty;
 mod partitions;
 pub mod registration;
+mod shard_status;
 mod shards;
 pub mod shutdown;
 pub mod singleton;

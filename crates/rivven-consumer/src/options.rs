@@ -24,8 +24,8 @@ pub struct ConsumerOptions {
     /// none.
     pub name: Option<String>,
     /// Limits how far a [`BatchConsumer`](crate::BatchConsumer) delivers ahead in one partition. The limit counts all
-    /// delivered records from the oldest one that the program still has, and the failed records beyond 256. At the limit, delivery pauses until that count has
-    /// fallen to half.
+    /// delivered records from the oldest one that the program still has, and the failed records beyond 256. At the
+    /// limit, delivery pauses until that count has fallen to half.
     ///
     /// Default: 10,000. Choose a value above the number of records that you buffer.
     pub max_unacknowledged: usize,

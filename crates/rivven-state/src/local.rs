@@ -121,6 +121,13 @@ pub(crate) struct Local {
 }
 
 impl Local {
+    /// Runs `transfer`, which moves the leadership to the node `to`, once the running effects have ended.
+    pub(crate) async fn after_effects<T>(&self, to: NodeId, transfer: impl Future<Output = T>) -> T {
+        self.effects
+            .hand_over(&self.node.context, &self.name, to, transfer)
+            .await
+    }
+
     pub(crate) fn new(name: String, version: u32, common: Common) -> Self {
         let Common {
             node,

@@ -64,6 +64,16 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// Makes all nodes run this program under the file name `name`, from their next start on.
+    pub(super) fn install(&mut self, name: &str) -> anyhow::Result<()> {
+        let link = self.harness.dir().join(name);
+        std::os::unix::fs::symlink(std::env::current_exe()?, &link)?;
+        for node in self.harness.ids() {
+            self.harness.node_mut(node)?.set_binary(&link);
+        }
+        Ok(())
+    }
+
     /// Creates the state. `network` connects the machines of `harness`; `None` if they use loopback.
     pub(super) fn new(
         (harness, network): (Harness, Option<Network>),

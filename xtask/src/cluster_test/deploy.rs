@@ -27,7 +27,6 @@ use self::shop::{
 };
 use super::{
     context::{Context, STEP_LIMIT},
-    nemesis::node::install,
     output::say,
 };
 
@@ -67,7 +66,7 @@ fn now() -> Duration {
 pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     let ids = context.harness.ids();
     ensure!(ids.len() >= 4, "the scale-down needs `--nodes 4` or more");
-    install(context, PROGRAMS[0].0)?;
+    context.install(PROGRAMS[0].0)?;
     context.formed().await?;
     context.create_topic().await?;
     let client = connect(context).await?;
@@ -83,7 +82,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
     drain(context, 1).await?;
     sleep(STEP_PAUSE).await;
     context.harness.node(1)?.client().resume(1).await?;
-    install(context, PROGRAMS[1].0)?;
+    context.install(PROGRAMS[1].0)?;
     for node in &ids {
         drain(context, *node).await?;
         restart(context, *node).await?;

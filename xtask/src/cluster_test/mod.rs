@@ -226,7 +226,7 @@ async fn run(
         let mut options = HarnessOptions::new(first);
         options.nodes = args.nodes;
         options.keep = args.keep;
-        prepare(capability, scenario.disk_mb(), options)
+        prepare(scenario.uses(capability), scenario.disk_mb(), options)
     });
     let (failure, logs) = match prepared {
         Err(error) => (Some(error), String::new()),

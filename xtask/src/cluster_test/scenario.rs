@@ -186,6 +186,15 @@ impl Scenario {
         }
     }
 
+    /// Part of the machine's `capability` that the scenario uses.
+    pub(super) const fn uses(self, capability: Capability) -> Capability {
+        match self {
+            // Its client runs in this process, which reaches no simulated host.
+            Self::Deploy => Capability::Loopback,
+            _ => capability,
+        }
+    }
+
     /// Capability of the machine that the scenario needs.
     pub(super) const fn needs(self) -> Capability {
         use Scenario::{

@@ -10,8 +10,8 @@ use rivven_raft::{Consistency, RIVVEN_FEATURE};
 use rivven_transport_rpc::internal::lock;
 use tokio::time::sleep;
 
-use super::{servers, service::SetStatus};
-use crate::duty::DutySource;
+use super::servers;
+use crate::{duty::DutySource, shard_status::SetStatus};
 
 /// Level of the feature `rivven` from which on all members know shards.
 const LEVEL: u32 = 9;

@@ -14,8 +14,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Shard, ShardOwner, service::SetStatus};
-use crate::{Duties, Duty, Lead, Release, ReportError, duty::DutySource};
+use super::program::{Shard, ShardOwner};
+use crate::{Duties, Duty, Lead, Release, ReportError, duty::DutySource, shard_status::SetStatus};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::shards";

@@ -1,3 +1,5 @@
+//! Deliveries, failures and repeats in the window of one partition.
+
 use std::time::Duration;
 
 use super::*;
@@ -137,7 +139,6 @@ fn a_failed_last_record_is_passed_once_the_program_acknowledges_a_later_one() {
     assert_eq!(reading.handle(1, first_fails()), [(2, 0)]);
 }
 
-/// Reaches the limit "failed records of a partition that a move keeps apart".
 #[test]
 fn the_next_owner_repeats_only_the_failed_records_that_were_stored() {
     let mut reading = Reading::new();

@@ -6,13 +6,11 @@ use rivven_cluster::{
     NodeId,
     transport::{CallCtx, Lifecycle},
 };
+use rivven_cluster_runtime::context::Context;
 use rivven_transport_rpc::internal::{Phases as _, lock};
 use tokio::time::Instant;
 
-use super::{
-    Local,
-    schedule::{MAX_BEGUN, Schedule},
-};
+use super::schedule::{MAX_BEGUN, Schedule};
 use crate::wire::{FailedEffect, PassEffects};
 
 /// Time limit for telling the next leader of the effects that have failed.
@@ -44,6 +42,39 @@ impl Effects {
         }
     }
 
+    /// Runs `transfer`, which moves the leadership to the node `to`, once the running effects have ended. Otherwise that
+    /// node would repeat them.
+    pub(crate) async fn hand_over<T>(
+        &self,
+        context: &Context,
+        state: &str,
+        to: NodeId,
+        transfer: impl Future<Output = T>,
+    ) -> T {
+        let _handing_over = self.handing_over.lock().await;
+        self.attempts.refuse_work();
+        let _paused = Paused(&self.attempts);
+        let cut = self.attempts.finish(context.lifecycle.finish_time()).await;
+        if !cut.is_empty() {
+            tracing::warn!(
+                node_id = context.local.node,
+                ?cut,
+                "effects have not ended within the finish time, and the next leader repeats them"
+            );
+        }
+        let request = (state.to_owned(), self.export());
+        if !request.1.is_empty() {
+            // Without the list, the next leader counts the attempts from 1.
+            drop(
+                context
+                    .transport
+                    .call::<PassEffects>(to, &request, CallCtx::timeout(PASS_TIMEOUT))
+                    .await,
+            );
+        }
+        transfer.await
+    }
+
     fn export(&self) -> Vec<FailedEffect> {
         let now = Instant::now();
         let schedules = lock(&self.schedules);
@@ -60,36 +91,5 @@ struct Paused<'a>(&'a Lifecycle);
 impl Drop for Paused<'_> {
     fn drop(&mut self) {
         self.0.resume();
-    }
-}
-
-impl Local {
-    /// Runs `transfer`, which moves the leadership to the node `to`, once the running effects have ended. Otherwise that
-    /// node would repeat them.
-    pub(crate) async fn after_effects<T>(&self, to: NodeId, transfer: impl Future<Output = T>) -> T {
-        let effects = &self.effects;
-        let context = &self.node.context;
-        let _handing_over = effects.handing_over.lock().await;
-        effects.attempts.refuse_work();
-        let _paused = Paused(&effects.attempts);
-        let cut = effects.attempts.finish(context.lifecycle.finish_time()).await;
-        if !cut.is_empty() {
-            tracing::warn!(
-                node_id = self.me(),
-                ?cut,
-                "effects have not ended within the finish time, and the next leader repeats them"
-            );
-        }
-        let request = (self.name.clone(), effects.export());
-        if !request.1.is_empty() {
-            // Without the list, the next leader counts the attempts from 1.
-            drop(
-                context
-                    .transport
-                    .call::<PassEffects>(to, &request, CallCtx::timeout(PASS_TIMEOUT))
-                    .await,
-            );
-        }
-        transfer.await
     }
 }

@@ -243,7 +243,6 @@ mod tests {
         assert_eq!(start(&mut next, 1, now + FIRST_PAUSE)[&0].attempt, 2);
     }
 
-    /// Reaches the limit "effects of one kind that wait for a repeat".
     #[test]
     fn the_effects_that_wait_are_limited() {
         let now = Instant::now();

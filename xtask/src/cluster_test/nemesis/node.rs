@@ -20,7 +20,7 @@ use tokio::{
 use tracing_subscriber::EnvFilter;
 
 use super::{carts, exactly_once, states::releases::Release};
-use crate::cluster_test::{context::Context, deploy};
+use crate::cluster_test::deploy;
 
 /// Name of the directory of the records, which is beside the data directory.
 pub(super) const STORE: &str = "store";
@@ -45,16 +45,6 @@ pub(crate) struct NodeArgs {
     config: PathBuf,
     #[arg(long)]
     end_with_stdin: bool,
-}
-
-/// Makes all nodes run this program under the file name `name`, from their next start on.
-pub(in crate::cluster_test) fn install(context: &mut Context<'_>, name: &str) -> Result<()> {
-    let link = context.harness.dir().join(name);
-    std::os::unix::fs::symlink(std::env::current_exe()?, &link)?;
-    for node in context.harness.ids() {
-        context.harness.node_mut(node)?.set_binary(&link);
-    }
-    Ok(())
 }
 
 /// Runs the node until SIGTERM. Like `rivven-node`, it ends if its liveness check fails.

@@ -62,8 +62,8 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
     match extra {
         Extra::States => states::install(context)?,
         Extra::Records => records::enable(context)?,
-        Extra::CountedRecords => super::node::install(context, exactly_once::PROGRAM)?,
-        Extra::Shards => super::node::install(context, super::carts::PROGRAM)?,
+        Extra::CountedRecords => context.install(exactly_once::PROGRAM)?,
+        Extra::Shards => context.install(super::carts::PROGRAM)?,
         Extra::Nothing => {}
     }
     let balancer = Balancer::start(context)?;

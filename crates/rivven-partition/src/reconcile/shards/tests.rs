@@ -1,3 +1,5 @@
+//! Owners of shards, as nodes serve a set, are drained and die.
+
 use rivven_types::NodeId;
 
 use super::*;

@@ -18,19 +18,19 @@ const CLOSE_TIME: Duration = Duration::from_secs(30);
 
 /// State of one set on this node.
 #[derive(Debug)]
-pub(super) struct SetStatus {
-    pub(super) name: TopicName,
-    pub(super) count: u32,
+pub(crate) struct SetStatus {
+    pub(crate) name: TopicName,
+    pub(crate) count: u32,
     /// Counts each ownership as work. Winds down when the node has to close the shards that it could not hand over.
-    pub(super) ownerships: Lifecycle,
+    pub(crate) ownerships: Lifecycle,
     /// Shards that take calls.
-    pub(super) open: Mutex<BTreeSet<u32>>,
+    pub(crate) open: Mutex<BTreeSet<u32>>,
     /// Reason why this node does not serve the set.
-    pub(super) refusal: Mutex<Option<String>>,
+    pub(crate) refusal: Mutex<Option<String>>,
     /// Last error of each shard that the program fails to gain.
-    pub(super) failures: Mutex<BTreeMap<u32, String>>,
+    pub(crate) failures: Mutex<BTreeMap<u32, String>>,
     /// Description of the last work that a shutdown has cut in this set.
-    pub(super) cut: Mutex<Option<String>>,
+    pub(crate) cut: Mutex<Option<String>>,
 }
 
 impl SetStatus {
@@ -57,7 +57,7 @@ pub(crate) struct ShardService {
 }
 
 impl ShardService {
-    pub(super) fn add(
+    pub(crate) fn add(
         self: &Arc<Self>,
         context: &Context,
         name: TopicName,
