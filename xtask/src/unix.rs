@@ -79,6 +79,8 @@ pub(crate) enum Bench {
     Plan(bench::CommonArgs),
     /// The assignor of groups, and the time until a worker's partitions have moved.
     Group(bench::CommonArgs),
+    /// Calls to the owner of a key, against direct calls.
+    Shards(bench::CommonArgs),
     /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
     Scale(Box<bench::ScaleArgs>),
     /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
@@ -117,6 +119,7 @@ pub(crate) fn main(root: &Path, command: Command) -> Result<bool> {
         Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
         Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
         Command::Bench(Bench::Group(args)) => bench::group(root, &args),
+        Command::Bench(Bench::Shards(args)) => bench::shards(root, &args),
         Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
         Command::Bench(Bench::State(args)) => bench::state(root, &args),
         Command::Bench(Bench::Store(args)) => bench::store(root, &args),

@@ -16,6 +16,7 @@ mod ring;
 mod rpc;
 mod runtime;
 mod scale;
+mod shards;
 mod state;
 mod store;
 mod stream_per_request;
@@ -67,6 +68,11 @@ pub(crate) fn plan(root: &Path, args: &CommonArgs) -> Result<bool> {
 /// Runs `cargo xtask bench group`.
 pub(crate) fn group(root: &Path, args: &CommonArgs) -> Result<bool> {
     optimized(root, || runtime::with_one_worker()?.block_on(group::main(args)))
+}
+
+/// Runs `cargo xtask bench shards`.
+pub(crate) fn shards(root: &Path, args: &CommonArgs) -> Result<bool> {
+    optimized(root, || runtime::with_one_worker()?.block_on(shards::main(args)))
 }
 
 /// Runs `cargo xtask bench raft`.

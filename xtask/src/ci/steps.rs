@@ -43,6 +43,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-5", Plain, Some("optimised"), &[&[NEMESIS_5]])),
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
+    (Foreground, ("deploys", Plain, None, &[DEPLOYS])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
@@ -157,6 +158,7 @@ const PROGRAMS: &[Row] = &[
     ("example-hello", "run --example hello"),
     ("example-embed", "run --example embed"),
     ("example-embed-again", "run --example embed"),
+    ("example-carts", "run --example carts"),
     ("example-counter", "run --example counter"),
     ("example-broker", "run --example broker"),
     ("example-sales", "run --example sales"),
@@ -243,6 +245,12 @@ const NEMESIS_RECORDS: Row = ("nemesis-records", "xtask cluster-test --require-h
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
 
 #[rustfmt::skip]
+const DEPLOYS: &[Row] = &[
+    ("deploy", "xtask cluster-test deploy --nodes 4"),
+    ("nemesis-shards", "xtask cluster-test --require-hosts shards --duration 300"),
+];
+
+#[rustfmt::skip]
 const UNDER_LOAD: &[Row] = &[
     ("under-load-3", "xtask cluster-test --require-hosts under-load --release"),
     ("under-load-5", "xtask cluster-test --require-hosts under-load --nodes 5 --release"),
@@ -266,6 +274,7 @@ const BENCHMARKS: &[Row] = &[
     ("bench-ring", "ring"),
     ("bench-plan", "plan"),
     ("bench-group", "group"),
+    ("bench-shards", "shards"),
     ("bench-store", "store"),
     ("bench-log", "log"),
     ("bench-backup", "backup"),

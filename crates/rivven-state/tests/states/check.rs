@@ -9,6 +9,7 @@ use std::{
     collections::{BTreeSet, HashSet},
     fs,
     io::{Read, Write},
+    marker::PhantomData,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -16,7 +17,7 @@ use std::{
 use cluster_rig::Rig;
 use rivven_cluster::{Cluster, ClusterConfig};
 use rivven_state::{BoxError, CheckError, DiskState, Encoded, Messages, StateCheck, prelude::*};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{LIMIT, bank::Bank, jobs, ledger::Ledger, salary};
 
@@ -141,6 +142,65 @@ fn mistakes_of_a_state_in_memory_are_found() {
     assert_finds(
         StateCheck::in_memory(Numbers::<NONE>::default()).run(),
         ["no sample", "`commands`"],
+    );
+}
+
+/// Alarm that rings once. Its `version_of` returns `COMMANDS`.
+#[derive(Default, Serialize, Deserialize)]
+struct Alarm<A, const VERSION: u32, const COMMANDS: u32> {
+    is_set: bool,
+    answer: PhantomData<A>,
+}
+
+impl<A, const VERSION: u32, const COMMANDS: u32> State for Alarm<A, VERSION, COMMANDS>
+where
+    A: Default + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    type Command = bool;
+    type Answer = A;
+    type Query = ();
+    type Reply = bool;
+
+    const VERSION: u32 = VERSION;
+
+    fn version_of(_: &bool) -> u32 {
+        COMMANDS
+    }
+
+    fn apply(&mut self, is_set: bool) -> A {
+        self.is_set = is_set;
+        A::default()
+    }
+
+    fn query(&self, (): ()) -> bool {
+        self.is_set
+    }
+
+    fn next_timer(&self) -> Option<(SystemTime, bool)> {
+        self.is_set.then_some((UNIX_EPOCH, false))
+    }
+
+    fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
+        Ok(old.decode()?)
+    }
+}
+
+fn upgrade_of_alarm<S: State<Command = bool, Query = ()> + Default>() -> Result<(), CheckError> {
+    let first = StateCheck::in_memory(Alarm::<u64, 1, 1>::default()).commands([true]);
+    let second = StateCheck::in_memory(S::default()).commands([true]);
+    second.queries([()]).upgraded_from(first.queries([()])).run()
+}
+
+#[test]
+fn an_upgrade_that_changes_an_answer_or_stops_the_timers_is_found() {
+    upgrade_of_alarm::<Alarm<u64, 2, 1>>().unwrap();
+    assert_finds(
+        upgrade_of_alarm::<Alarm<(u64, bool), 2, 1>>(),
+        ["`Answer` has another encoding", "at the end of an enum"],
+    );
+    assert_finds(
+        upgrade_of_alarm::<Alarm<u64, 2, 2>>(),
+        ["no timer fires", "`version_of`"],
     );
 }
 
