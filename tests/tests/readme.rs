@@ -49,6 +49,11 @@ fn settings(page: &str, title: &str) -> Vec<(String, String)> {
 fn the_programs_shown_are_the_compiled_ones() {
     for (page, sources) in [
         ("README.md", &["crates/rivven-cluster/examples/hello.rs"][..]),
+        ("docs/shards.md", &["crates/rivven-cluster/examples/carts.rs"]),
+        (
+            "docs/deploys.md",
+            &["tests/tests/world/billing.rs", "tests/tests/world/payments.rs"],
+        ),
         (
             "docs/embedding.md",
             &[

@@ -16,14 +16,21 @@ use std::{
 };
 
 use rivven_cluster::{
-    Check, Cluster, DrainBlocker, HealthState, KvOp, KvTxn, MemberChange, MemberOptions, Outcome, TopicSpec,
+    Check, Cluster, Consistency, DrainBlocker, HealthState, KvOp, KvTxn, MemberChange, MemberOptions,
+    Outcome, TopicSpec,
     identity::Roles,
     services::{Service, ServiceFuture, ServiceNode, ServiceReport},
-    transport::{CallCtx, methods},
+    transport::{CallCtx, Rejection, methods},
 };
 use rivven_sim::{Host, World, run};
 use tokio::time::{Instant, sleep};
 
+#[path = "billing.rs"]
+mod billing;
+#[path = "payments.rs"]
+mod payments;
+
+use self::payments::Pay;
 use crate::shop::{
     self, Release,
     journal::{Journal, Tally},
@@ -58,9 +65,11 @@ async fn deploy_everything(world: World) {
     let origin = Instant::now();
     let (journal, entries) = Journal::in_memory(Arc::new(move || origin.elapsed()));
     let release = Arc::new(Mutex::new(Release::First));
-    let (of_nodes, installed) = (journal.clone(), Arc::clone(&release));
+    let of_nodes = journal.clone();
+    let installed = Arc::clone(&release);
     let hosts = world.cluster(4, move |node| {
-        let (journal, release) = (of_nodes.clone(), *installed.lock().unwrap());
+        let journal = of_nodes.clone();
+        let release = *installed.lock().unwrap();
         async move { shop::start(node.config(), &node.dir(), release, journal).await }
     });
     let hosts = hosts.await;
@@ -117,7 +126,6 @@ async fn slow_nodes(world: &World) -> Vec<Cluster> {
     nodes
 }
 
-/// Reaches the limit "finish time".
 #[test]
 fn a_shutdown_finishes_calls_within_its_time_refuses_new_ones_and_names_the_rest() {
     run(0, async |world| {
@@ -279,5 +287,54 @@ fn a_node_that_is_not_ready_has_a_finding() {
                 health.summary
             );
         }
+    });
+}
+
+#[test]
+fn a_loop_pauses_in_a_drain_and_no_step_of_it_is_cut() {
+    run(0, async |world| {
+        let nodes = slow_nodes(&world).await;
+        let steps = Mutex::new(Vec::new());
+        let step = || async {
+            steps.lock().unwrap().push("begun".to_owned());
+            sleep(3 * SECOND).await;
+            steps.lock().unwrap().push("ended".to_owned());
+        };
+        let operate = async {
+            sleep(SECOND).await;
+            assert_eq!(nodes[0].drain(2, MINUTE).await.unwrap().blockers, []);
+            sleep(10 * SECOND).await;
+            assert_eq!(*steps.lock().unwrap(), ["begun", "ended"]);
+            nodes[0].resume(2).await.unwrap();
+            sleep(SECOND).await;
+            nodes[1].shutdown().await
+        };
+        let ((), report) = tokio::join!(billing::bill(&nodes[1], step), operate);
+        assert_eq!(report.warnings, [""; 0]);
+        assert_eq!(*steps.lock().unwrap(), ["begun", "ended", "begun", "ended"]);
+    });
+}
+
+#[test]
+fn a_shutdown_waits_for_a_handler_that_runs_on_without_its_caller() {
+    run(0, async |world| {
+        let nodes = slow_nodes(&world).await;
+        let kv = nodes[1].kv();
+        nodes[1].router().register::<Pay, _, _>(move |_, card| {
+            let kv = kv.clone();
+            async move {
+                sleep(3 * SECOND).await;
+                kv.put(card, "paid").await.map_err(Rejection::maybe_executed)?;
+                Ok(())
+            }
+        });
+        let client = world.client().await;
+        let call = client
+            .call::<Pay>(2, &"card".into(), CallCtx::timeout(SECOND))
+            .await;
+        assert_eq!(call.unwrap_err().outcome(), Outcome::Unknown);
+        assert_eq!(nodes[1].shutdown().await.warnings, [""; 0]);
+        let paid = client.kv().get("card", Consistency::Linearizable).await;
+        assert!(paid.unwrap().is_some());
     });
 }

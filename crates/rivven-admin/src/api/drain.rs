@@ -22,7 +22,7 @@ pub struct DrainBody {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainWaitBody {
     /// Kind of interruption: `leaders`, `no-other-leader`, `below-minimum`, `singletons`, `raft-leader`, `quorum`,
-    /// `no-leader`, `resumed`, `other-drained` or `other-impaired`.
+    /// `no-leader`, `resumed`, `other-drained`, `other-impaired`, `state-leader` or `work`.
     pub code: String,
     /// Description, with the remedy if there is one.
     pub text: String,

@@ -155,7 +155,8 @@ impl Tally {
                         .map(|entry| entry.at),
                 )
             };
-            let (began, ended) = (times(Step::Began), times(Step::Ended));
+            let began = times(Step::Began);
+            let ended = times(Step::Ended);
             let counts = parts.entry(item.part).or_default();
             counts.done += usize::from(!ended.is_empty());
             counts.failed += times(Step::Failed).len();
