@@ -31,6 +31,9 @@ pub(crate) enum Command {
     Systemd(drills::systemd::Args),
     /// Run the programs and commands of docs/tutorial.md, with three hosts. Needs root and systemd.
     Tutorial,
+    /// Drive backups through simulated years of faults and restores, or through a copy off the site. Needs user
+    /// namespaces and libfaketime.
+    Backups(drills::backups::Args),
     /// Run scenarios with real rivven-node processes.
     ClusterTest(cluster_test::Args),
     /// Age real nodes by churn and moved clocks, remove everything, and fail if anything has grown with history.
@@ -102,6 +105,7 @@ pub(crate) fn main(root: &Path, command: Command) -> Result<bool> {
         Command::Kubernetes(args) => drills::kubernetes::main(root, &args).map(|()| true),
         Command::Systemd(args) => drills::systemd::main(root, &args).map(|()| true),
         Command::Tutorial => drills::tutorial::main(root).map(|()| true),
+        Command::Backups(args) => drills::backups::main(root, &args),
         Command::ClusterTest(args) => cluster_test::main(root, &args),
         Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
         Command::Census(args) => census::main(root, &args),

@@ -6,11 +6,12 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use rivven_cluster_runtime::{
     ProblemKind, Service, ServiceBudget, ServiceFinding, ServiceFuture, ServiceReport, context::Context,
 };
 use rivven_partition::TopicName;
-use rivven_transport::Lifecycle;
+use rivven_transport::{CallCtx, Lifecycle, Rejection};
 use rivven_transport_rpc::internal::{Phases as _, lock};
 
 /// Time that the shards without a successor get to close at a shutdown.
@@ -54,6 +55,19 @@ impl SetStatus {
 pub(crate) struct ShardService {
     sets: Mutex<Vec<Arc<SetStatus>>>,
     ownerships: Lifecycle,
+    /// Methods that the sets serve, by their ids.
+    pub(crate) methods: Mutex<BTreeMap<u16, ServedMethod>>,
+}
+
+/// Function that calls a method on this node, with an encoded request.
+type LocalCall = fn(Arc<Context>, Bytes, CallCtx) -> ServiceFuture<'static, Result<Bytes, Rejection>>;
+
+/// Method of a set of shards.
+#[derive(Clone, Debug)]
+pub(crate) struct ServedMethod {
+    pub(crate) set: TopicName,
+    pub(crate) name: &'static str,
+    pub(crate) call: LocalCall,
 }
 
 impl ShardService {

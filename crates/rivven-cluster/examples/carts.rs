@@ -44,8 +44,7 @@ async fn add(kv: Kv, cache: Arc<Cache>, (customer, item): (String, String)) -> R
 pub(crate) fn serve(node: &Cluster) -> Result<(), StartError> {
     let kv = node.kv();
     let carts = node.shards("carts", 32, async |_shard| Ok(Cache::default()))?;
-    carts.serve(Add, move |cache, request| add(kv.clone(), cache, request));
-    Ok(())
+    carts.serve(Add, move |cache, request| add(kv.clone(), cache, request))
 }
 
 #[tokio::main]

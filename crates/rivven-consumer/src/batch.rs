@@ -224,7 +224,8 @@ impl BatchConsumer {
         }
     }
 
-    /// Continues `partition` at `offset`, which is a `u64` or a [`Position`]. The next commit stores this offset.
+    /// Continues `partition` at `offset`, which is a `u64` or a [`Position`](rivven_cluster::Position). The next commit
+    /// stores this offset.
     ///
     /// Acknowledgements of the partition's earlier deliveries are ignored from now on. Returns `false` and does nothing
     /// if the partition has moved.

@@ -62,7 +62,8 @@ impl StateError {
 
     /// Failure to encode or decode `what`.
     pub(crate) fn encoding(name: &str, what: &str, cause: impl fmt::Display) -> Self {
-        let remedy = "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or `serde_json::Value`";
+        let remedy = "use the types of the nodes, without `flatten`, `untagged`, `skip_serializing_if` or `serde_json::Value`. \
+                      A new variant of an answer or a reply is only for new commands and queries";
         Self::new(
             StateErrorKind::Encoding,
             name,

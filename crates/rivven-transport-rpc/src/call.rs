@@ -153,7 +153,7 @@ pub enum CallError {
     },
     /// The peer's handler refused the call; the code says why. Not done, except if the handler ran and its
     /// *response* could not be sent, or it says [`Rejection::maybe_executed`]: then unknown.
-    #[error("refused by the peer: {} ({})", .0.message, .0.code)]
+    #[error("{}: {} ({})", if .0.code == "maybe-executed" { "failed at the peer" } else { "refused by the peer" }, .0.message, .0.code)]
     Rejected(Rejection),
     /// This node or the peer refused the connection, because a node with the same id and another data
     /// directory is connected. Not done; retries fail until one of the two processes has ended.

@@ -118,8 +118,11 @@ fn an_effect_is_repeated_until_it_is_done_and_the_next_leader_has_a_higher_token
         sim.finding("state-work-failed", &[leader], &cause).await;
         sim.host(leader).kill().await;
         let failed = std::mem::take(&mut *sim.mail_server.lock().unwrap()).attempts;
+        let is_same = |(run, attempt): (&rivven_state::EffectRun, u32)| {
+            (run.id, run.token, run.attempt) == (id, failed[0].token, attempt)
+        };
         assert!(
-            failed.len() < 10 && failed.iter().all(|run| *run == failed[0]),
+            failed.len() < 10 && failed.iter().zip(1..).all(is_same),
             "{failed:?}"
         );
 

@@ -38,6 +38,17 @@ methods! {
     Ask = 0x8000, "test.ask", Client, 64 => 32, (String, u64) => (NodeId, u64), Roles::ANY;
 }
 
+methods! {
+    /// Takes a key. Its owner waits, and then asks the owners of all other keys.
+    AskOthers = 0x8001, "test.ask-others", Client, 64 => 0, String => ();
+}
+
+impl OwnerMethod for AskOthers {
+    fn key(key: &String) -> impl AsRef<[u8]> {
+        key
+    }
+}
+
 impl OwnerMethod for Ask {
     fn key((key, _): &Self::Request) -> impl AsRef<[u8]> {
         key
@@ -88,7 +99,7 @@ async fn start(world: &World, owners: &Owners) -> Vec<Host<Cluster>> {
                 .serve(Ask, move |shard, (_, wait_ms)| async move {
                     sleep(Duration::from_millis(wait_ms)).await;
                     Ok((id, shard.token()))
-                });
+                })?;
             Ok::<_, StartError>(cluster)
         }
     });
@@ -226,4 +237,72 @@ fn a_cart_survives_its_owner_and_the_example_stays_within_60_lines() {
     });
     let example = include_str!("../../../crates/rivven-cluster/examples/carts.rs");
     assert!(example.lines().count() <= 60);
+}
+
+#[test]
+fn shards_that_call_one_another_move_without_waiting_for_each_other() {
+    run(0, async |world| {
+        let hosts = world.cluster(3, |node| async move {
+            let cluster = Cluster::start(node.config()).await?;
+            let shards = cluster.shards("asks", SHARDS, |_| async { Ok(()) })?;
+            shards.serve(Ask, |_, _| async { Ok((0, 0)) })?;
+            let weak = cluster.downgrade();
+            shards.serve(AskOthers, move |_, _| {
+                let node = weak.upgrade().unwrap();
+                async move {
+                    sleep(SECOND).await;
+                    ask_all(&node, 0).await;
+                    Ok(())
+                }
+            })?;
+            Ok::<_, StartError>(cluster)
+        });
+        let hosts = hosts.await;
+        let node = hosts[0].cluster().unwrap();
+        sleep(20 * SECOND).await;
+        let began = Instant::now();
+        let ask = async |key: u32| {
+            let ctx = CallCtx::timeout(30 * SECOND);
+            node.call_owner::<AskOthers>("asks", &key.to_string(), ctx)
+                .await
+                .unwrap();
+        };
+        let stop = async {
+            sleep(SECOND / 2).await;
+            hosts[1].cluster().unwrap().shutdown().await
+        };
+        let (_, report) = tokio::join!(join_all((0..24).map(ask)), stop);
+        assert_eq!(report.warnings, [""; 0]);
+        assert!(began.elapsed() < 3 * SECOND, "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn a_method_has_one_set_and_a_set_without_servers_or_with_a_hung_gain_is_reported() {
+    run(0, async |world| {
+        let hosts = world.cluster(3, |node| Cluster::start(node.config())).await;
+        let nodes = Vec::from_iter(hosts.iter().map(|host| host.cluster().unwrap()));
+        let hung = nodes[1].shards("hung", 2, |_| async {
+            std::future::pending::<()>().await;
+            Ok(())
+        });
+        hung.unwrap().serve(Ask, |_, _| async { Ok((0, 0)) }).unwrap();
+        let other = nodes[1].shards("other", 2, |_| async { Ok(()) }).unwrap();
+        let error = other.serve(Ask, |_, _| async { Ok((0, 0)) }).unwrap_err();
+        assert!(error.to_string().contains("in the set hung"), "{error}");
+        sleep(20 * SECOND).await;
+        let findings = format!("{:?}", nodes[0].health().await.findings);
+        assert!(findings.contains("`gain` has not returned"), "{findings}");
+
+        nodes[1].shutdown().await;
+        sleep(20 * SECOND).await;
+        let findings = format!("{:?}", nodes[0].health().await.findings);
+        assert!(findings.contains("no node serves the shards hung"), "{findings}");
+        let ctx = CallCtx::timeout(SECOND);
+        let error = nodes[0]
+            .call_owner::<Ask>("hung", &("key".into(), 0), ctx)
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("no node serves a set"), "{error}");
+    });
 }

@@ -47,11 +47,11 @@ pub(super) async fn main(args: &CommonArgs) -> Result<()> {
     println!("conditions: {}; {rounds} rounds", super::usage::conditions());
     let dir = tempfile::tempdir()?;
     let mut nodes = Vec::new();
-    for config in ClusterConfig::dev_cluster(dir.path(), NODES.try_into()?)? {
+    for config in ClusterConfig::dev_cluster(dir.path(), NODES)? {
         let node = Cluster::start(config).await?;
         node.router().register::<Direct, _, _>(async |_, key| Ok(key));
         let shards = node.shards(SET, SHARDS, async |_| Ok(()))?;
-        shards.serve(ToOwner, async |_, key| Ok(key));
+        shards.serve(ToOwner, async |_, key| Ok(key))?;
         nodes.push(node);
     }
     for node in &nodes {

@@ -131,7 +131,7 @@ async fn restart(context: &mut Context<'_>, node: NodeId) -> Result<()> {
         Ok(true) => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    until("the node is ready", STEP_LIMIT, || is_ready()).await?;
+    until("the node is ready", STEP_LIMIT, is_ready).await?;
     sleep(STEP_PAUSE).await;
     Ok(())
 }

@@ -264,7 +264,7 @@ async fn locks(admin: Caller<'_>) {
     let third = admin.lease().await;
     let acquire = |lease: &Value, rest: &str| format!("POST /v1/locks/a/b?lease={lease}{rest}");
     admin
-        .refused("POST /v1/locks/a@b?lease=1", "", "400 invalid-lock-name")
+        .refused("POST /v1/locks/a,b?lease=1", "", "400 invalid-lock-name")
         .await;
     let lock = admin.0.cluster.lock("a/b").with_ttl(10 * LIMIT);
     let guard = lock.lock().await.unwrap();

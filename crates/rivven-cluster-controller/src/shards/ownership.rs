@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use rivven_cluster_client::Lapsed;
+use rivven_cluster_client::{Lapsed, requester::NodeRequester};
 use rivven_cluster_runtime::{context::Context, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_transport::{Lifecycle, Rejection, TaskGroup};
@@ -11,10 +11,13 @@ use rivven_transport_rpc::internal::{Phases as _, lock};
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
-use super::program::{Shard, ShardOwner};
+use super::{
+    nested,
+    program::{Shard, ShardOwner},
+};
 use crate::{Duties, Duty, Lead, Release, ReportError, duty::DutySource, shard_status::SetStatus};
 
 /// Target of the log lines, which the log filters of operators may name.
@@ -26,6 +29,9 @@ const MAX_STEP_TIME: Duration = Duration::from_secs(60);
 /// Time that a call waits at the new owner for the gain, before its caller has to try again.
 const GAIN_WAIT: Duration = Duration::from_millis(250);
 
+/// Time after which a gain that still runs is reported.
+const SLOW_GAIN: Duration = Duration::from_secs(10);
+
 /// First and longest pause after a failed gain.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
@@ -35,6 +41,8 @@ struct Open<D> {
     lead: Lead,
     data: Arc<D>,
     calls: Lifecycle,
+    /// Calls from the handlers of shards that move. They are admitted until `calls` have ended.
+    awaited_calls: Lifecycle,
 }
 
 /// Task that carries out the latest duty of a shard.
@@ -45,19 +53,17 @@ struct Running {
 }
 
 /// Program's owner of one set, with the shards that it has.
-pub(super) struct Owner<O: ShardOwner> {
-    program: O,
+pub(super) struct Owner<D> {
     pub(super) status: Arc<SetStatus>,
-    open: watch::Sender<BTreeMap<u32, Arc<Open<O::Data>>>>,
+    open: watch::Sender<BTreeMap<u32, Arc<Open<D>>>>,
     context: Arc<Context>,
     published: Arc<Published>,
     tasks: TaskGroup,
 }
 
-impl<O: ShardOwner> Owner<O> {
-    pub(super) fn new(program: O, status: Arc<SetStatus>, node: &DutySource) -> Self {
+impl<D: Send + Sync + 'static> Owner<D> {
+    pub(super) fn new(status: Arc<SetStatus>, node: &DutySource) -> Self {
         Self {
-            program,
             status,
             open: watch::Sender::default(),
             context: Arc::clone(&node.context),
@@ -67,20 +73,21 @@ impl<O: ShardOwner> Owner<O> {
     }
 
     /// Carries out the duties. Those of one shard run one after the other, and no shard waits for another.
-    pub(super) async fn run(self: Arc<Self>, mut duties: Duties) {
+    pub(super) async fn run(self: Arc<Self>, program: Arc<impl ShardOwner<Data = D>>, mut duties: Duties) {
         let mut running = BTreeMap::<u32, Running>::new();
         while let Some(duty) = duties.next().await {
             let number = duty.replica().partition;
             let previous = running.remove(&number).map(|running| running.task);
             let (end, ended) = oneshot::channel();
             let owner = Arc::clone(&self);
+            let program = Arc::clone(&program);
             let task = self.tasks.spawn(async move {
                 if let Some(previous) = previous {
                     // An error is a panic in `lose`, after which the shard is closed too.
                     let _ = previous.await;
                 }
                 match duty {
-                    Duty::Lead(lead) => owner.own(lead, ended).await,
+                    Duty::Lead(lead) => owner.own(&*program, lead, ended).await,
                     Duty::Release(request) => release(request, ended).await,
                     Duty::Follow(_) | Duty::Close(_) => {}
                 }
@@ -90,7 +97,7 @@ impl<O: ShardOwner> Owner<O> {
     }
 
     /// Gains a shard, keeps it open until its duty has `ended`, and loses it.
-    async fn own(&self, lead: Lead, ended: oneshot::Receiver<()>) {
+    async fn own(&self, program: &impl ShardOwner<Data = D>, lead: Lead, ended: oneshot::Receiver<()>) {
         let status = &self.status;
         let replica = lead.replica().clone();
         let number = replica.partition;
@@ -111,7 +118,7 @@ impl<O: ShardOwner> Owner<O> {
         let gained = tokio::select! {
             biased;
             () = &mut ended => None,
-            gained = self.gain(&lead) => gained,
+            gained = self.gain(program, &lead) => gained,
         };
         lock(&status.failures).remove(&number);
         let Some(data) = gained else {
@@ -121,23 +128,33 @@ impl<O: ShardOwner> Owner<O> {
             lead,
             data: Arc::new(data),
             calls: Lifecycle::default(),
+            awaited_calls: Lifecycle::default(),
         });
         lock(&status.open).insert(number);
         self.open
             .send_modify(|all| drop(all.insert(number, Arc::clone(&open))));
         ended.await;
-        self.open.send_modify(|all| drop(all.remove(&number)));
         lock(&status.open).remove(&number);
-        self.close(&open).await;
+        self.close(program, &open).await;
+        self.open.send_modify(|all| drop(all.remove(&number)));
     }
 
     /// Repeats `gain` of the program until it succeeds. `None` if the ownership ends before.
-    async fn gain(&self, lead: &Lead) -> Option<O::Data> {
+    async fn gain(&self, program: &impl ShardOwner<Data = D>, lead: &Lead) -> Option<D> {
         let mut pause = FIRST_PAUSE;
         loop {
             lead.ready().await.ok()?;
-            let gain = AssertUnwindSafe(async { self.program.gain(Shard(lead.clone())).await });
-            let error = match gain.catch_unwind().await {
+            let gain = AssertUnwindSafe(async { program.gain(Shard(lead.clone())).await });
+            let mut gain = std::pin::pin!(gain.catch_unwind());
+            let gained = match timeout(SLOW_GAIN, &mut gain).await {
+                Ok(gained) => gained,
+                Err(_) => {
+                    let cause = format!("`gain` has not returned within {SLOW_GAIN:?}");
+                    lock(&self.status.failures).insert(lead.replica().partition, cause);
+                    gain.await
+                }
+            };
+            let error = match gained {
                 Ok(Ok(data)) => return Some(data),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "it has panicked".to_owned(),
@@ -151,12 +168,19 @@ impl<O: ShardOwner> Owner<O> {
     }
 
     /// Waits for the running calls of a shard, and tells the program of the loss.
-    async fn close(&self, open: &Open<O::Data>) {
+    async fn close(&self, program: &impl ShardOwner<Data = D>, open: &Open<D>) {
         let shard = open.lead.replica();
         let time = self.context.lifecycle.finish_time().min(MAX_STEP_TIME);
         open.calls.stop();
+        let deadline = Instant::now() + time;
         let mut cut = open.calls.finish(time).await;
-        let lost = self.program.lose(Arc::clone(&open.data));
+        open.awaited_calls.stop();
+        cut.extend(
+            open.awaited_calls
+                .finish(deadline.saturating_duration_since(Instant::now()))
+                .await,
+        );
+        let lost = program.lose(Arc::clone(&open.data));
         if timeout(MAX_STEP_TIME, lost).await.is_err() {
             cut.push("`lose`".into());
         }
@@ -178,18 +202,23 @@ impl<O: ShardOwner> Owner<O> {
         &self,
         number: u32,
         name: &'static str,
-        handler: impl FnOnce(Arc<O::Data>) -> F,
+        handler: impl FnOnce(Arc<D>) -> F,
     ) -> Result<T, Rejection> {
         let found = self.open.borrow().get(&number).cloned();
         let open = match found {
             Some(open) => open,
             None => self.await_gain(number).await?,
         };
-        let work = open.calls.begin(name).ok_or(Lapsed::Superseded)?;
+        let awaited = || nested::is_awaited().then(|| open.awaited_calls.begin(name))?;
+        let work = open
+            .calls
+            .begin(name)
+            .or_else(awaited)
+            .ok_or(Lapsed::Superseded)?;
         open.lead.check()?;
         let answer = tokio::select! {
             biased;
-            answer = handler(Arc::clone(&open.data)) => answer,
+            answer = NodeRequester::in_shard((open.lead.replica().topic_id, number), handler(Arc::clone(&open.data))) => answer,
             () = work.cut() => return Err(Rejection::maybe_executed("the shard has moved, and the handler has not ended in time")),
         };
         // The handler may have taken so long that another node owns the shard.
@@ -202,7 +231,7 @@ impl<O: ShardOwner> Owner<O> {
     }
 
     /// Waits briefly for a shard that this node is about to open. Any other call must go to the owner at once.
-    async fn await_gain(&self, number: u32) -> Result<Arc<Open<O::Data>>, Lapsed> {
+    async fn await_gain(&self, number: u32) -> Result<Arc<Open<D>>, Lapsed> {
         let is_gaining = self.published.read(|state| {
             let set = state.map().topic(self.status.name.as_ref());
             let shard = set.and_then(|set| set.partition(number));

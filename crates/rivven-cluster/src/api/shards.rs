@@ -14,7 +14,12 @@ impl Cluster {
     ///
     /// # Errors
     /// [`StartError::InvalidService`]: the name or the count is not valid, or this node serves the set already.
-    pub fn shards<O: ShardOwner>(&self, name: &str, count: u32, owner: O) -> Result<Shards<O>, StartError> {
+    pub fn shards<O: ShardOwner>(
+        &self,
+        name: &str,
+        count: u32,
+        owner: O,
+    ) -> Result<Shards<O::Data>, StartError> {
         self.0
             .duties
             .serve_shards(self.router(), self.kv(), name, count, owner)

@@ -205,7 +205,7 @@ async fn an_election_tells_who_leads(nodes: &[Cluster], client: &Client) {
 
 async fn bad_input_is_refused(node: &Cluster) {
     let long = "a".repeat(201);
-    for name in ["", "a@b", "a b", "ä", "a\0", long.as_str()] {
+    for name in ["", "a%b", "a b", "ä", "a\0", long.as_str()] {
         let error = node.lock(name).lock().await.unwrap_err();
         assert_eq!(error.code(), "invalid-lock-name", "{error}");
         let error = node.election(name).leader().await.unwrap_err();
@@ -282,8 +282,9 @@ async fn a_shutdown_releases_dropped_guards_and_no_others() {
     client.shutdown().await;
     drop(acquire(&lock(nodes[2].kv(), "of-node")).await);
     let warnings = nodes[2].shutdown().await.warnings;
+    let of_locks = Vec::from_iter(warnings.iter().filter(|warning| warning.contains("lock")));
     assert!(
-        warnings.iter().all(|warning| !warning.contains("lock")),
+        matches!(of_locks[..], [warning] if warning.contains("elections held, so")),
         "{warnings:?}"
     );
     for name in ["of-client", "of-node"] {

@@ -181,7 +181,7 @@ where
     }
 
     fn upgrade(old: Encoded<'_>) -> Result<Self, BoxError> {
-        Ok(old.decode()?)
+        old.decode()
     }
 }
 

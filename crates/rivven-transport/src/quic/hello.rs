@@ -353,7 +353,7 @@ mod tests {
         let expected = [
             "5256564e",
             "0001",
-            "0001",
+            "0002",
             "01",
             "01010101010101010101010101010101",
             "0000000000000002",
@@ -389,7 +389,7 @@ mod tests {
             assert_eq!(Hello::decode(&bytes, VERSIONS), Err(expected));
         };
         check(0, b'X', Refusal::Malformed);
-        check(5, 2, Refusal::Malformed);
+        check(5, 3, Refusal::Malformed);
         check(8, 3, Refusal::Malformed);
         check(LEN - 19, 5, Refusal::Malformed);
         let future = Hello {

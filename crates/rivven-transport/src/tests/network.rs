@@ -83,7 +83,7 @@ methods! {
     /// Without a handler.
     Unknown = 0x8004, "unknown", Client, 16 => 16, () => ();
     /// [`Echo`] in another class, as a peer of another release may have it.
-    RaftEcho = Echo::ID, "raft-echo", Raft, 64 => 64, String => (NodeId, String);
+    RaftEcho = Echo::ID, "echo", Raft, 64 => 64, String => (NodeId, String);
 }
 
 async fn each_failure_tells_whether_the_peer_has_acted(start: Start) {

@@ -88,7 +88,7 @@ pub(crate) async fn start(
     shards.serve(Shop, async |journal, (_, item)| {
         journal.work(item, WORK).await;
         Ok(())
-    });
+    })?;
     let of_job = journal.clone();
     node.singleton("billing", move |run| bill(of_job.clone(), run))?;
     node.tasks()

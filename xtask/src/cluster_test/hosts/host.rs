@@ -169,7 +169,7 @@ impl Machine for Host {
     fn spawn(&self, command: &mut Command) -> io::Result<Child> {
         if self.clock.exists() {
             command
-                .env("LD_PRELOAD", libfaketime()?)
+                .env("LD_PRELOAD", crate::program::libfaketime()?)
                 .env("FAKETIME_TIMESTAMP_FILE", &self.clock)
                 .env("FAKETIME_CACHE_DURATION", "1")
                 .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
@@ -183,16 +183,4 @@ impl Machine for Host {
             SocketAddr::V6(_) => TcpSocket::new_v6(),
         })
     }
-}
-
-/// Path of the library that shifts the wall clock of a process. Hosts share the kernel's, so nodes need no hook for
-/// this.
-fn libfaketime() -> io::Result<PathBuf> {
-    let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let mut paths = [&folder, "/usr/lib64", "/usr/lib"]
-        .into_iter()
-        .map(|folder| Path::new(folder).join("faketime/libfaketimeMT.so.1"));
-    paths
-        .find(|path| path.exists())
-        .ok_or_else(|| io::Error::other("a wrong clock needs libfaketime; install the package `libfaketime`"))
 }

@@ -1,6 +1,7 @@
 //! Findings about partitions.
 
-use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
+use rivven_cluster_runtime::{Action, ActionKind, BackupKind, BackupNote, ProblemKind, shell_quoted};
+use rivven_transport::identity::date_text;
 use rivven_types::NodeId;
 
 use crate::cluster_health::{
@@ -19,8 +20,20 @@ pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         below_minimum(survey, group),
         under_replicated(survey, group),
         single_replica(&group.partitions),
+        unserved_shards(survey),
     ];
     findings.into_iter().flatten().collect()
+}
+
+fn unserved_shards(survey: &Survey) -> Option<HealthFinding> {
+    let name = survey.unserved_sets.first()?;
+    let finding = HealthFinding::of(ProblemKind::ShardsNotServed, &[])
+        .title(format!("no node serves the shards {name}"))
+        .message(format!(
+            "Their calls fail. Deploy a program that serves them. If they are no longer needed, run `rivven-node topic \
+             delete {name}`."
+        ));
+    Some(finding.command("rivven-node status --watch"))
 }
 
 /// Title about some partitions, with the verb for one and for several.
@@ -44,7 +57,7 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
     }
     let first = report.first_leaderless.as_ref();
     if let Some(first) = first.filter(|first| first.disks_are_gone) {
-        return Some(after_restore(finding(&[]), first));
+        return Some(after_restore(survey, finding(&[]), first));
     }
     let first = first.filter(|first| first.complete == 0);
     if let Some(first) = first.filter(|first| !first.lacking.is_empty()) {
@@ -53,7 +66,7 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
             .failed_last_copy
             .filter(|node| !first.lacking.contains(node));
         let concerned: Vec<NodeId> = first.lacking.iter().copied().chain(failed).collect();
-        return Some(without_storage(finding(&concerned), first));
+        return Some(without_storage(survey, finding(&concerned), first));
     }
     if let Some((first, holder)) = first.and_then(|first| Some((first, first.failed_last_copy?))) {
         return Some(with_failed_holder(survey, finding(&[holder]), first, holder));
@@ -67,19 +80,54 @@ fn leaderless(survey: &Survey, group: &Group) -> Option<HealthFinding> {
 }
 
 /// Completes the finding about a partition whose replicas all belong to data directories that the cluster has given up.
-fn after_restore(finding: HealthFinding, first: &ReplicaReport) -> HealthFinding {
+fn after_restore(survey: &Survey, finding: HealthFinding, first: &ReplicaReport) -> HealthFinding {
     let accept_loss = accept_loss(first);
     let message = format!(
         "The data directories that had {} in sync are gone, as after a restore. If the same nodes run again and still \
-         have the partition data, elect them. Otherwise elect the running replica with the most data, even an empty \
-         one: `{}`.",
+         have the partition data, elect them: `rivven-node topic elect --all --plan`. {} Only without a backup, elect \
+         the running replica with the most data, even an empty one: `{}`.",
         first.name(),
+        restore_advice(survey),
         command_of(&accept_loss)
     );
+    let mut stores = survey
+        .reports()
+        .filter_map(|(_, report)| report.built_in.store.as_ref());
+    let are_empty = stores
+        .next()
+        .is_some_and(|first| first.bytes == 0 && stores.all(|store| store.bytes == 0));
+    let command = match saved_records(survey) {
+        Some(note) if are_empty => format!("rivven-node backup restore {} --plan", shell_quoted(&note.place)),
+        Some(_) | None => "rivven-node topic elect --all --plan".to_owned(),
+    };
     finding
         .message(message)
-        .command("rivven-node topic elect --all --plan")
+        .command(command)
         .actions([Action::new(ActionKind::ElectLeaders), accept_loss])
+}
+
+/// Note of the newest backup of records. A restored cluster may know only that one was promised.
+fn saved_records(survey: &Survey) -> Option<&BackupNote> {
+    let notes = survey.backups.notes().iter();
+    let of_records = notes.filter(|note| note.kind == BackupKind::Records);
+    of_records.max_by_key(|note| note.taken_s)
+}
+
+/// Sentence about how lost records return from a backup.
+fn restore_advice(survey: &Survey) -> String {
+    let Some(note) = saved_records(survey) else {
+        return "A topic that has lost all records returns from a backup with `rivven-node backup restore DIR`, or \
+                `rivven-node records restore DIR --fill`."
+            .to_owned();
+    };
+    let date = note
+        .taken_s
+        .map(|taken_s| format!(", of {} or later", date_text(taken_s)));
+    format!(
+        "There is a {note}{}. A topic that has lost all records returns from it with `rivven-node backup restore DIR`, \
+         or `rivven-node records restore DIR --fill`.",
+        date.unwrap_or_default()
+    )
 }
 
 /// Completes the finding about a partition whose only complete replica has failed on `holder`.
@@ -152,7 +200,7 @@ fn without_holder(
 }
 
 /// Completes the finding about a partition that waits because storage is missing.
-fn without_storage(finding: HealthFinding, partition: &ReplicaReport) -> HealthFinding {
+fn without_storage(survey: &Survey, finding: HealthFinding, partition: &ReplicaReport) -> HealthFinding {
     let lost = match partition.lacked {
         (stored, acknowledged) if stored < acknowledged => {
             format!(
@@ -170,10 +218,10 @@ fn without_storage(finding: HealthFinding, partition: &ReplicaReport) -> HealthF
     let message = format!(
         "The storage of {} is missing or older than it was: {} {lost}. {start}If a volume is not mounted or a path is \
          wrong, restart the node with its storage. If `rivven-node store check DIR` finds a replica that cannot be \
-         opened, salvage it. A topic that has lost all records returns from a backup with `rivven-node records restore \
-         DIR --fill`. Only if the data is gone for good, accept the loss: `{}`.",
+         opened, salvage it. {} Only if the data is gone for good, accept the loss: `{}`.",
         nodes(&partition.lacking),
         partition.name(),
+        restore_advice(survey),
         command_of(&accept_loss)
     );
     let mut actions = Vec::new();

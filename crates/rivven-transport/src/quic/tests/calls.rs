@@ -95,9 +95,9 @@ async fn a_handler_of_a_program_that_computes_after_a_wait_holds_up_no_other_cal
 
 methods! {
     /// [`Echo`] with a longer request, as a peer of another release may have it.
-    LongEcho = Echo::ID, "long-echo", Client, 4 << 20 => 1 << 20, String => (NodeId, String);
+    LongEcho = Echo::ID, "echo", Client, 4 << 20 => 1 << 20, String => (NodeId, String);
     /// [`Echo`] with a shorter response.
-    ShortEcho = Echo::ID, "short-echo", Client, 64 => 1, String => (NodeId, String);
+    ShortEcho = Echo::ID, "echo", Client, 64 => 1, String => (NodeId, String);
 }
 
 #[tokio::test]
