@@ -1,14 +1,23 @@
 //! [`Archive`]: the topics of one backup, for reading.
 
-use std::{collections::BTreeMap, fmt, io::Read, path::Path};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fmt,
+    io::Read,
+    panic::{RefUnwindSafe, UnwindSafe},
+    path::Path,
+};
+
+use rivven_cluster::identity::Authorities;
 
 use crate::{
     directory::{
-        layout::{Kind, Layout},
+        layout::{Kind, Layout, ManifestName},
         reader::{self, DirectoryReader},
     },
     error::ArchiveError,
     manifest::{Chunk, Manifest, SavedTopic, count},
+    omission::{self, Omission},
     progress::Progress,
     stream::StreamReader,
 };
@@ -26,13 +35,26 @@ pub struct Selection {
     /// Time at which reading stops, in milliseconds since 1970. In each partition, reading stops before the first
     /// record whose timestamp is at or after this time.
     pub until_ms: Option<u64>,
+    /// If set, only a backup is read that a node or an operator under these authorities has signed. A stream shows that
+    /// only at its end.
+    pub authorities: Option<Authorities>,
+    /// Whether a topic is read from an earlier backup if files of the selected one are missing or short, as in a copy
+    /// that was made during a save. [`Archive::skipped`] then names them. Default `false`.
+    pub skips_unfinished: bool,
 }
+
+// Authorities never change, so a panic cannot leave them in a broken state.
+impl UnwindSafe for Selection {}
+impl RefUnwindSafe for Selection {}
 
 /// Reader for the saved topics in a backup directory or a stream. Its methods block.
 pub struct Archive {
     pub(crate) manifest: Manifest,
     pub(crate) until_ms: Option<u64>,
     source: Source,
+    /// Whether no topics were named.
+    is_whole: bool,
+    skipped: Vec<ArchiveError>,
 }
 
 enum Source {
@@ -46,21 +68,42 @@ impl Archive {
     /// # Errors
     /// The selected backup or topic is missing, or a manifest that must be read to find it is damaged.
     pub fn open(dir: &Path, selection: &Selection) -> Result<Self, ArchiveError> {
-        let layout = Layout::of(dir);
-        let mut names = layout.expected_manifests()?;
+        let mut layout = Layout::of(dir);
+        layout.authorities.clone_from(&selection.authorities);
+        let all = layout.expected_manifests()?;
+        let mut names = all.clone();
         if let Some(number) = selection.backup {
             names.retain(|name| name.number == number);
             if names.is_empty() {
                 return Err(ArchiveError::not_found(dir, format!("backup {number}")));
             }
         }
+        let mut skipped = Vec::new();
+        while selection.skips_unfinished
+            && let [_, .., newest] = names[..]
+            && let Err(error @ ArchiveError::Damaged { .. }) = layout.manifest(newest)
+        {
+            skipped.push(error);
+            names.pop();
+        }
         let manifests = names.into_iter().rev().map(|name| layout.manifest(name));
-        let manifest = selection.choose(dir, manifests)?;
+        let mut manifest = selection.choose(dir, manifests)?;
+        if selection.skips_unfinished {
+            skipped.extend(replace_unfinished(&layout, &all, &mut manifest.topics));
+        }
+        if selection.authorities.is_some() {
+            manifest
+                .topics
+                .iter()
+                .try_for_each(|topic| topic.require_proven(dir))?;
+        }
         let source = Source::Directory(DirectoryReader::new(layout, &manifest.topics));
         Ok(Self {
             manifest,
             until_ms: selection.until_ms,
             source,
+            is_whole: selection.topics.is_empty(),
+            skipped,
         })
     }
 
@@ -80,11 +123,13 @@ impl Archive {
                 "numbered backups, as a directory has",
             ));
         }
-        let (reader, manifest) = StreamReader::begin(input, name)?;
+        let (reader, manifest) = StreamReader::begin(input, name, selection.authorities.clone())?;
         Ok(Self {
             manifest: selection.choose(name, [Ok(manifest)])?,
             until_ms: selection.until_ms,
             source: Source::Stream(reader),
+            is_whole: selection.topics.is_empty(),
+            skipped: Vec::new(),
         })
     }
 
@@ -98,6 +143,39 @@ impl Archive {
     #[must_use]
     pub fn topics(&self) -> &[SavedTopic] {
         &self.manifest.topics
+    }
+
+    /// Reasons for which [`Selection::skips_unfinished`] has passed over newer backups.
+    #[must_use]
+    pub fn skipped(&self) -> &[ArchiveError] {
+        &self.skipped
+    }
+
+    /// Finds all records that an earlier backup in the directory has, and the selected one lacks, by their offsets.
+    #[must_use]
+    pub fn omissions(&self) -> Vec<Omission> {
+        let Source::Directory(DirectoryReader { layout, .. }) = &self.source else {
+            return Vec::new();
+        };
+        // A backup whose manifest cannot be read cannot be restored either.
+        let names = layout.manifests().unwrap_or_default().into_iter().rev();
+        let earlier = names.filter_map(|name| Some((name.number, layout.manifest(name).ok()?.topics)));
+        omission::find(self.topics(), self.is_whole, earlier)
+    }
+
+    /// Whether a restore would bring back no record. Reads until it finds one before [`Selection::until_ms`].
+    ///
+    /// # Errors
+    /// Returns the first damage that it finds.
+    pub fn is_empty(mut self) -> Result<bool, ArchiveError> {
+        let until_ms = self.until_ms.unwrap_or(u64::MAX);
+        while let Some(chunk) = self.next()? {
+            let is_selected = self.topics().iter().any(|topic| topic.id == chunk.topic);
+            if is_selected && chunk.batches.iter().any(|batch| batch.time_ms() < until_ms) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Finds the selected topics for which an earlier backup has records that the selected backup lacks. Maps the name
@@ -186,6 +264,43 @@ impl Archive {
             Source::Stream(reader) => reader.next(),
         }
     }
+}
+
+/// Replaces each topic that has a missing or short file with its newest earlier version that has none. Returns what is wrong
+/// with the replaced ones.
+fn replace_unfinished(
+    layout: &Layout,
+    names: &[ManifestName],
+    topics: &mut [SavedTopic],
+) -> Vec<ArchiveError> {
+    let broken_file = |topic: &SavedTopic| topic.files().find(|file| !layout.is_whole(file)).cloned();
+    let mut unfinished = BTreeMap::new();
+    for topic in topics {
+        if let Some(file) = broken_file(topic) {
+            unfinished.insert(topic.info.name.clone(), (topic, file));
+        }
+    }
+    let mut replaced = Vec::new();
+    for name in names.iter().rev() {
+        if unfinished.is_empty() {
+            break;
+        }
+        for earlier in layout.manifest(*name).unwrap_or_default().topics {
+            if let Entry::Occupied(entry) = unfinished.entry(earlier.info.name.clone())
+                && earlier.taken_ms < entry.get().0.taken_ms
+                && broken_file(&earlier).is_none()
+            {
+                let (topic, file) = entry.remove();
+                let cause = format!(
+                    "it is missing or short, so {} comes from backup {}",
+                    earlier.info.name, name.number
+                );
+                replaced.push(ArchiveError::damaged(&layout.file_path(&file), cause));
+                *topic = earlier;
+            }
+        }
+    }
+    replaced
 }
 
 impl fmt::Debug for Archive {

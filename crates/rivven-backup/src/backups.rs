@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_cluster::{Client, Cluster, calls::Requester, transport::TaskGroup};
+use rivven_cluster::{Client, Cluster, Kv, calls::Requester, transport::TaskGroup};
 use rivven_group::Groups;
 use rivven_log::LogClient;
 
@@ -14,6 +14,7 @@ use crate::error::ArchiveError;
 pub struct Backups {
     pub(crate) logs: LogClient,
     pub(crate) groups: Groups,
+    pub(crate) kv: Kv,
     pub(crate) tasks: TaskGroup,
 }
 
@@ -22,6 +23,7 @@ impl From<&Client> for Backups {
         Self {
             logs: client.into(),
             groups: client.into(),
+            kv: client.kv(),
             tasks: Requester::from(client).tasks(),
         }
     }
@@ -33,6 +35,7 @@ impl From<&Cluster> for Backups {
         Self {
             logs: cluster.into(),
             groups: cluster.into(),
+            kv: cluster.kv(),
             tasks: cluster.tasks(),
         }
     }

@@ -10,6 +10,8 @@ pub(crate) mod writer;
 
 use std::{collections::BTreeMap, path::Path};
 
+use rivven_cluster::identity::Authorities;
+
 use self::layout::Layout;
 use crate::{
     error::ArchiveError,
@@ -34,7 +36,10 @@ pub struct Listed {
 /// # Errors
 /// The directory cannot be read, or has no backup.
 pub fn list(dir: &Path) -> Result<impl DoubleEndedIterator<Item = Listed> + use<>, ArchiveError> {
-    let layout = Layout::of(dir);
+    list_in(Layout::of(dir))
+}
+
+fn list_in(layout: Layout) -> Result<impl DoubleEndedIterator<Item = Listed>, ArchiveError> {
     Ok(layout.expected_manifests()?.into_iter().map(move |name| Listed {
         number: name.number,
         is_other_history: name.kind == layout::Kind::OtherHistory,
@@ -47,17 +52,38 @@ pub fn list(dir: &Path) -> Result<impl DoubleEndedIterator<Item = Listed> + use<
 /// # Errors
 /// As [`list`].
 pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, ArchiveError> {
-    let layout = Layout::of(dir);
+    verify_in(&Layout::of(dir), progress)
+}
+
+/// Like [`verify`], and returns an error for each backup that no node or operator under `authorities` has signed.
+///
+/// # Errors
+/// As [`list`].
+pub fn verify_from(
+    dir: &Path,
+    authorities: &Authorities,
+    progress: &Progress,
+) -> Result<Vec<ArchiveError>, ArchiveError> {
+    let mut layout = Layout::of(dir);
+    layout.authorities = Some(authorities.clone());
+    verify_in(&layout, progress)
+}
+
+fn verify_in(layout: &Layout, progress: &Progress) -> Result<Vec<ArchiveError>, ArchiveError> {
+    let mut unproven = BTreeMap::new();
     let mut damage = Vec::new();
     let mut files = BTreeMap::new();
     // Collect each file once, from the newest backup that uses it. Backups share files and only append to them, so
     // checking the part that the newest backup uses also checks the parts that older backups use.
-    for listed in list(dir)?.rev() {
+    for listed in list_in(layout.clone())?.rev() {
         for topic in listed
             .topics
             .map_err(|error| damage.push(error))
             .unwrap_or_default()
         {
+            if let (Some(_), Err(error)) = (&layout.authorities, topic.require_proven(&layout.root)) {
+                unproven.insert(topic.info.name.clone(), error);
+            }
             for file in topic.files() {
                 let (_, _, backups) = files.entry(file.name()).or_insert_with(|| {
                     progress.expect(count(&file.offsets));
@@ -71,9 +97,10 @@ pub fn verify(dir: &Path, progress: &Progress) -> Result<Vec<ArchiveError>, Arch
             }
         }
     }
-    damage.extend(layout.heads().err());
+    damage.extend(unproven.into_values());
+    damage.extend(layout.heads(layout.authorities.as_ref()).err());
     for (topic, file, backups) in files.values() {
-        if let Err(mut found) = reader::check(&layout, topic, file, progress) {
+        if let Err(mut found) = reader::check(layout, topic, file, progress) {
             if let ArchiveError::Damaged { cause, .. } = &mut found.error {
                 *cause = format!(
                     "{cause} (backups {} to {} use the file)",

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::disk;
+use rivven_cluster::{disk, identity::SignatureError};
 use rivven_group::GroupError;
 use rivven_log::LogError;
 
@@ -28,6 +28,26 @@ pub enum ArchiveError {
         /// Path of the file, or name of the stream.
         path: PathBuf,
         /// Place and kind of the damage.
+        cause: String,
+    },
+    /// A manifest or a stream was changed after it was signed, or its signer is no node or operator of its cluster.
+    #[error("{} is not authentic: {cause}; use another copy, or check that --ca names the authority of its cluster", path.display())]
+    NotAuthentic {
+        /// Path of the file, or name of the stream.
+        path: PathBuf,
+        /// Result of the check.
+        #[source]
+        cause: SignatureError,
+    },
+    /// Nothing proves the origin of a backup, or of some of its records.
+    #[error(
+        "{}: {cause}, as when a release before 0.1.5 has saved it; leave out --ca if you trust the files, and save into a new \
+         directory to get a signed backup", path.display()
+    )]
+    NotSigned {
+        /// Path of the file or directory, or name of the stream.
+        path: PathBuf,
+        /// Part that has no signature.
         cause: String,
     },
     /// The directory or stream lacks the requested backup or topic, or was written by a later release.
@@ -103,6 +123,8 @@ impl ArchiveError {
                 "archive-unusable"
             }
             Self::Damaged { .. } => "backup-damaged",
+            Self::NotAuthentic { .. } => "backup-not-authentic",
+            Self::NotSigned { .. } => "backup-not-signed",
             Self::NotFound { .. } => "backup-not-found",
             Self::Changed { .. } => "records-changed",
             Self::Log { cause, .. } => cause.code(),
@@ -128,6 +150,20 @@ impl ArchiveError {
 
     pub(crate) fn damaged(path: &Path, cause: impl Into<String>) -> Self {
         Self::Damaged {
+            path: path.to_owned(),
+            cause: cause.into(),
+        }
+    }
+
+    pub(crate) fn not_authentic(path: &Path) -> impl Fn(SignatureError) -> Self {
+        move |cause| Self::NotAuthentic {
+            path: path.to_owned(),
+            cause,
+        }
+    }
+
+    pub(crate) fn not_signed(path: &Path, cause: impl Into<String>) -> Self {
+        Self::NotSigned {
             path: path.to_owned(),
             cause: cause.into(),
         }

@@ -14,22 +14,27 @@ mod backups;
 mod directory;
 mod error;
 mod manifest;
+mod omission;
+mod options;
 mod progress;
 mod restore;
 mod save;
 mod scheduled;
+mod signature;
 mod stream;
 #[cfg(test)]
 mod tests;
 
 pub use archive::{Archive, Selection};
 pub use backups::Backups;
-pub use directory::{Listed, list, verify};
+pub use directory::{Listed, list, verify, verify_from};
 pub use error::ArchiveError;
 pub use manifest::{SavedPartition, SavedTopic, TopicInfo};
+pub use omission::Omission;
+pub use options::SaveOptions;
 pub use progress::Progress;
 pub use restore::{RestoreTarget, RestoredTopic};
-pub use save::{SaveOptions, Saved};
+pub use save::Saved;
 pub use scheduled::schedule;
 
 /// Number of partitions that are copied at a time. Each partition holds a few chunks in memory.

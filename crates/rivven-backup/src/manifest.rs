@@ -1,11 +1,13 @@
 //! [`Manifest`]: the content of one backup. `docs/formats/backup.md` describes its bytes.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, path::Path};
 
 use rivven_cluster::{LeaderEpoch, Position, TopicId};
 use rivven_group::Offset;
 use rivven_log::Batch;
 use serde::{Deserialize, Serialize};
+
+use crate::error::ArchiveError;
 
 /// First line of a stream and of each manifest. It holds the name and the version of the format.
 pub(crate) const FORMAT: &str = "rivven-records 1\n";
@@ -48,6 +50,9 @@ pub struct SavedTopic {
     /// Committed offsets of consumer groups, by group and partition. They were read before the end offsets of the
     /// partitions, so that no group offset lies beyond the saved records.
     pub groups: GroupOffsets,
+    /// Whether the topic was carried over from a manifest whose origin was not proven.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unproven: bool,
 }
 
 impl SavedTopic {
@@ -56,6 +61,29 @@ impl SavedTopic {
     pub fn records(&self) -> u64 {
         let counts = self.partitions.iter().map(|partition| count(&partition.offsets));
         counts.fold(0, u64::saturating_add)
+    }
+
+    /// Approximate size of the records in bytes; 0 in a stream.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let of_partition = |partition: &SavedPartition| {
+            // The first file may begin with records that have expired.
+            let share = |file: &SavedFile| {
+                let kept = count(&(file.offsets.start.max(partition.offsets.start)..file.offsets.end));
+                u128::from(file.bytes) * u128::from(kept) / u128::from(count(&file.offsets).max(1))
+            };
+            partition.files.iter().map(share).sum::<u128>()
+        };
+        u64::try_from(self.partitions.iter().map(of_partition).sum::<u128>()).unwrap_or(u64::MAX)
+    }
+
+    /// Fails unless the signature of its manifest, which is in `path`, proves all of this topic.
+    pub(crate) fn require_proven(&self, path: &Path) -> Result<(), ArchiveError> {
+        if !self.is_unproven && self.files().all(|file| file.sha256.is_some()) {
+            return Ok(());
+        }
+        let cause = format!("no signature covers some records of {}", self.info.name);
+        Err(ArchiveError::not_signed(path, cause))
     }
 
     /// Whether this saved topic has records that a later backup lacks. `later` is the topic of the same name in that
@@ -94,6 +122,10 @@ impl SavedPartition {
             time_ms: 0,
             files: Vec::new(),
         }
+    }
+
+    pub(crate) fn forget_digests(&mut self) {
+        self.files.iter_mut().for_each(|file| file.sha256 = None);
     }
 
     pub(crate) const fn end(&self) -> End {
@@ -151,6 +183,9 @@ pub(crate) struct SavedFile {
     pub(crate) created_ms: u64,
     pub(crate) bytes: u64,
     pub(crate) crc32c: u32,
+    /// [`Chain`](crate::signature::Chain) of the batches. `None` if no signed backup has written all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sha256: Option<String>,
 }
 
 impl SavedFile {

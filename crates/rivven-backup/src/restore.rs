@@ -95,7 +95,7 @@ impl Backups {
             .values()
             .map(|partition| partition.log.topic_id())
             .collect();
-        let mut present = self.group_offsets(&ids).await?;
+        let (mut present, _) = self.group_offsets(&ids).await?;
         let mut restored = Vec::new();
         for (topic, target) in topics.iter().zip(targets) {
             let own: Vec<&Partition> = partitions

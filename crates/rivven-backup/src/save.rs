@@ -3,16 +3,18 @@
 mod source;
 
 use std::{
-    collections::BTreeSet,
     io::Write,
-    num::NonZeroUsize,
     path::Path,
     sync::{Arc, Mutex},
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rivven_cluster::{TopicId, WriteError, raft::DiskReserve, unix_ms};
-use rivven_log::RESTORING_SETTING;
+use rivven_cluster::{
+    TopicId, WriteError,
+    lifecycle::{BackupKind, BackupNote, BackupRun},
+    unix_ms,
+};
+use rivven_group::GroupError;
 use tokio::sync::Semaphore;
 
 use self::source::{Next, PlannedTopic, Source};
@@ -22,62 +24,11 @@ use crate::{
     directory::{layout::Kind, writer::DirectoryWriter},
     error::ArchiveError,
     lock,
-    manifest::{Chunk, Manifest, SavedPartition, SavedTopic, TopicInfo, count},
+    manifest::{Chunk, Manifest, SavedPartition, SavedTopic, count},
+    options::SaveOptions,
     progress::Progress,
     stream::StreamWriter,
 };
-
-/// Options that select what a backup contains, and how many backups are kept.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct SaveOptions {
-    /// Whether the list of topics to save contains every topic of the cluster. Default `false`.
-    ///
-    /// This decides what happens to a topic that is in the previous backup, but not in the list. If `false`, the topic
-    /// is carried over unchanged into the new backup. If `true`, the topic counts as deleted, and is left out.
-    ///
-    /// If `true`, topics that are currently being restored are not saved.
-    pub is_whole_cluster: bool,
-    /// Number of backups that a directory keeps of each topic. Default: all.
-    ///
-    /// A backup counts only for the topics that it has saved, and not for those that it has carried over.
-    pub keep: Option<NonZeroUsize>,
-    cluster_id: String,
-    topics: Vec<TopicInfo>,
-    /// Names of topics that are carried over unchanged, although they are in `topics`.
-    pub(crate) skipped: BTreeSet<String>,
-    pub(crate) raft_reserve: Option<DiskReserve>,
-}
-
-impl SaveOptions {
-    /// Creates options that save `topics` of the cluster with the id `cluster_id`.
-    #[must_use]
-    pub const fn new(cluster_id: String, topics: Vec<TopicInfo>) -> Self {
-        Self {
-            is_whole_cluster: false,
-            keep: None,
-            cluster_id,
-            topics,
-            skipped: BTreeSet::new(),
-            raft_reserve: None,
-        }
-    }
-
-    /// Returns a function that tells whether a topic of the previous backup stays in the new one, if the run has not
-    /// saved it. Only a run of the whole cluster can know that a topic was deleted.
-    pub(crate) fn carried_topics(&self) -> impl Fn(&str) -> bool + use<> {
-        let existing: BTreeSet<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
-        let is_whole_cluster = self.is_whole_cluster;
-        move |name: &str| !is_whole_cluster || existing.contains(name)
-    }
-
-    pub(crate) fn readable_topics(&self) -> Vec<TopicInfo> {
-        let mut topics = self.topics.clone();
-        topics.retain(|topic| !self.skipped.contains(&topic.name));
-        topics.retain(|topic| !(self.is_whole_cluster && topic.settings.contains_key(RESTORING_SETTING)));
-        topics
-    }
-}
 
 /// Result of a backup.
 #[derive(Debug)]
@@ -96,6 +47,8 @@ pub struct Saved {
     /// Error that occurred while recording this backup in the cluster. If set, the cluster's status does not show the
     /// backup.
     pub not_noted: Option<WriteError>,
+    /// First error of each group that has a key which is no offset. The backup has all other offsets.
+    pub unreadable_offsets: Vec<GroupError>,
 }
 
 impl Backups {
@@ -111,22 +64,43 @@ impl Backups {
         options: &SaveOptions,
         progress: &Progress,
     ) -> Result<Saved, ArchiveError> {
+        let mut run = BackupRun::now(None);
+        let saved = Box::pin(self.add_backup(dir, options, progress, &mut run)).await;
+        let error = saved.as_ref().map_or_else(Some, |saved| saved.failures.first());
+        run.failure = error.map(ToString::to_string);
+        // A failure concerns the cluster only if it expects these backups.
+        if saved.is_ok()
+            || options
+                .note
+                .as_ref()
+                .is_some_and(|note| note.interval_s.is_some())
+        {
+            let dir_of_run = dir.to_owned();
+            let free = self
+                .blocking(move || Ok(BackupRun::free_bytes_in(&dir_of_run)))
+                .await;
+            run.free_bytes = free.ok().flatten();
+            self.note_run(dir, options, &run).await;
+        }
+        saved
+    }
+
+    async fn add_backup(
+        &self,
+        dir: &Path,
+        options: &SaveOptions,
+        progress: &Progress,
+        run: &mut BackupRun,
+    ) -> Result<Saved, ArchiveError> {
         let taken_ms = unix_ms();
+        let bytes_before = progress.bytes();
         let open = {
             let dir = dir.to_owned();
             let options = options.clone();
-            move || {
-                DirectoryWriter::open(
-                    &dir,
-                    &options.cluster_id,
-                    taken_ms,
-                    options.keep,
-                    options.raft_reserve.as_ref(),
-                )
-            }
+            move || DirectoryWriter::open(&dir, taken_ms, &options)
         };
         let directory = Arc::new(self.blocking(open).await?);
-        let planned = self.plan(&options.readable_topics(), taken_ms).await?;
+        let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
         for topic in planned.iter().flatten() {
             for (number, partition) in (0..).zip(&topic.saved.partitions) {
                 let saved_end = directory
@@ -169,9 +143,21 @@ impl Backups {
         let is_carried = options.carried_topics();
         let other_history = directory.kept_previous();
         let new = topics.clone();
-        let number = self
-            .blocking(move || directory.finish(new, is_carried, kind))
-            .await?;
+        // A retry copies only some topics, and so says nothing about the rate.
+        let written_bytes = options
+            .skipped
+            .is_empty()
+            .then(|| progress.bytes() - bytes_before);
+        let mut measured = run.clone();
+        let finish = move || {
+            let number = directory.finish(new, is_carried, kind)?;
+            if let Some(written_bytes) = written_bytes {
+                directory.measure(&mut measured, written_bytes);
+            }
+            Ok((number, measured))
+        };
+        let (number, measured) = self.blocking(finish).await?;
+        *run = measured;
         let not_noted = self.note(&topics, taken_ms).await.err();
         Ok(Saved {
             number: Some(number),
@@ -179,6 +165,7 @@ impl Backups {
             failures,
             other_history,
             not_noted,
+            unreadable_offsets,
         })
     }
 
@@ -194,7 +181,7 @@ impl Backups {
         progress: &Progress,
     ) -> Result<Saved, ArchiveError> {
         let taken_ms = unix_ms();
-        let planned = self.plan(&options.readable_topics(), taken_ms).await?;
+        let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
         let planned: Vec<PlannedTopic> = planned.into_iter().collect::<Result<_, _>>()?;
         let sources: Vec<Source> = planned.iter().flat_map(PlannedTopic::sources).collect();
         let topics: Vec<SavedTopic> = planned.into_iter().map(|topic| topic.saved).collect();
@@ -203,8 +190,9 @@ impl Backups {
             cluster_id: options.cluster_id.clone(),
             topics: topics.clone(),
         };
+        let signer = options.signer.clone();
         let writer = self
-            .blocking(move || Ok(StreamWriter::begin(output, &manifest)))
+            .blocking(move || Ok(StreamWriter::begin(output, &manifest, signer)))
             .await?;
         let writer = Arc::new(Mutex::new(writer.map_err(ArchiveError::io(name))?));
         let copies =
@@ -212,6 +200,8 @@ impl Backups {
         copies.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
         let finished = self.blocking(move || Ok(lock(&writer).finish())).await?;
         finished.map_err(ArchiveError::io(name))?;
+        self.note_run(Path::new("/dev/stdout"), options, &BackupRun::now(None))
+            .await;
         let not_noted = self.note(&topics, taken_ms).await.err();
         Ok(Saved {
             number: None,
@@ -219,6 +209,7 @@ impl Backups {
             failures: Vec::new(),
             other_history: None,
             not_noted,
+            unreadable_offsets,
         })
     }
 
@@ -252,6 +243,15 @@ impl Backups {
                 Next::Expired { start } => position.offset = start,
                 Next::End => return Ok(()),
             }
+        }
+    }
+
+    /// A failure is only logged: the backup is good, and the cluster reports it as overdue if that goes on.
+    async fn note_run(&self, place: &Path, options: &SaveOptions, run: &BackupRun) {
+        let of_command = || BackupNote::new(BackupKind::Records, None, place, None);
+        let note = options.note.clone().unwrap_or_else(of_command);
+        if let Err(cause) = note.store(&self.kv, Some(run)).await {
+            tracing::warn!(cause, "the cluster has not learned of this backup");
         }
     }
 

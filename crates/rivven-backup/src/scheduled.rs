@@ -8,6 +8,8 @@
 //! Each topic is saved once in a *round*. If a topic fails, the retries leave out the topics that the round has saved.
 //! Otherwise the versions that `keep` allows of a healthy topic would all be from the last few minutes.
 
+mod copy;
+
 use std::{
     collections::BTreeSet,
     num::NonZeroUsize,
@@ -18,18 +20,24 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster,
+    lifecycle::{BackupKind, BackupNote, BackupSeries},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
+    unix_ms,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
+use self::copy::Copier;
 use crate::{
     backups::Backups,
     directory::layout::{Kind, Layout},
     error::ArchiveError,
     lock,
     manifest::{SavedTopic, TopicInfo},
+    options::SaveOptions,
     progress::Progress,
-    save::SaveOptions,
 };
 
 /// Interval at which a node checks whether a backup is due.
@@ -38,7 +46,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before a failed backup is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` is set.
+/// Adds the records of all topics to the scheduled backups of this node, if `config.backup.records` is set. Runs
+/// `config.backup.copy_program` after each backup, if that is set.
 ///
 /// The records are saved to the directory `CLUSTER-node-N-records` in `config.backup.dir`. A failure shows as
 /// `backup-failed` in the status.
@@ -47,20 +56,43 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Fails if this function was already called for the node, or if the node has stopped.
 pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartError> {
     let backup = config.effective().backup;
-    let Some(dir) = backup.dir.filter(|_| backup.records == Some(true)) else {
+    let has_records = backup.records == Some(true);
+    let Some(dir) = backup
+        .dir
+        .filter(|_| has_records || backup.copy_program.is_some())
+    else {
         return Ok(());
     };
-    let cluster_id = cluster.status().cluster_id;
+    let node = Some(cluster.node_id());
+    let cluster_id = cluster.identity().cluster();
+    let interval = Duration::from_secs(60 * backup.interval_minutes.unwrap_or_default());
+    let note = |kind| BackupNote::new(kind, node, &dir, Some(interval));
+    let failures = Arc::new(LastFailures::default());
+    cluster.add_service(failures.clone())?;
+    let (saves, saved) = watch::channel(None);
+    if let Some(program) = backup.copy_program {
+        let copier = Copier {
+            program,
+            dir: dir.clone(),
+            interval,
+            note: note(BackupKind::Copy),
+            kv: cluster.kv(),
+        };
+        let failures = Arc::clone(&failures);
+        let report = move |failure| *lock(&failures.copy) = failure;
+        cluster.tasks().spawn(copier.run(saved, report));
+    }
     let schedule = Schedule {
-        dir: dir.join(format!("{cluster_id}-node-{}-records", cluster.node_id())),
-        cluster_id,
+        dir: BackupSeries::new(&dir, cluster_id, node).records_dir(),
+        cluster_id: cluster_id.to_string(),
         cluster: cluster.downgrade(),
         backups: cluster.into(),
-        interval: Duration::from_secs(60 * backup.interval_minutes.unwrap_or_default()),
+        interval,
         keep: backup.keep.and_then(|keep| NonZeroUsize::new(keep as usize)),
-        failure: Arc::default(),
+        note: has_records.then(|| note(BackupKind::Records)),
+        failures,
+        saves,
     };
-    cluster.add_service(schedule.failure.clone())?;
     cluster.tasks().spawn(schedule.run());
     Ok(())
 }
@@ -72,29 +104,53 @@ struct Schedule {
     dir: PathBuf,
     interval: Duration,
     keep: Option<NonZeroUsize>,
-    failure: Arc<LastFailure>,
+    /// `None` if only the keys are saved.
+    note: Option<BackupNote>,
+    failures: Arc<LastFailures>,
+    /// Time of the newest backup in the directory that is ready to be copied, in seconds since 1970.
+    saves: watch::Sender<Option<u64>>,
 }
 
 impl Schedule {
     /// Saves the records whenever a backup is due, until the node stops.
     async fn run(self) -> Option<()> {
         let before_start = self.last_backup().await.unwrap_or_default();
+        let mut records_s = before_start
+            .topics
+            .iter()
+            .map(|topic| topic.taken_ms / 1_000)
+            .max();
         let mut rounds = Rounds::new(self.interval, before_start);
         loop {
             sleep(CHECK_INTERVAL).await;
-            let keys = self.cluster.upgrade()?.status().backup.unwrap_or_default();
+            let status = self.cluster.upgrade()?.status();
+            let own = status
+                .backups
+                .notes()
+                .iter()
+                .filter(|note| note.node == Some(status.node_id));
+            // A backup that lacks a state is worth a copy too.
+            let incomplete_s = own.filter_map(|note| note.parts.get("keys").copied()).max();
+            let keys = status.backup.unwrap_or_default();
             let keys = KeysBackup {
                 taken_s: keys.last.map(|last| last.taken_s),
                 has_failed: keys.failure.is_some(),
             };
-            let Some(round) = rounds.poll_due(keys, Instant::now(), rivven_cluster::unix_ms()) else {
-                continue;
-            };
-            let failure = Box::pin(self.save(&mut round.saved)).await.err();
-            round.failed_at = failure.is_some().then(Instant::now);
-            *lock(&self.failure.0) = failure.map(|error| {
-                format!("scheduled backup of records: it failed, and is repeated every minute: {error}")
-            });
+            let due = rounds.poll_due(keys, Instant::now(), unix_ms());
+            if let Some(round) = due.filter(|_| self.note.is_some()) {
+                let saved_before = round.saved.len();
+                let failure = Box::pin(self.save(&mut round.saved)).await.err();
+                round.failed_at = failure.is_some().then(Instant::now);
+                if round.saved.len() > saved_before {
+                    records_s = Some(unix_ms() / 1_000);
+                }
+                *lock(&self.failures.records) = failure.map(|error| {
+                    format!("scheduled backup of records: it failed, and is repeated every minute: {error}")
+                });
+            }
+            let newest_s = keys.taken_s.max(incomplete_s).max(records_s);
+            self.saves
+                .send_if_modified(|known| std::mem::replace(known, newest_s) != newest_s);
         }
     }
 
@@ -119,6 +175,9 @@ impl Schedule {
             failed_topics = saved.failures.len(),
             "records saved"
         );
+        for error in &saved.unreadable_offsets {
+            tracing::warn!(error = ?error.to_string(), "a key of a group is left out of the backup");
+        }
         done.extend(saved.topics.into_iter().map(|topic| topic.info.name));
         saved.failures.into_iter().next().map_or(Ok(()), Err)
     }
@@ -141,6 +200,8 @@ impl Schedule {
         let mut options = SaveOptions::new(self.cluster_id.clone(), topics.collect());
         options.is_whole_cluster = true;
         options.keep = self.keep;
+        options.signer = Some(cluster.identity());
+        options.note.clone_from(&self.note);
         options.raft_reserve = Some(cluster.disk_reserve());
         Ok(options)
     }
@@ -250,11 +311,14 @@ impl Rounds {
     }
 }
 
-/// Error message of the last attempt, or `None` if it has succeeded.
+/// Error messages of the last attempts; `None` for one that has succeeded.
 #[derive(Default)]
-struct LastFailure(Mutex<Option<String>>);
+struct LastFailures {
+    records: Mutex<Option<String>>,
+    copy: Mutex<Option<String>>,
+}
 
-impl Service for LastFailure {
+impl Service for LastFailures {
     fn name(&self) -> &str {
         "rivven-backup"
     }
@@ -267,11 +331,13 @@ impl Service for LastFailure {
 
     fn report(&self) -> ServiceReport {
         let mut report = ServiceReport::default();
-        report.findings.extend(
-            lock(&self.0)
-                .as_ref()
-                .map(|message| ServiceFinding::of(ProblemKind::BackupFailed, message)),
-        );
+        for (kind, failure) in [
+            (ProblemKind::BackupFailed, &self.records),
+            (ProblemKind::BackupCopyFailed, &self.copy),
+        ] {
+            let finding = |message| ServiceFinding::of(kind, message);
+            report.findings.extend(lock(failure).clone().map(finding));
+        }
         report
     }
 }

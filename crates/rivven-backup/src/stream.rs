@@ -1,15 +1,24 @@
 //! Stream format of a backup: a frame with the manifest, a frame for each chunk, and an empty frame that marks the end.
 //!
 //! The checksum of a frame also covers all earlier frames, so that a missing or repeated frame is detected.
+//!
+//! The signature covers all frames before its own. That frame begins like a chunk without batches, which earlier releases
+//! skip.
 
 use std::{
     io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
+use rivven_cluster::{
+    identity::{Authorities, NodeIdentity},
+    transport::Sha256,
+};
+
 use crate::{
     error::ArchiveError,
     manifest::{Chunk, FORMAT, Manifest},
+    signature::{Signed, require, sign},
 };
 
 /// Maximum size of the frame that holds the manifest. The reader does not allocate this much in advance. It
@@ -20,12 +29,32 @@ const MAX_CHUNK_BYTES: u32 = 2 << 20;
 pub(crate) struct StreamWriter {
     output: Box<dyn Write + Send>,
     checksum: u32,
+    signer: Option<NodeIdentity>,
+    digest: Sha256,
+}
+
+/// Beginning of the frame with the signature: the highest topic id, partition 0, and no batches.
+const SIGNATURE_FRAME: [u8; 12] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0];
+
+/// Adds a frame to the digest. The length keeps the bytes of one frame apart from those of the next.
+fn hash(digest: &mut Sha256, content: &[u8]) {
+    digest.update(&(content.len() as u64).to_le_bytes());
+    digest.update(content);
 }
 
 impl StreamWriter {
-    pub(crate) fn begin(mut output: Box<dyn Write + Send>, manifest: &Manifest) -> io::Result<Self> {
+    pub(crate) fn begin(
+        mut output: Box<dyn Write + Send>,
+        manifest: &Manifest,
+        signer: Option<NodeIdentity>,
+    ) -> io::Result<Self> {
         output.write_all(FORMAT.as_bytes())?;
-        let mut writer = Self { output, checksum: 0 };
+        let mut writer = Self {
+            output,
+            checksum: 0,
+            signer,
+            digest: Sha256::default(),
+        };
         writer.frame(&serde_json::to_vec(manifest)?, MAX_MANIFEST_BYTES)?;
         Ok(writer)
     }
@@ -38,6 +67,10 @@ impl StreamWriter {
     }
 
     pub(crate) fn finish(&mut self) -> io::Result<()> {
+        let digest = std::mem::take(&mut self.digest);
+        if let Some(signature) = self.signer.as_ref().and_then(|signer| sign(signer, digest)) {
+            self.frame(&[&SIGNATURE_FRAME[..], &signature].concat(), MAX_CHUNK_BYTES)?;
+        }
         self.frame(&[], 0)?;
         self.output.flush()
     }
@@ -48,6 +81,7 @@ impl StreamWriter {
             .filter(|length| *length <= max_bytes);
         let length = length.ok_or(io::ErrorKind::FileTooLarge)?;
         self.checksum = crc32c::crc32c_append(self.checksum, content);
+        hash(&mut self.digest, content);
         // The inverted copy of the length lets the reader detect a damaged length before it reads the content.
         for field in [length, !length, self.checksum] {
             self.output.write_all(&field.to_le_bytes())?;
@@ -62,15 +96,26 @@ pub(crate) struct StreamReader {
     checksum: u32,
     /// Number of bytes that were read.
     position: u64,
+    /// Set if the origin is checked.
+    authorities: Option<Authorities>,
+    cluster_id: String,
+    digest: Sha256,
 }
 
 impl StreamReader {
-    pub(crate) fn begin(input: Box<dyn Read + Send>, name: &Path) -> Result<(Self, Manifest), ArchiveError> {
+    pub(crate) fn begin(
+        input: Box<dyn Read + Send>,
+        name: &Path,
+        authorities: Option<Authorities>,
+    ) -> Result<(Self, Manifest), ArchiveError> {
         let mut reader = Self {
             input,
             name: name.to_owned(),
             checksum: 0,
             position: 0,
+            authorities,
+            cluster_id: String::new(),
+            digest: Sha256::default(),
         };
         if reader.up_to(FORMAT.len())? != FORMAT.as_bytes() {
             return Err(ArchiveError::not_found(
@@ -78,18 +123,36 @@ impl StreamReader {
                 "backup of records in a format of this release",
             ));
         }
-        let manifest = serde_json::from_slice(&reader.frame(MAX_MANIFEST_BYTES)?);
-        let manifest = manifest.map_err(|_| reader.damaged("the manifest is malformed"))?;
+        let content = reader.frame(MAX_MANIFEST_BYTES)?;
+        hash(&mut reader.digest, &content);
+        let manifest: Manifest =
+            serde_json::from_slice(&content).map_err(|_| reader.damaged("the manifest is malformed"))?;
+        reader.cluster_id.clone_from(&manifest.cluster_id);
         Ok((reader, manifest))
     }
 
     /// Reads the next chunk. Returns `None` at the end of an intact stream.
     pub(crate) fn next(&mut self) -> Result<Option<Chunk>, ArchiveError> {
         let content = self.frame(MAX_CHUNK_BYTES)?;
-        if !content.is_empty() {
+        let signature = content.strip_prefix(&SIGNATURE_FRAME);
+        if signature.is_none() && !content.is_empty() {
+            if self.authorities.is_some() {
+                hash(&mut self.digest, &content);
+            }
             return postcard::from_bytes(&content)
                 .map(Some)
                 .map_err(|_| self.damaged("a frame is malformed"));
+        }
+        if let Some(authorities) = &self.authorities {
+            let digest = std::mem::take(&mut self.digest);
+            let signed = signature.map(|signature| Signed::check(signature, digest, Some(authorities)));
+            let signed = signed
+                .transpose()
+                .map_err(ArchiveError::not_authentic(&self.name))?;
+            require(signed.as_ref(), &self.cluster_id, authorities, &self.name)?;
+        }
+        if signature.is_some() && !self.frame(MAX_CHUNK_BYTES)?.is_empty() {
+            return Err(self.damaged("a frame follows the signature"));
         }
         match self.up_to(1)?.is_empty() {
             true => Ok(None),

@@ -1,6 +1,7 @@
 //! Directories and streams without a cluster. `rivven-node` tests the commands with real nodes.
 
 mod model;
+mod signatures;
 
 use std::{
     fs,
@@ -16,7 +17,7 @@ use rivven_group::Offset;
 use rivven_log::Batch;
 
 use crate::{
-    Archive, ArchiveError, Progress, RestoreTarget, SavedTopic, Selection, TopicInfo,
+    Archive, ArchiveError, Progress, RestoreTarget, SaveOptions, SavedTopic, Selection, TopicInfo,
     directory::{layout::Kind, writer::DirectoryWriter},
     list,
     manifest::GroupOffsets,
@@ -36,11 +37,14 @@ fn topic(taken_ms: u64) -> SavedTopic {
         taken_ms,
         partitions: Vec::new(),
         groups: GroupOffsets::new(),
+        is_unproven: false,
     }
 }
 
 fn open(dir: &Path, taken_ms: u64, keep: usize) -> Arc<DirectoryWriter> {
-    Arc::new(DirectoryWriter::open(dir, "cluster", taken_ms, NonZeroUsize::new(keep), None).unwrap())
+    let mut options = SaveOptions::new("cluster".into(), Vec::new());
+    options.keep = NonZeroUsize::new(keep);
+    Arc::new(DirectoryWriter::open(dir, taken_ms, &options).unwrap())
 }
 
 /// Copies a partition with these offsets. Returns its topic, and the number of records that the directory lacked.
@@ -191,7 +195,9 @@ fn a_manifest_that_cannot_be_read_for_a_while_keeps_its_version() {
 #[test]
 fn a_directory_has_one_writer_and_one_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let refusal = |cluster| DirectoryWriter::open(dir.path(), cluster, 0, None, None).err();
+    let refusal = |cluster: &str| {
+        DirectoryWriter::open(dir.path(), 0, &SaveOptions::new(cluster.into(), Vec::new())).err()
+    };
     save(dir.path(), 100, 0, 0..1);
     assert!(matches!(
         refusal("other"),
@@ -328,4 +334,42 @@ fn the_backup_before_a_time_is_named_if_its_records_were_deleted() {
     assert_eq!(earlier(Some(250)), Some(2));
     assert_eq!(earlier(Some(350)), None);
     assert_eq!(earlier(None), None);
+}
+
+#[test]
+fn records_that_only_an_earlier_backup_has_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let omitted = || {
+        let archive = Archive::open(dir, &Selection::default()).unwrap();
+        Vec::from_iter(
+            archive
+                .omissions()
+                .iter()
+                .map(|found| (found.backup, found.records)),
+        )
+    };
+    save(dir, 100, 0, 0..3);
+    save(dir, 200, 0, 0..5);
+    assert_eq!(omitted(), []);
+    save(dir, 300, 0, 5..5);
+    save(dir, 400, 0, 5..6);
+    assert_eq!(omitted(), [(2, 5)]);
+}
+
+#[test]
+fn a_copy_that_was_made_during_a_save_gives_the_backup_before() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    save(dir, 100, 0, 0..2);
+    let file = files(dir).remove(0);
+    let copied_early = fs::read(&file).unwrap();
+    save(dir, 200, 0, 0..4);
+    fs::write(file, copied_early).unwrap();
+    let selection = Selection {
+        skips_unfinished: true,
+        ..Selection::default()
+    };
+    assert_eq!(offsets(dir, &selection), [0, 1]);
+    assert_eq!(Archive::open(dir, &selection).unwrap().skipped().len(), 1);
 }

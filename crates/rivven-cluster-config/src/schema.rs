@@ -126,7 +126,8 @@ fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), Con
     visit.field("dir", &mut backup.dir)?;
     visit.field("interval_minutes", &mut backup.interval_minutes)?;
     visit.field("keep", &mut backup.keep)?;
-    visit.field("records", &mut backup.records)
+    visit.field("records", &mut backup.records)?;
+    visit.field("copy_program", &mut backup.copy_program)
 }
 
 fn audit<V: Visit>(visit: &mut V, audit: &mut AuditSection) -> Result<(), ConfigError> {

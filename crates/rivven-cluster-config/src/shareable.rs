@@ -24,7 +24,7 @@ const SHAREABLE: [(&str, &str); 10] = [
     ),
     ("cluster.partitioning", "virtual_nodes replication_factor"),
     ("cluster.records", "enabled dir max_size_mib"),
-    ("cluster.backup", "dir interval_minutes keep records"),
+    ("cluster.backup", "dir interval_minutes keep records copy_program"),
     ("cluster.audit", "target keys file max_size_mib keep"),
     ("cluster.admin", "address health_address insecure anonymous"),
 ];

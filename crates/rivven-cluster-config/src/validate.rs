@@ -303,6 +303,10 @@ pub struct BackupConfig {
     pub interval: Duration,
     /// Number of files that are kept.
     pub keep: usize,
+    /// Whether the records are saved too.
+    pub has_records: bool,
+    /// Whether a program copies the directory.
+    pub has_copy: bool,
 }
 
 /// Fills in the values that are derived from others.
@@ -549,6 +553,7 @@ impl Check<'_> {
                 ),
                 ("cluster.backup.keep", backup.keep.is_some()),
                 ("cluster.backup.records", backup.records == Some(true)),
+                ("cluster.backup.copy_program", backup.copy_program.is_some()),
             ];
             return match without_dir.into_iter().find(|(_, is_set)| *is_set) {
                 Some((path, _)) => {
@@ -567,6 +572,8 @@ impl Check<'_> {
             dir: dir.clone(),
             interval: Duration::from_secs(60 * minutes),
             keep: usize::try_from(backup.keep.unwrap_or_default()).unwrap_or(usize::MAX),
+            has_records: backup.records == Some(true),
+            has_copy: backup.copy_program.is_some(),
         }))
     }
 }

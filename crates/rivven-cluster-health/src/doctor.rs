@@ -1,6 +1,7 @@
 //! `Cluster::doctor`: every member measures its disk, its network and its settings, and the results are judged
 //! together.
 
+mod backup_dir;
 mod checks;
 mod measure;
 #[cfg(test)]

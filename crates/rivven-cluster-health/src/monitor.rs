@@ -165,6 +165,7 @@ impl Monitor {
         status.founding_id = founding.map(|founding| founding.id.to_string());
         status.generation = self.published.read(PartitionState::generation);
         status.backup = self.backups.borrow().clone();
+        status.backups = lock(&context.backups).clone();
         status.gossip_key_epoch = self.keyring.keys().ring().map(|ring| ring.current().epoch());
         status
     }

@@ -9,6 +9,7 @@ mod entries;
 mod entry;
 pub(super) mod problem;
 pub(super) mod problems;
+pub(crate) mod span;
 
 pub(crate) use self::entry::Impairs;
 pub use self::{action::shell_quoted, entries::ProblemKind, entry::HealthState};

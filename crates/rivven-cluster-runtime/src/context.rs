@@ -14,7 +14,8 @@ use std::{
     time::Duration,
 };
 
-pub use self::services::{Reports, Services, WithParts};
+pub(crate) use self::services::States;
+pub use self::services::{Reports, Services};
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_partition::Start;
 use rivven_raft::RaftStatus;
@@ -60,6 +61,8 @@ pub struct Context {
     pub services: Services,
     /// Work that a drain and a shutdown wait for.
     pub lifecycle: Lifecycle,
+    /// Notes of all backups, as last read.
+    pub backups: Mutex<crate::BackupOutlook>,
     /// Starts of this data directory that the cluster may know.
     pub(crate) starts: Arc<Starts>,
     /// Finder of the nodes behind `raft.peers`.
@@ -115,6 +118,7 @@ impl Context {
             bound: transport.local_addr().unwrap_or(config.bind_address),
             services: Services::new(&local, &config.data_dir, is_simulated),
             lifecycle: router.lifecycle(),
+            backups: Mutex::default(),
             config,
             local,
             identity,

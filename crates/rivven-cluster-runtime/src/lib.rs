@@ -20,6 +20,7 @@ pub mod raft_handle;
 pub mod status;
 
 pub use audit::{AuditEntry, AuditLog, AuditOutcome};
+pub use backup::{request::BackupError, series::BackupSeries};
 pub use catalogue::{
     HealthState, ProblemKind,
     action::{Action, ActionKind},
@@ -33,7 +34,11 @@ pub use members::{Member, Members, changes::MembershipError};
 pub use quotas::{Resources, TotalUse, client_use::ClientUse};
 pub use status::{
     Check, ClusterStatus, Phase,
-    backup::{BackupStatus, SavedBackup},
+    backup::{
+        BackupStatus, SavedBackup,
+        note::{BackupKind, BackupNote, BackupRun},
+        outlook::BackupOutlook,
+    },
     built_in::BuiltInRows,
     services::{ServiceFinding, ServiceReport, ServiceStatus, ServiceSurvey},
     states::{StateCondition, StateStatus},

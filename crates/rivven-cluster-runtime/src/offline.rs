@@ -9,9 +9,14 @@ use std::{
 use rivven_cluster_config::{ClusterConfig, settings::AuditConfig, validate::CheckedConfig};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{
-    BackupReport, BackupSignature, DirCheck, NodeDir, PartialDir, RecoveryPlan, Refounding, verify_backup,
+    BackupReport, BackupSignature, DirCheck, KvStore, NodeDir, PartialDir, RecoveryPlan, Refounding,
+    verify_backup,
 };
-use rivven_transport::{LocalIdentity, Provider, identity::Authorities, random_bytes};
+use rivven_transport::{
+    LocalIdentity, Provider,
+    identity::{Authorities, CERT_FILE, NodeIdentity},
+    random_bytes,
+};
 use rivven_transport_rpc::internal::unix_ms;
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 
@@ -58,6 +63,17 @@ pub enum OfflineError {
         /// TLS directory.
         path: PathBuf,
     },
+    /// The certificates for a restore in place belong to another cluster than the backup.
+    #[error(
+        "the backup is of cluster {of_backup}, and the certificates are of cluster {of_certificates}; give the node its \
+         earlier certificates, or leave out --keep-certificates to make a new cluster"
+    )]
+    OtherCluster {
+        /// Cluster of the backup.
+        of_backup: ClusterId,
+        /// Cluster of the certificates.
+        of_certificates: ClusterId,
+    },
     /// No longer returned: a restored node learns its address from the first node that joins it.
     #[error(
         "the configuration does not say how other nodes reach this one; set `cluster.advertise_address`, or an address \
@@ -75,6 +91,7 @@ impl OfflineError {
             Self::Raft(error) => error.code(),
             Self::NoAuthority { .. } => "backup-authority-unusable",
             Self::TlsInside { .. } => "restore-tls-inside",
+            Self::OtherCluster { .. } => "restore-other-cluster",
             Self::NoAddress => "no-address",
         }
     }
@@ -123,7 +140,7 @@ pub struct Recovered {
 /// # Errors
 /// [`OfflineError`]; no files are left behind.
 pub async fn restore(config: ClusterConfig, backup: &Path) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, None)).await
+    restore_checked(config, (backup, None), false).await
 }
 
 /// [`restore`] of a backup that must be signed by a node of its cluster. `ca` is the `ca.pem` of that cluster, or a
@@ -132,7 +149,49 @@ pub async fn restore(config: ClusterConfig, backup: &Path) -> Result<Restored, O
 /// # Errors
 /// As [`restore`]; also if the signature is missing or proves nothing.
 pub async fn restore_from(config: ClusterConfig, backup: &Path, ca: &Path) -> Result<Restored, OfflineError> {
-    restore_checked(config, (backup, Some(ca))).await
+    restore_checked(config, (backup, Some(ca)), false).await
+}
+
+/// [`restore_from`] in place of the lost cluster, which keeps its id, so that all certificates and API tokens stay valid.
+/// That includes those that were revoked after the backup. `ca` defaults to the authority in the node's TLS directory.
+///
+/// The restored node has a new founding, so no node joins with its old data directory, and a client that has used the old
+/// cluster must restart. If the old cluster still runs, the smaller one of the two gives way. Finalises feature level 9.
+///
+/// # Errors
+/// As [`restore_from`]; also if the certificates belong to another cluster.
+pub async fn restore_in_place(
+    config: ClusterConfig,
+    backup: &Path,
+    ca: Option<&Path>,
+) -> Result<Restored, OfflineError> {
+    restore_checked(config, (backup, ca), true).await
+}
+
+/// Keys and topics in a backup.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct BackupContent {
+    /// Result of the verification.
+    pub report: BackupReport,
+    /// All keys, with their values.
+    pub keys: KvStore,
+    /// Names of the topics.
+    pub topics: Vec<String>,
+}
+
+/// Verifies a backup like [`verify_backup`], and loads its keys into memory. Blocks.
+///
+/// # Errors
+/// The backup is damaged, or this release cannot decode it.
+pub fn read_backup(backup: &Path) -> Result<BackupContent, OfflineError> {
+    let (report, (keys, partitions, ..)) = rivven_raft::internal::read_backup::<ClusterState>(backup)?;
+    let topics = partitions.map().topics().map(|topic| topic.name.to_string());
+    Ok(BackupContent {
+        report,
+        keys,
+        topics: topics.collect(),
+    })
 }
 
 /// Verifies a backup like [`verify_backup`], and that a node of its cluster signed it. `ca` is the `ca.pem` of that
@@ -157,24 +216,80 @@ fn authorities(ca: &Path, provider: &Provider) -> Result<Authorities, OfflineErr
     })
 }
 
+/// Checks whatever would stop [`restore`], [`restore_from`] or, with `is_in_place`, [`restore_in_place`]. Changes nothing.
+/// Blocks.
+///
+/// # Errors
+/// As those functions.
+pub fn check_restore(
+    config: &ClusterConfig,
+    backup: &Path,
+    ca: Option<&Path>,
+    is_in_place: bool,
+) -> Result<BackupReport, OfflineError> {
+    let config = CheckedConfig::of(config).map_err(StartError::from)?;
+    PartialDir::check(&config.data_dir)?;
+    // A restore creates the certificate of a node that has none and issues its own.
+    let has_certificate = rivven_disk::exists(&config.tls_dir.join(CERT_FILE)).unwrap_or(true);
+    let identity = (has_certificate || config.issuer.is_none()).then(|| load_identity(&config));
+    let cluster = identity.transpose()?.map(|identity| identity.cluster());
+    Ok(verify_for(&config, cluster, (backup, ca), is_in_place)?.0)
+}
+
+fn load_identity(config: &CheckedConfig) -> Result<NodeIdentity, OfflineError> {
+    if config.tls_dir.starts_with(&config.data_dir) {
+        let path = config.tls_dir.clone();
+        return Err(OfflineError::TlsInside { path });
+    }
+    Ok(certificates::load(config)?.0)
+}
+
+/// Verifies a backup for a restore with the certificates of `cluster`. Also returns the authorities that have proven it.
+fn verify_for(
+    config: &CheckedConfig,
+    cluster: Option<ClusterId>,
+    (backup, ca): (&Path, Option<&Path>),
+    is_in_place: bool,
+) -> Result<(BackupReport, Option<Authorities>), OfflineError> {
+    let ca = ca.or(is_in_place.then_some(&config.tls_dir));
+    let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
+    let verified = match &authorities {
+        Some(authorities) => rivven_raft::verify_backup_from(backup, authorities),
+        None => verify_backup(backup),
+    };
+    let of_backup = match &verified {
+        Ok(report) => report.cluster,
+        // The certificates of another cluster are the more likely cause.
+        Err(_) if is_in_place => verify_backup(backup)?.cluster,
+        Err(_) => return Ok((verified?, authorities)),
+    };
+    match cluster {
+        Some(of_certificates) if is_in_place && of_certificates != of_backup => {
+            Err(OfflineError::OtherCluster {
+                of_backup,
+                of_certificates,
+            })
+        }
+        Some(cluster) if !is_in_place && cluster == of_backup => {
+            let path = backup.to_owned();
+            Err(rivven_raft::OfflineError::SameCluster { path, cluster }.into())
+        }
+        Some(_) | None => Ok((verified?, authorities)),
+    }
+}
+
 async fn restore_checked(
     config: ClusterConfig,
     (backup, ca): (&Path, Option<&Path>),
+    is_in_place: bool,
 ) -> Result<Restored, OfflineError> {
     let config = CheckedConfig::of(&config).map_err(StartError::from)?;
-    if config.tls_dir.starts_with(&config.data_dir) {
-        return Err(OfflineError::TlsInside { path: config.tls_dir });
-    }
-    let (identity, _) = certificates::load(&config)?;
+    let identity = load_identity(&config)?;
     let addr = address(&config);
     let cluster = identity.cluster();
     let node = identity.node();
-    let authorities = ca.map(|ca| authorities(ca, &config.provider)).transpose()?;
     // Checked first, so that a bad backup is reported before any file is created.
-    let verified = match &authorities {
-        Some(authorities) => rivven_raft::verify_backup_from(backup, authorities)?,
-        None => verify_backup(backup)?,
-    };
+    let (verified, authorities) = verify_for(&config, Some(cluster), (backup, ca), is_in_place)?;
     if verified
         .signature
         .as_ref()
@@ -188,7 +303,7 @@ async fn restore_checked(
     }
     let random = random_bytes().map_err(StartError::from)?;
     let partial = PartialDir::create(&config.data_dir, cluster, node, random)?;
-    let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref())).await?;
+    let refounding = restore_into(partial.dir(), addr, (backup, authorities.as_ref()), is_in_place).await?;
     partial.finish()?;
     let file = backup.display().to_string();
     AuditLog::new(node, config.audit).record_command("backup.restore", file);
@@ -205,6 +320,7 @@ async fn restore_into(
     dir: &NodeDir,
     addr: PeerAddr,
     (backup, authorities): (&Path, Option<&Authorities>),
+    is_in_place: bool,
 ) -> Result<Refounding, OfflineError> {
     let founder = rivven_raft::RestoreAs {
         addr: addr.clone(),
@@ -212,6 +328,9 @@ async fn restore_into(
         at_ms: unix_ms(),
     };
     let refounding = match authorities {
+        Some(authorities) if is_in_place => {
+            rivven_raft::internal::restore_in_place::<ClusterState>(backup, authorities, dir, founder).await?
+        }
         Some(authorities) => {
             rivven_raft::restore_backup_from::<ClusterState>(backup, authorities, dir, founder).await?
         }

@@ -227,6 +227,13 @@ impl RaftHandle {
         }
     }
 
+    /// Notes of all backups, from the state that this node has applied.
+    pub async fn backup_notes(&self) -> Vec<crate::BackupNote> {
+        let notes = |state: &ClusterState| crate::status::backup::note::all_in(&state.kv);
+        let read = self.read(Consistency::Stale, Self::DEFAULT_TIMEOUT, notes).await;
+        read.map(|read| read.value).unwrap_or_default()
+    }
+
     /// Reads the replicated state.
     ///
     /// # Errors

@@ -100,6 +100,8 @@ pub struct ClusterStatus {
     pub gossip_key_epoch: Option<u64>,
     /// Result of the scheduled backups; `None` unless `backup.dir` is set.
     pub backup: Option<BackupStatus>,
+    /// Age and room of all backups of the cluster, also those of other nodes and of commands.
+    pub backups: crate::BackupOutlook,
     /// Replicas of the states of `rivven-state`, sorted by name.
     pub states: Vec<StateStatus>,
 }
@@ -125,6 +127,7 @@ impl ClusterStatus {
             learners: Vec::new(),
             generation: 0,
             backup: None,
+            backups: crate::BackupOutlook::default(),
             states: Vec::new(),
             gossip_key_epoch: None,
         }

@@ -417,7 +417,7 @@ impl StateMachine for ClusterState {
         Arc::make_mut(&mut self.states).refounded(|last| ctx.after_refounding(last));
     }
 
-    /// The join tokens name the authority of the earlier cluster, so no node can use them.
+    /// The join tokens name the authority of the earlier cluster, or may have been used up since the backup.
     fn cluster_replaced(&mut self, ctx: &ApplyCtx) {
         if ctx.rivven_level >= CertificateCommand::LEARNING_LEVEL {
             self.tokens = Arc::default();

@@ -178,11 +178,14 @@ pub mod configuration {
 
 /// Start, drain, shutdown, upgrade and backup.
 pub mod lifecycle {
-    pub use crate::api::{backup::BackupError, features::FeatureError, start::ClusterBuilder};
+    pub use crate::api::{features::FeatureError, start::ClusterBuilder};
     pub use crate::cluster::NotReady;
     pub use rivven_cluster_client::ClientError;
     pub use rivven_cluster_controller::{DrainBlocker, DrainStatus, ShutdownReport};
-    pub use rivven_cluster_runtime::{BackupStatus, Phase, SavedBackup};
+    pub use rivven_cluster_runtime::{
+        BackupError, BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, BackupStatus, Phase,
+        SavedBackup,
+    };
     pub use rivven_raft::{Fabric, FeatureLevels, FeatureView, FinalizeError};
     pub use rivven_transport::{Lifecycle, Work};
 }
@@ -202,7 +205,7 @@ pub mod sizes {
 
 /// Steps of a remedy as data, in findings and in errors of a start.
 pub mod advice {
-    pub use rivven_cluster_runtime::{Action, ActionKind};
+    pub use rivven_cluster_runtime::{Action, ActionKind, shell_quoted};
 }
 
 /// Findings of [`Cluster::health`], checks, measurements and traces.

@@ -225,16 +225,15 @@ impl LocalNode {
         tasks.spawn(observe::own_node(Arc::clone(&self.peers), tasks.clone()));
         tasks.spawn(Arc::clone(&self.monitor.disk).run(tasks.clone()));
         tasks.spawn(self.take_part(plane));
-        if let Some(config) = context.config.backup.clone() {
-            let status = self.monitor.backups.clone();
-            tasks.spawn(backup::run(
-                Arc::clone(raft),
-                Arc::clone(context),
-                config,
-                status,
-                tasks.clone(),
-            ));
-        }
+        let status = self.monitor.backups.clone();
+        let kv = raft.kv(&self.guards);
+        tasks.spawn(backup::run(
+            Arc::clone(raft),
+            Arc::clone(context),
+            kv,
+            status,
+            tasks.clone(),
+        ));
         Ok(())
     }
 

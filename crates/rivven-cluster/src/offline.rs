@@ -1,11 +1,10 @@
 //! Offline operations on the files of a stopped node: verifying and restoring backups, and recovery from a lost quorum.
 //!
-//! A backup is restored as a **new cluster** with its own cluster id, and so its own certificate authority and
-//! certificates. Two histories with the same cluster id would be indistinguishable.
+//! A backup is restored as a new cluster with its own certificates, or [in place](restore_in_place) of a lost one.
 
 pub use rivven_cluster_runtime::offline::{
-    OfflineError, Recovered, Restored, check, plan_recovery, recover, recover_configured, restore,
-    restore_from, verify_backup_from,
+    BackupContent, OfflineError, Recovered, Restored, check, check_restore, plan_recovery, read_backup,
+    recover, recover_configured, restore, restore_from, restore_in_place, verify_backup_from,
 };
 pub use rivven_raft::{
     Backup, BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MAX_REFOUNDINGS, MemberEntry,

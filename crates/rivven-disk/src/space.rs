@@ -16,13 +16,14 @@ pub struct Space {
 /// Space of the file system that contains `path`.
 ///
 /// # Errors
-/// Disk I/O errors. [`io::ErrorKind::Unsupported`] on a simulated disk whose [volume](crate::SimulatedVolume) has no
-/// size.
+/// Disk I/O errors. [`io::ErrorKind::Unsupported`] if the size is unknown: the file system reports none, as many FUSE
+/// mounts do, or the [volume](crate::SimulatedVolume) of a simulated disk has none.
 pub fn space(path: &Path) -> io::Result<Space> {
-    match simulated::disk_of(path) {
-        Some(disk) => simulated_space(&disk?).ok_or_else(|| io::ErrorKind::Unsupported.into()),
-        None => real_space(path),
-    }
+    let space = match simulated::disk_of(path) {
+        Some(disk) => simulated_space(&disk?),
+        None => Some(real_space(path)?).filter(|space| space.size > 0),
+    };
+    space.ok_or_else(|| io::ErrorKind::Unsupported.into())
 }
 
 fn simulated_space(disk: &SimulatedFiles) -> Option<Space> {

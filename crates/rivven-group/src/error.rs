@@ -41,7 +41,7 @@ pub enum GroupError {
     NotEmpty,
     /// No coordinator has answered in time. The request may have taken effect, and can be repeated.
     #[error(
-        "no coordinator of groups has answered: {cause}; check that the cluster has a quorum, and that every node \
+        "no coordinator of groups has answered: {cause}; unless this program is stopping, check that the cluster has a quorum, and that every node \
          calls `rivven_group::serve`"
     )]
     NoCoordinator {

@@ -209,6 +209,11 @@ impl Group {
 
     /// All committed offsets, as of one moment. The offsets of a deleted topic are removed within three minutes.
     pub async fn offsets(&self) -> Result<BTreeMap<PartitionId, Offset>, GroupError> {
+        self.each_offset().await?.into_iter().collect()
+    }
+
+    /// Like [`Self::offsets`], with a result for each key. So a key that is no offset fails alone.
+    pub async fn each_offset(&self) -> Result<Vec<Result<(PartitionId, Offset), GroupError>>, GroupError> {
         let prefix = record::offsets_prefix(&self.name);
         let entries = self
             .link
@@ -217,12 +222,12 @@ impl Group {
             .await?;
         let offsets = entries.iter().map(|(key, entry)| {
             let partition = key.strip_prefix(&prefix).and_then(record::partition_of);
-            Ok((
-                partition.ok_or_else(|| record::unreadable(key))?,
-                decode_offset(key, &entry.value)?,
-            ))
+            let offset = decode_offset(key, &entry.value)?;
+            // No commit has written an offset that fails its check, and no reset could.
+            let partition = partition.filter(|_| offset.check().is_ok());
+            Ok((partition.ok_or_else(|| record::unreadable(key))?, offset))
         });
-        offsets.collect()
+        Ok(offsets.collect())
     }
 
     /// Sets offsets of a group without members, or fails with [`GroupError::NotEmpty`]. Each chunk of 128 offsets is

@@ -200,7 +200,7 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// [`ApplyCtx::log_index`] continues where the log ends. Must be deterministic like [`Self::apply`].
     fn refounded(&mut self, _ctx: &ApplyCtx) {}
 
-    /// Called after [`Self::refounded`] if the group was founded from a backup, as a new cluster: what only the earlier
+    /// Called after [`Self::refounded`] if the group was founded from a backup: what only the earlier
     /// cluster can use, such as its credentials, is no longer needed. Must be deterministic like [`Self::apply`].
     fn cluster_replaced(&mut self, _ctx: &ApplyCtx) {}
 

@@ -12,6 +12,9 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::{RaftNode, node::read_request::Proof};
 
 pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_log};
+pub use crate::offline::restore::read_backup;
+#[cfg(feature = "signed-backups")]
+pub use crate::offline::restore::restore_in_place;
 pub use crate::service::lost_entries::says_node_keeps_entries;
 pub use crate::{
     backup::{

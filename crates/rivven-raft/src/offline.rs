@@ -8,7 +8,7 @@
 mod log;
 pub(super) mod recover;
 mod report;
-mod restore;
+pub(crate) mod restore;
 #[cfg(feature = "signed-backups")]
 mod signature;
 #[cfg(not(feature = "signed-backups"))]
@@ -101,9 +101,9 @@ pub enum OfflineError {
         /// Error of the decoder.
         cause: String,
     },
-    /// The backup belongs to the cluster that it is to be restored as. Two histories with the same cluster id must
-    /// never exist: create a new cluster with its own certificates, or recover the existing one.
-    #[error("the backup {} is of cluster {cluster}, and so are these certificates: a restore makes a new cluster; make certificates for it with `rivven-node cert init`", path.display())]
+    /// The backup belongs to the cluster that it is to be restored as. Create a new cluster with its own
+    /// certificates, restore the lost one in place, or recover the existing one.
+    #[error("the backup {} is of cluster {cluster}, and so are these certificates: add --keep-certificates if that cluster is lost, or make certificates for a new one with `rivven-node cert init`", path.display())]
     SameCluster {
         /// Path of the backup.
         path: PathBuf,

@@ -94,7 +94,9 @@ impl Service for Host {
             for replica in self.replicas.all.values() {
                 if replica.local.record().is_some_and(|record| record.has_data) {
                     let part = replica.backup_part(is_stale).await;
-                    parts.push(part.map_err(|error| error.to_string())?);
+                    let failed =
+                        |error: crate::StateError| BackupPart::failed(&replica.local.name, error.to_string());
+                    parts.push(part.unwrap_or_else(failed));
                 }
             }
             Ok(parts)

@@ -44,10 +44,11 @@ pub(crate) fn save(params: &mut Params<'_>) -> Prepared<Raw> {
     let levels = [("linearizable", false), ("stale", true)];
     let is_stale = params.query.take_choice("consistency", &levels)?.unwrap_or(false);
     let is_without_states = params.query.take_flag("without_states")?;
-    respond(async move |api, _| serve(&api, is_stale, is_without_states).await)
+    let is_available = params.query.take_flag("available")?;
+    respond(async move |api, _| serve(&api, is_stale, is_without_states, is_available).await)
 }
 
-async fn serve(api: &Api, is_stale: bool, is_without_states: bool) -> Answer {
+async fn serve(api: &Api, is_stale: bool, is_without_states: bool, is_available: bool) -> Answer {
     let permit = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -68,6 +69,7 @@ async fn serve(api: &Api, is_stale: bool, is_without_states: bool) -> Answer {
                 .await?
         }
         true => api.cluster.backup_stale(SNAPSHOT_TIME).await?,
+        false if is_available => api.cluster.backup_available(SNAPSHOT_TIME).await?,
         false => api.cluster.backup(SNAPSHOT_TIME).await?,
     };
     let headers = [

@@ -45,6 +45,14 @@ define_metrics! {
         "Unix time at which the certificate of this node expires.";
     BACKUP_LAST_SUCCESS = "rivven_backup_last_success_timestamp_seconds", Gauge, &[],
         "Unix time of the last good scheduled backup; 0 if there is none. Missing on nodes without `backup.dir`.";
+    BACKUP_TAKEN = "rivven_backup_taken_timestamp_seconds", Gauge, &["kind"],
+        "Unix time of the newest complete backup of `keys` or `records`, or of their `copy`, by any node or job; 0 if there is none.";
+    BACKUP_DUE = "rivven_backup_due_timestamp_seconds", Gauge, &["kind"],
+        "Unix time from which a backup of that kind is overdue; 0 if none was ever made or promised.";
+    BACKUP_NEEDED = "rivven_backup_needed_bytes", Gauge, &[],
+        "Room that the coming backups need on the backup volume with the least room.";
+    BACKUP_FREE = "rivven_backup_free_bytes", Gauge, &[],
+        "Room that backups have on that volume.";
     MEMORY_BUDGET = "rivven_memory_budget_bytes", Gauge, &[],
         "Memory that the requests and answers of clients may take. Missing if the limit of the node is unknown.";
     MEMORY_BUDGET_USED = "rivven_memory_budget_used_bytes", Gauge, &[],

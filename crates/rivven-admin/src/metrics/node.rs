@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use rivven_cluster::{
     Cluster, Measurements, Role,
+    lifecycle::{BackupKind, BackupOutlook},
     monitoring::{StateCondition, StateStatus},
     raft::DiskUsage,
 };
 
 use super::{
     names::{
-        AUDIT_LOST, AUDIT_OMITTED, BACKUP_LAST_SUCCESS, BUILD_INFO, CERTIFICATE_EXPIRY, DISK_FREE, DISK_SIZE,
-        LOG_SIZE, MEMBERS_ALIVE, MEMORY_BUDGET, MEMORY_BUDGET_USED, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY,
-        OWN_STATE_INDEX, OWN_STATE_SERVING, OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS,
-        PARTITIONS_UNDER_REPLICATED, QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE,
-        RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX, RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER,
-        RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT, STATE_USED,
+        AUDIT_LOST, AUDIT_OMITTED, BACKUP_DUE, BACKUP_FREE, BACKUP_LAST_SUCCESS, BACKUP_NEEDED, BACKUP_TAKEN,
+        BUILD_INFO, CERTIFICATE_EXPIRY, DISK_FREE, DISK_SIZE, LOG_SIZE, MEMBERS_ALIVE, MEMORY_BUDGET,
+        MEMORY_BUDGET_USED, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY, OWN_STATE_INDEX, OWN_STATE_SERVING,
+        OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS, PARTITIONS_UNDER_REPLICATED,
+        QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE, RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX,
+        RAFT_IS_LEADER, RAFT_NO_QUORUM, RAFT_REPLICAS_DIFFER, RAFT_TERM, SNAPSHOTS_SIZE, STATE_LIMIT,
+        STATE_USED,
     },
     text::{Sample, samples_text},
 };
@@ -73,6 +75,7 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         let last_s = backup.last.as_ref().map_or(0, |last| last.taken_s);
         (BACKUP_LAST_SUCCESS, None, last_s)
     }));
+    samples.extend(backups(&status.backups));
     for (metric, resources) in [
         (STATE_USED, measured.state.used),
         (STATE_LIMIT, measured.state.limit),
@@ -86,6 +89,27 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
             .map(|code| (NODE_PROBLEM, Some(("code", (*code).into())), 1)),
     );
     samples.extend(status.states.iter().flat_map(own_state));
+    samples
+}
+
+fn backups(outlook: &BackupOutlook) -> Vec<Sample> {
+    let tightest = outlook.tightest(rivven_cluster::unix_ms() / 1_000);
+    let (needed, free) = tightest.map_or((0, 0), |(_, needed, free)| (needed, free));
+    let mut samples = vec![(BACKUP_NEEDED, None, needed), (BACKUP_FREE, None, free)];
+    let of_kinds = |metric, time_s: &dyn Fn(BackupKind) -> Option<u64>| {
+        let sample = |kind: &BackupKind| {
+            (
+                metric,
+                Some(("kind", kind.as_str().into())),
+                time_s(*kind).unwrap_or(0),
+            )
+        };
+        Vec::from_iter(BackupKind::ALL.iter().map(sample))
+    };
+    samples.extend(of_kinds(BACKUP_TAKEN, &|kind| outlook.newest(kind)?.taken_s));
+    samples.extend(of_kinds(BACKUP_DUE, &|kind| {
+        Some(outlook.first_due(kind)?.due_s())
+    }));
     samples
 }
 

@@ -7,12 +7,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_cluster::disk;
+use rivven_cluster::{
+    disk,
+    identity::{Authorities, NodeIdentity},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     error::ArchiveError,
     manifest::{FORMAT, Manifest, SavedFile, SavedPartition},
+    signature::{Signed, require, sign_json},
 };
 
 /// Records are not encrypted, so only the owner may read the files.
@@ -26,6 +30,8 @@ const MAX_BYTES: u64 = 1 << 30;
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) root: PathBuf,
+    /// If set, a manifest is read only if a node or an operator under these authorities has signed it.
+    pub(crate) authorities: Option<Authorities>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +75,7 @@ impl Layout {
     pub(crate) fn of(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
+            authorities: None,
         }
     }
 
@@ -106,7 +113,11 @@ impl Layout {
     /// The result includes the most recently written manifest even if its file is missing. Otherwise an older backup
     /// would be mistaken for the newest.
     pub(crate) fn expected_manifests(&self) -> Result<Vec<ManifestName>, ArchiveError> {
-        let number = self.heads().ok().flatten().map_or(0, |heads| heads.last_backup);
+        let number = self
+            .heads(None)
+            .ok()
+            .flatten()
+            .map_or(0, |(heads, _)| heads.last_backup);
         let mut names = match disk::is_dir(&self.root) {
             true => self.manifests()?,
             false => Vec::new(),
@@ -138,20 +149,57 @@ impl Layout {
     }
 
     pub(crate) fn manifest(&self, name: ManifestName) -> Result<Manifest, ArchiveError> {
+        let authorities = self.authorities.as_ref();
+        let (manifest, signed) = self.signed_manifest(name, authorities)?;
+        if let Some(authorities) = authorities {
+            require(
+                signed.as_ref(),
+                &manifest.cluster_id,
+                authorities,
+                &self.manifest_path(name),
+            )?;
+        }
+        Ok(manifest)
+    }
+
+    /// Reads a manifest with its signature, whoever has signed it.
+    pub(super) fn signed_manifest(
+        &self,
+        name: ManifestName,
+        authorities: Option<&Authorities>,
+    ) -> Result<(Manifest, Option<Signed>), ArchiveError> {
         let path = self.manifest_path(name);
-        load(&path)?.ok_or_else(|| ArchiveError::damaged(&path, "the file is missing"))
+        load(&path, authorities)?.ok_or_else(|| ArchiveError::damaged(&path, "the file is missing"))
     }
 
-    pub(super) fn heads(&self) -> Result<Option<Heads>, ArchiveError> {
-        load(&self.root.join(HEADS))
+    pub(super) fn heads(
+        &self,
+        authorities: Option<&Authorities>,
+    ) -> Result<Option<(Heads, Option<Signed>)>, ArchiveError> {
+        load(&self.root.join(HEADS), authorities)
     }
 
-    pub(super) fn store_manifest(&self, name: ManifestName, manifest: &Manifest) -> Result<(), ArchiveError> {
-        store(&self.manifest_path(name), manifest)
+    pub(super) fn store_manifest(
+        &self,
+        name: ManifestName,
+        manifest: &Manifest,
+        signer: Option<&NodeIdentity>,
+    ) -> Result<(), ArchiveError> {
+        store(&self.manifest_path(name), manifest, signer)
     }
 
-    pub(super) fn store_heads(&self, heads: &Heads) -> Result<(), ArchiveError> {
-        store(&self.root.join(HEADS), heads)
+    pub(super) fn store_heads(
+        &self,
+        heads: &Heads,
+        signer: Option<&NodeIdentity>,
+    ) -> Result<(), ArchiveError> {
+        store(&self.root.join(HEADS), heads, signer)
+    }
+
+    /// Whether `file` exists, and is not shorter than its backup has left it.
+    pub(crate) fn is_whole(&self, file: &SavedFile) -> bool {
+        let size = disk::File::open(&self.file_path(file)).and_then(|file| file.size());
+        size.is_ok_and(|size| size >= file.bytes)
     }
 }
 
@@ -161,9 +209,9 @@ fn header(json: &[u8]) -> String {
     format!("{FORMAT}{:08x}\n", crc32c::crc32c(json))
 }
 
-fn store(path: &Path, content: &impl Serialize) -> Result<(), ArchiveError> {
+fn store(path: &Path, content: &impl Serialize, signer: Option<&NodeIdentity>) -> Result<(), ArchiveError> {
     let write = || {
-        let json = serde_json::to_vec(content)?;
+        let json = sign_json(serde_json::to_vec(content)?, signer);
         let bytes = [header(&json).as_bytes(), &json].concat();
         if bytes.len() as u64 > MAX_BYTES {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -174,7 +222,10 @@ fn store(path: &Path, content: &impl Serialize) -> Result<(), ArchiveError> {
 }
 
 /// Reads a manifest or heads file. Returns `None` if the file does not exist.
-fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ArchiveError> {
+fn load<T: DeserializeOwned>(
+    path: &Path,
+    authorities: Option<&Authorities>,
+) -> Result<Option<(T, Option<Signed>)>, ArchiveError> {
     let bytes = match disk::read(path, MAX_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(ArchiveError::io(path))?,
@@ -185,10 +236,11 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ArchiveError> {
             "its first line is wrong, unless a later release has written it",
         ));
     }
-    match bytes.split_at_checked(header(&[]).len()) {
-        Some((found, json)) if found == header(json).as_bytes() => serde_json::from_slice(json)
-            .map(Some)
-            .map_err(|_| ArchiveError::damaged(path, "it is malformed")),
-        Some(_) | None => Err(ArchiveError::damaged(path, "it has a wrong checksum")),
-    }
+    let parts = bytes.split_at_checked(header(&[]).len());
+    let (_, json) = parts
+        .filter(|(found, json)| *found == header(json).as_bytes())
+        .ok_or_else(|| ArchiveError::damaged(path, "it has a wrong checksum"))?;
+    let content = serde_json::from_slice(json).map_err(|_| ArchiveError::damaged(path, "it is malformed"))?;
+    let signed = Signed::in_json(json, authorities).map_err(ArchiveError::not_authentic(path))?;
+    Ok(Some((content, signed)))
 }

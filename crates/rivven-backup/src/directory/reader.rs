@@ -14,6 +14,7 @@ use crate::{
     error::ArchiveError,
     manifest::{Chunk, SavedFile, SavedTopic},
     progress::Progress,
+    signature::Chain,
 };
 
 /// Size of the read buffer, so that one system call reads many small batches.
@@ -139,6 +140,8 @@ struct FileReader {
     offset: u64,
     position: u64,
     checksum: u32,
+    /// Computed only if the origin of the backup is checked.
+    chain: Chain,
 }
 
 struct Sequential(File);
@@ -150,19 +153,20 @@ impl Read for Sequential {
 }
 
 impl FileReader {
-    const fn new(file: SavedFile) -> Self {
+    fn new(file: SavedFile) -> Self {
         Self {
             offset: file.offsets.start,
             file,
             input: None,
             position: 0,
             checksum: 0,
+            chain: Chain::default(),
         }
     }
 
     fn next(&mut self, layout: &Layout, topic: &str) -> Result<Batch, Damage> {
         let (from, cause) = match self.read(layout) {
-            Ok(batch) if self.offset < self.file.offsets.end || self.checksum == self.file.crc32c => {
+            Ok(batch) if self.offset < self.file.offsets.end || self.has_read_saved_bytes(layout) => {
                 return Ok(batch);
             }
             // The last batch has been read, and every batch was valid, but the checksum of the whole file differs from
@@ -180,6 +184,12 @@ impl FileReader {
                 _ => (self.offset, format!("{error} at byte {}", self.position)),
             },
         };
+        // Only the digest of the whole file proves the origin of its batches.
+        let from = if layout.authorities.is_some() {
+            self.file.offsets.start
+        } else {
+            from
+        };
         let last = self.file.offsets.end - 1;
         let cause = format!(
             "{cause}, so offsets {from} to {last} of {topic}/{} cannot be read",
@@ -189,6 +199,11 @@ impl FileReader {
             from,
             error: ArchiveError::damaged(&layout.file_path(&self.file), cause),
         })
+    }
+
+    fn has_read_saved_bytes(&self, layout: &Layout) -> bool {
+        let digest = layout.authorities.as_ref().and(self.file.sha256.as_ref());
+        self.checksum == self.file.crc32c && digest.is_none_or(|digest| *digest == self.chain.text())
     }
 
     fn read(&mut self, layout: &Layout) -> io::Result<Batch> {
@@ -220,6 +235,9 @@ impl FileReader {
         self.offset = batch.end();
         self.position += size as u64;
         self.checksum = crc32c::crc32c_append(self.checksum, batch.bytes());
+        if layout.authorities.is_some() {
+            self.chain.add(batch.bytes());
+        }
         Ok(batch)
     }
 }

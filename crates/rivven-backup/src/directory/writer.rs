@@ -13,7 +13,8 @@ use std::{
 use rivven_cluster::{
     TopicId,
     disk::{self, File},
-    raft::DiskReserve,
+    identity::NodeIdentity,
+    lifecycle::BackupRun,
 };
 use rivven_log::Batch;
 use tokio::time::Instant;
@@ -26,6 +27,8 @@ use crate::{
     error::ArchiveError,
     lock,
     manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
+    options::SaveOptions,
+    signature::{Chain, Origin, Signed},
 };
 
 /// When a partition's backup file reaches this size, the partition continues in a new file. The size is limited because
@@ -42,11 +45,6 @@ const SYNC_BYTES: usize = 8 << 20;
 /// since the last save.
 const HEADS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A backup leaves `1 / RESERVE_SHARE` of its volume free, because a node on the same volume may need the space. This
-/// reserve is at most [`MAX_RESERVE_BYTES`].
-const RESERVE_SHARE: u64 = 10;
-const MAX_RESERVE_BYTES: u64 = 2 << 30;
-
 /// Files by which a node's data directory or records directory is recognized. A backup is never written to a directory
 /// that contains one of these files.
 const NODE_FILES: [&str; 2] = ["identity.json", "owner.json"];
@@ -58,12 +56,17 @@ pub(crate) struct DirectoryWriter {
     keep: Option<NonZeroUsize>,
     /// Space that the Raft log of this process needs on the volume.
     raft_bytes: u64,
+    signer: Option<NodeIdentity>,
+    /// Whether someone unknown has signed the earlier backups, so that this one copies all records again.
+    starts_anew: bool,
     state: Mutex<State>,
 }
 
 struct State {
     heads: Heads,
     heads_stored: Instant,
+    /// Size of the files that this run has deleted.
+    freed_bytes: u64,
     /// Ids of the topics that this run has begun to copy.
     begun: BTreeSet<u64>,
     /// Newest manifest that can be read.
@@ -73,13 +76,8 @@ struct State {
 impl DirectoryWriter {
     /// Locks the backup directory `root`, and creates it if necessary. Fails if the parent directory is missing,
     /// because the parent may be on a disk that is not mounted.
-    pub(crate) fn open(
-        root: &Path,
-        cluster_id: &str,
-        taken_ms: u64,
-        keep: Option<NonZeroUsize>,
-        raft_reserve: Option<&DiskReserve>,
-    ) -> Result<Self, ArchiveError> {
+    pub(crate) fn open(root: &Path, taken_ms: u64, options: &SaveOptions) -> Result<Self, ArchiveError> {
+        let cluster_id = options.cluster_id.as_str();
         let layout = Layout::of(root);
         if let Some(parent) = root
             .parent()
@@ -104,21 +102,44 @@ impl DirectoryWriter {
             TryLockError::Error(error) => ArchiveError::io(root)(error),
         })?;
         let names = layout.manifests()?;
-        let previous = names
-            .iter()
-            .rev()
-            .find_map(|name| Some((*name, layout.manifest(*name).ok()?)));
-        let mut heads = match layout.heads() {
-            Ok(Some(heads)) => heads,
-            Ok(None) | Err(ArchiveError::Damaged { .. }) => match &previous {
-                Some((_, manifest)) => heads_of(manifest),
-                None => Heads {
+        let authorities = options.signer.as_ref().map(NodeIdentity::authorities);
+        let authorities = authorities.as_ref();
+        let origin = |signed: Option<Signed>| match (signed, authorities) {
+            (None, _) | (_, None) => Origin::Unsigned,
+            (Some(signed), Some(known)) if signed.check_signer(cluster_id, known).is_ok() => Origin::Proven,
+            (Some(_), Some(_)) => Origin::Unproven,
+        };
+        // This run signs what it takes over from earlier ones, so it must not vouch for more than they have proven.
+        let mut previous_origin = Origin::Proven;
+        let previous = names.iter().rev().find_map(|name| {
+            let (mut manifest, signed) = layout.signed_manifest(*name, authorities).ok()?;
+            previous_origin = origin(signed);
+            for topic in &mut manifest.topics {
+                topic.is_unproven |= previous_origin != Origin::Proven;
+            }
+            Some((*name, manifest))
+        });
+        let (mut heads, heads_origin) = match layout.heads(authorities) {
+            Ok(Some((heads, signed))) => (heads, origin(signed)),
+            Ok(None) | Err(ArchiveError::Damaged { .. } | ArchiveError::NotAuthentic { .. }) => {
+                let first = || Heads {
                     cluster_id: cluster_id.to_owned(),
                     ..Heads::default()
-                },
-            },
+                };
+                let heads = previous
+                    .as_ref()
+                    .map_or_else(first, |(_, manifest)| heads_of(manifest));
+                (heads, previous_origin)
+            }
             Err(error) => return Err(error),
         };
+        if heads_origin != Origin::Proven {
+            let partitions = heads
+                .topics
+                .values_mut()
+                .flat_map(|partitions| partitions.values_mut());
+            partitions.for_each(SavedPartition::forget_digests);
+        }
         if heads.cluster_id != cluster_id {
             return Err(ArchiveError::OtherCluster {
                 path: root.to_owned(),
@@ -130,11 +151,17 @@ impl DirectoryWriter {
             layout,
             _lock: lock_file,
             taken_ms,
-            keep,
-            raft_bytes: raft_reserve.map_or(0, |reserve| reserve.bytes_at(root)),
+            keep: options.keep,
+            raft_bytes: options
+                .raft_reserve
+                .as_ref()
+                .map_or(0, |reserve| reserve.bytes_at(root)),
+            signer: options.signer.clone(),
+            starts_anew: heads_origin == Origin::Unproven,
             state: Mutex::new(State {
                 heads,
                 heads_stored: Instant::now(),
+                freed_bytes: 0,
                 begun: BTreeSet::new(),
                 previous,
             }),
@@ -208,11 +235,8 @@ impl DirectoryWriter {
             head.files.retain(|file| file.offsets.end > start);
             head
         });
-        let is_whole = |file: &SavedFile| {
-            let size = File::open(&self.layout.file_path(file)).and_then(|file| file.size());
-            size.is_ok_and(|size| size >= file.bytes)
-        };
-        let head = head.filter(|head| head.files.iter().all(is_whole));
+        let is_usable = |file: &SavedFile| !self.starts_anew && self.layout.is_whole(file);
+        let head = head.filter(|head| head.files.iter().all(is_usable));
         PartitionWriter {
             saved: head.unwrap_or(SavedPartition::empty_at(start)),
             directory: self,
@@ -249,7 +273,7 @@ impl DirectoryWriter {
         let number = state.heads.last_backup.saturating_add(1);
         self.sync_names()?;
         self.layout
-            .store_manifest(ManifestName { number, kind }, &manifest)?;
+            .store_manifest(ManifestName { number, kind }, &manifest, self.signer.as_ref())?;
         if kind == Kind::Complete {
             state.heads = heads_of(&manifest);
         } else {
@@ -259,7 +283,7 @@ impl DirectoryWriter {
             state.heads.topics.retain(|id, _| live.contains(id));
         }
         state.heads.last_backup = number;
-        self.layout.store_heads(&state.heads)?;
+        self.layout.store_heads(&state.heads, self.signer.as_ref())?;
         drop(state);
         self.prune()?;
         Ok(number)
@@ -269,7 +293,7 @@ impl DirectoryWriter {
     pub(crate) fn store_heads(&self) -> Result<(), ArchiveError> {
         let mut state = lock(&self.state);
         self.sync_names()?;
-        self.layout.store_heads(&state.heads)?;
+        self.layout.store_heads(&state.heads, self.signer.as_ref())?;
         state.heads_stored = Instant::now();
         Ok(())
     }
@@ -325,29 +349,46 @@ impl DirectoryWriter {
             let mut others = names
                 .iter()
                 .filter(|name| name.ends_with(".batches") && !needed.contains(*name));
-            others.try_for_each(|name| disk::remove(&dir.join(name)))
+            others.try_for_each(|name| {
+                let path = dir.join(name);
+                let size = File::open(&path).and_then(|file| file.size());
+                lock(&self.state).freed_bytes += size.unwrap_or_default();
+                disk::remove(&path)
+            })
         };
         remove_others().map_err(ArchiveError::io(&dir))
     }
 
+    /// Describes the room in the directory after a run that has written `written_bytes`.
+    pub(crate) fn measure(&self, run: &mut BackupRun, written_bytes: u64) {
+        let names = self.layout.manifests().unwrap_or_default();
+        let versions = names
+            .iter()
+            .filter(|name| name.kind != Kind::OtherHistory)
+            .count();
+        run.written_bytes = Some(written_bytes);
+        run.growth_bytes = written_bytes.saturating_sub(lock(&self.state).freed_bytes);
+        run.versions_left = self.keep.map_or(0, |keep| keep.get().saturating_sub(versions)) as u64;
+    }
+
     fn check_room(&self, bytes: usize) -> io::Result<()> {
-        let Ok(space) = disk::space(&self.layout.root) else {
-            return Ok(());
-        };
-        let reserve = (space.size / RESERVE_SHARE).min(MAX_RESERVE_BYTES) + self.raft_bytes;
-        if space.free >= reserve + bytes as u64 {
+        let free = BackupRun::free_bytes_in(&self.layout.root);
+        if free.is_none_or(|free| free >= self.raft_bytes + bytes as u64) {
             return Ok(());
         }
-        let cause = format!(
-            "the disk is full, but for the {} MiB that a backup leaves free",
-            reserve >> 20
-        );
+        let cause = "the disk is full, but for the space that a backup leaves free: a tenth, or 2 GiB";
         Err(io::Error::new(io::ErrorKind::StorageFull, cause))
     }
 }
 
 fn heads_of(manifest: &Manifest) -> Heads {
-    let partitions = |topic: &SavedTopic| (topic.id.0, (0..).zip(topic.partitions.iter().cloned()).collect());
+    let partitions = |topic: &SavedTopic| {
+        let mut partitions = topic.partitions.clone();
+        if topic.is_unproven {
+            partitions.iter_mut().for_each(SavedPartition::forget_digests);
+        }
+        (topic.id.0, (0..).zip(partitions).collect())
+    };
     Heads {
         cluster_id: manifest.cluster_id.clone(),
         last_backup: 0,
@@ -379,7 +420,7 @@ impl PartitionWriter {
             return Err(ArchiveError::io(&self.sync()?.directory.layout.root)(error));
         }
         if let Some(last) = batches.last() {
-            self.write(&bytes, last)
+            self.write(&bytes, batches, last)
                 .map_err(ArchiveError::io(&self.directory.layout.root))?;
         }
         match self.unsynced_bytes >= SYNC_BYTES {
@@ -410,7 +451,7 @@ impl PartitionWriter {
         Ok(self)
     }
 
-    fn write(&mut self, bytes: &[u8], last: &Batch) -> io::Result<()> {
+    fn write(&mut self, bytes: &[u8], batches: &[Batch], last: &Batch) -> io::Result<()> {
         let output = match self.output.take().or_else(|| self.reopen()) {
             Some(output) => output,
             None => self.create()?,
@@ -420,6 +461,10 @@ impl PartitionWriter {
             file.bytes += bytes.len() as u64;
             file.crc32c = crc32c::crc32c_append(file.crc32c, bytes);
             file.offsets.end = last.end();
+            file.sha256 = file.sha256.as_deref().and_then(Chain::parse).map(|mut chain| {
+                batches.iter().for_each(|batch| chain.add(batch.bytes()));
+                chain.text()
+            });
         }
         self.saved.offsets.end = last.end();
         self.saved.epoch = last.epoch();
@@ -450,6 +495,7 @@ impl PartitionWriter {
             created_ms: self.directory.taken_ms,
             bytes: 0,
             crc32c: 0,
+            sha256: Some(Chain::default().text()),
         };
         let output = File::create_new(&self.directory.layout.file_path(&file), MODE)?;
         let header = file.header();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{Position, TopicId};
+use rivven_group::GroupError;
 use rivven_log::{Batch, LogError, PartitionLog};
 
 use crate::{
@@ -33,11 +34,13 @@ impl PlannedTopic {
 impl Backups {
     /// Determines the end offset up to which each partition is saved. The offsets of consumer groups are read before
     /// the end offsets, so that no saved group offset lies beyond the saved end of its partition.
+    ///
+    /// Also returns the errors of keys that are no offsets.
     pub(super) async fn plan(
         &self,
         topics: &[TopicInfo],
         taken_ms: u64,
-    ) -> Result<Vec<Result<PlannedTopic, ArchiveError>>, ArchiveError> {
+    ) -> Result<(Vec<Result<PlannedTopic, ArchiveError>>, Vec<GroupError>), ArchiveError> {
         let mut opened = Vec::new();
         let mut ids = BTreeSet::new();
         for info in topics {
@@ -45,7 +48,7 @@ impl Backups {
             ids.extend(logs.iter().flatten().map(PartitionLog::topic_id));
             opened.push((info.clone(), logs));
         }
-        let groups = self.group_offsets(&ids).await?;
+        let (groups, unreadable) = self.group_offsets(&ids).await?;
         let groups = &groups;
         let plan = |(info, logs): (TopicInfo, Result<Vec<PartitionLog>, LogError>)| async move {
             let logs = logs.map_err(ArchiveError::log(&info.name))?;
@@ -63,20 +66,27 @@ impl Backups {
                 taken_ms,
                 partitions,
                 groups,
+                is_unproven: false,
             };
             Ok(PlannedTopic { saved, logs })
         };
-        Ok(stream::iter(opened).map(plan).buffered(AT_ONCE).collect().await)
+        Ok((
+            stream::iter(opened).map(plan).buffered(AT_ONCE).collect().await,
+            unreadable,
+        ))
     }
 
-    /// Reads the offsets that all consumer groups have in `topics`.
+    /// Reads the offsets that all consumer groups have in `topics`. Also returns the first error of each group with a key
+    /// that is no offset: a client can write any key of its own group, and that must not stop a backup or a restore.
     pub(crate) async fn group_offsets(
         &self,
         topics: &BTreeSet<TopicId>,
-    ) -> Result<BTreeMap<TopicId, GroupOffsets>, ArchiveError> {
+    ) -> Result<(BTreeMap<TopicId, GroupOffsets>, Vec<GroupError>), ArchiveError> {
+        let mut unreadable = Vec::new();
         let mut all = BTreeMap::<TopicId, GroupOffsets>::new();
         let mut scan = self.groups.scan("");
         while let Some(group) = scan.next().await? {
+            unreadable.extend(group.unreadable);
             if !group
                 .offsets
                 .keys()
@@ -86,14 +96,17 @@ impl Backups {
             }
             // A committed offset can carry metadata, which the scan does not return. Read the group's offsets again to
             // get that metadata.
-            for (partition, offset) in self.groups.group(&group.name)?.offsets().await? {
+            let Ok(handle) = self.groups.group(&group.name) else {
+                continue;
+            };
+            for (partition, offset) in handle.each_offset().await?.into_iter().flatten() {
                 if let Some(id) = partition.topic.filter(|id| topics.contains(id)) {
                     let offsets = all.entry(id).or_default().entry(group.name.clone()).or_default();
                     offsets.insert(partition.number, offset);
                 }
             }
         }
-        Ok(all)
+        Ok((all, unreadable))
     }
 }
 

@@ -130,7 +130,7 @@ impl<'a> World<'a> {
     }
 
     fn open(&self) -> Arc<DirectoryWriter> {
-        Arc::new(DirectoryWriter::open(self.dir, "cluster", self.now_ms, self.keep, None).unwrap())
+        super::open(self.dir, self.now_ms, self.keep.map_or(0, NonZeroUsize::get))
     }
 
     fn copy(&self, directory: &Arc<DirectoryWriter>, info: TopicInfo) -> SavedTopic {
@@ -200,7 +200,7 @@ impl<'a> World<'a> {
                 let selection = Selection {
                     topics: vec![name.clone()],
                     backup: Some(version.backup),
-                    until_ms: None,
+                    ..Selection::default()
                 };
                 let expected = Vec::from_iter(version.offsets.clone());
                 assert_eq!(

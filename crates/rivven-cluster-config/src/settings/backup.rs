@@ -38,6 +38,11 @@ pub struct BackupSection {
     ///
     /// A program that embeds the cluster must also call `rivven_backup::schedule`.
     pub records: Option<bool>,
+    /// Program that copies the directory off the site. Default: none. Only with `dir`.
+    ///
+    /// The node runs it after each backup, with the directory as its only argument, and expects the exit code 0. A program
+    /// that embeds the cluster must also call `rivven_backup::schedule`.
+    pub copy_program: Option<PathBuf>,
 }
 
 impl BackupSection {

@@ -59,6 +59,7 @@ pub(super) fn judge(survey: &Survey, now_s: u64) -> ClusterHealth {
         nodes: rows(survey, group.as_ref()),
         topics: built_in::topics(survey),
         groups: built_in::groups(survey),
+        backups: survey.backups.notes().to_vec(),
     }
 }
 

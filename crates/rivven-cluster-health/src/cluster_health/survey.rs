@@ -52,6 +52,9 @@ pub(super) struct Survey {
     /// Nodes that answer the asked one with another data directory than they have registered.
     pub(super) other_directories: BTreeSet<NodeId>,
     pub(super) users: Users,
+    /// Names of the sets in which no shard has an owner.
+    pub(super) unserved_sets: Vec<String>,
+    pub(super) backups: rivven_cluster_runtime::BackupOutlook,
     /// Reasons for which nodes have stopped by themselves.
     pub(super) farewells: BTreeMap<NodeId, String>,
     /// Findings that the services of the asked node draw from these answers.
@@ -149,8 +152,16 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
             }
         }
     });
+    let backups = rivven_cluster_runtime::BackupOutlook::new(monitor.raft.backup_notes().await);
     let unanswered = monitor.context.unanswered().into_iter();
+    let unserved_sets = monitor.published.read(|state| {
+        let sets = state.map().shard_sets();
+        let unserved = sets.filter(|set| set.partitions().all(|shard| shard.leader().is_none()));
+        unserved.map(|set| set.name.to_string()).collect()
+    });
     Survey {
+        backups,
+        unserved_sets,
         cluster_id: local.cluster.to_string(),
         asked: local.node,
         answers,

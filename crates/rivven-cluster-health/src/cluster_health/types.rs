@@ -45,6 +45,8 @@ pub struct ClusterHealth {
     pub topics: Vec<TopicStatus>,
     /// Consumer groups, likewise.
     pub groups: Vec<GroupStatus>,
+    /// Age and room of the backups, for each kind of data and each schedule or job.
+    pub backups: Vec<rivven_cluster_runtime::BackupNote>,
 }
 
 /// Number of nodes that may fail, whichever they are, while keys and all partitions stay writable and no acknowledged

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivven_cluster_runtime::{HealthState, ProblemKind};
+use rivven_cluster_runtime::{HealthState, ProblemKind, shell_quoted};
 use rivven_types::NodeId;
 
 use super::measure::Measurements;
@@ -29,6 +29,7 @@ pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFind
     let mut checks = unmeasured(answers);
     checks.extend(measured.unreached());
     checks.extend(measured.disks());
+    checks.extend(measured.backup_dirs());
     checks.extend(measured.round_trips());
     checks.extend(measured.packet_loss());
     checks.extend(measured.clocks());
@@ -151,6 +152,26 @@ impl Measured<'_> {
         let timeout = timeouts.into_iter().min().unwrap_or_default();
         let title = format!("disk sync: {}; election timeout {timeout} ms", times.join(", "));
         or_passed(slow.into_iter().flatten().collect(), "disk-sync", title)
+    }
+
+    fn backup_dirs(&self) -> Vec<HealthFinding> {
+        let checks = self.each(|node, measured| {
+            let dir = measured.backup_dir.as_ref()?;
+            let subject = format!("backup directory {} of node {node}", dir.path);
+            let Some(failure) = &dir.failure else {
+                let room = dir.free_bytes.map_or_else(
+                    || "its size is unknown, so nothing warns before it is full".to_owned(),
+                    |free| format!("{} MiB are free for backups", free >> 20),
+                );
+                return Some(passed("backup-directory", format!("{subject}: writes, locks and renames work; {room}")));
+            };
+            let title = format!("the {subject} is unusable: {failure}");
+            let message = "Mount or repair the volume, and let the user of the node write there. A mounted bucket cannot \
+                           append or lock: save to a disk, and copy from there with `backup.copy_program`.";
+            let fault = fault("backup-directory", HealthState::Degraded, &[node], title).message(message);
+            Some(fault.command(format!("ls -ld {}", shell_quoted(&dir.path))).run_on(nodes(&[node])))
+        });
+        checks.into_iter().flatten().collect()
     }
 
     /// Peers that a node needs to found or join a cluster.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use rivven_cluster_config::validate::CheckedConfig;
 use rivven_cluster_peers::contacts::Clock;
 use rivven_transport::{
@@ -26,6 +26,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+use super::backup_dir::{BackupDir, Trial};
 use crate::{
     cluster_health::{CertificateReport, known},
     monitor::Monitor,
@@ -69,6 +70,8 @@ pub(super) const REQUEST: &str = "{}";
 #[serde(default)]
 pub(super) struct Measurements {
     pub(super) disk: DiskSyncs,
+    /// `None` on a node without scheduled backups.
+    pub(super) backup_dir: Option<BackupDir>,
     pub(super) peers: BTreeMap<NodeId, PeerPath>,
     /// Longest round trip that the election timeout allows; `None` from a release that needs it below the heartbeat
     /// interval.
@@ -121,6 +124,7 @@ pub struct Instruments {
     monitor: Weak<Monitor>,
     tasks: TaskGroup,
     in_use: Mutex<()>,
+    backup_trial: Trial,
 }
 
 impl Instruments {
@@ -130,6 +134,7 @@ impl Instruments {
             monitor: Arc::downgrade(monitor),
             tasks: tasks.clone(),
             in_use: Mutex::default(),
+            backup_trial: Trial::default(),
         });
         let weak = Arc::downgrade(&instruments);
         router.register::<AskMeasurements, _, _>(move |_caller, _request: String| {
@@ -164,7 +169,12 @@ impl Instruments {
         let peers = peers.map(|node| async move { (node, path(&context.transport, node).await) });
         let names = config.peers.iter().chain(&config.known_peers);
         let names = names.filter(|addr| addr.as_socket_addr().is_none()).map(resolve);
-        let (peers, names) = tokio::join!(join_all(peers), join_all(names));
+        let trial = config
+            .backup
+            .as_ref()
+            .map(|backup| self.backup_trial.run(&backup.dir, local, &self.tasks));
+        let (peers, names, backup_dir) =
+            tokio::join!(join_all(peers), join_all(names), OptionFuture::from(trial));
         let buffers = UdpBuffers::measure().map(|sizes| (sizes.wanted, sizes.receive, sizes.send));
         let (wanted, receive, send) = buffers.unwrap_or_default();
         let unreached = monitor
@@ -176,6 +186,7 @@ impl Instruments {
             max_round_trip_ms: Some(config.max_round_trip_ms()),
             unreached: unreached.map(|(addr, cause)| (addr.to_string(), cause)).collect(),
             disk: disk(config, syncs),
+            backup_dir,
             peers: peers.into_iter().collect(),
             buffers: (wanted as u64, receive as u64, send as u64),
             certificate: CertificateReport::of(context),

@@ -35,6 +35,7 @@ fn healthy(node: NodeId) -> Measurements {
         peers: peers.map(|peer| (peer, path.clone())).collect(),
         max_round_trip_ms: Some(90),
         unreached: BTreeMap::new(),
+        backup_dir: None,
         buffers: (4 << 20, 8 << 20, 8 << 20),
         authorities: Vec::new(),
         certificate: CertificateReport {

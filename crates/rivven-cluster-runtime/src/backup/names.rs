@@ -39,9 +39,21 @@ impl Lacked {
     }
 }
 
-/// Start of the names of all files that a node writes to the directory.
-pub(super) fn prefix(cluster: ClusterId, node: NodeId) -> String {
-    format!("{cluster}-node-{node}-")
+/// Start of the names of all files that a node, or the command `backup save`, writes to the directory.
+pub(super) fn prefix(cluster: ClusterId, node: Option<NodeId>) -> String {
+    match node {
+        Some(node) => format!("{cluster}-node-{node}-"),
+        None => format!("{cluster}-job-"),
+    }
+}
+
+/// Cluster and node whose [`prefix`] begins `name`.
+pub(super) fn writer_of(name: &str) -> Option<(ClusterId, Option<NodeId>)> {
+    if let Some((cluster, _)) = name.split_once("-job-") {
+        return Some((cluster.parse().ok()?, None));
+    }
+    let (cluster, rest) = name.split_once("-node-")?;
+    Some((cluster.parse().ok()?, Some(rest.split_once('-')?.0.parse().ok()?)))
 }
 
 impl BackupName {
@@ -56,6 +68,11 @@ impl BackupName {
     /// File name of a backup of another history, which [`Self::parse`] does not accept.
     pub(super) fn set_aside_name(&self, prefix: &str) -> String {
         format!("{prefix}{self}{OTHER_HISTORY}")
+    }
+
+    /// Parses a name from [`Self::set_aside_name`].
+    pub(super) fn parse_set_aside(name: &str, prefix: &str) -> Option<Self> {
+        Self::parse(&format!("{}{SUFFIX}", name.strip_suffix(OTHER_HISTORY)?), prefix)
     }
 
     /// Whether this backup is beyond the entry with this term and index. Within one history neither goes back, so a

@@ -2,30 +2,33 @@
 
 use std::{
     io::{self, Write as _},
-    path::{Path, PathBuf},
+    num::NonZeroUsize,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::TryFutureExt as _;
+use rivven_cluster_client::Kv;
 use rivven_cluster_config::validate::BackupConfig;
-use rivven_disk::{File, remove, rename};
-use rivven_raft::{Backup, BackupReport, internal::MISSING_DIRECTORY_REMEDY, verify_backup};
-use rivven_transport::{TaskGroup, identity::IdentityWatch};
+use rivven_cluster_state::machine::ClusterState;
+use rivven_disk::{File, remove};
+use rivven_raft::{Backup, RaftNode, internal::MISSING_DIRECTORY_REMEDY};
+use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
-use super::names::{BackupName, Lacked, prefix, surplus};
-use crate::{
-    AuditEntry, AuditOutcome, BackupStatus, ProblemKind, SavedBackup, context::Context,
-    raft_handle::RaftHandle, status::Stage,
+use super::{
+    names::BackupName,
+    series::{BackupSeries, LOG_TARGET},
 };
-
-/// Target of the log lines, which the log filters of operators may name.
-const LOG_TARGET: &str = "rivven_cluster::backup::schedule";
+use crate::{
+    AuditEntry, AuditOutcome, BackupKind, BackupNote, BackupRun, BackupStatus, ProblemKind, SavedBackup,
+    context::{Context, States},
+    raft_handle::RaftHandle,
+    status::Stage,
+};
 
 /// Time limit for the snapshot that a backup reads.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(600);
@@ -37,9 +40,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Makes the backups of this node. Never returns.
-pub async fn run(
+pub(super) async fn run(
     raft: Arc<RaftHandle>,
     context: Arc<Context>,
+    kv: Kv,
     config: BackupConfig,
     published: watch::Sender<Option<BackupStatus>>,
     tasks: TaskGroup,
@@ -47,16 +51,17 @@ pub async fn run(
     let node = raft.started().await;
     let local = &context.local;
     let interval = config.interval;
-    let directory = Directory {
-        path: config.dir,
-        prefix: prefix(local.cluster, local.node),
-        keep: config.keep,
-        signer: context.identity.clone(),
+    let note = BackupNote::new(BackupKind::Keys, Some(local.node), &config.dir, Some(interval));
+    let writer = Writer {
+        series: BackupSeries::new(&config.dir, local.cluster, Some(local.node)),
+        config,
+        context: &context,
+        node: &node,
         tasks,
     };
     // An unreadable directory is reported by the first attempt.
     let mut status = BackupStatus {
-        last: directory.last().await.ok().flatten(),
+        last: writer.on_series(BackupSeries::last).await.ok().flatten(),
         failure: None,
     };
     let mut next = Next::after(status.last.as_ref().map(|last| last.taken_s), interval);
@@ -67,77 +72,51 @@ pub async fn run(
     }
     // An attempt is repeated every minute, but writes an incomplete backup only once in an interval, also across a
     // restart. Otherwise the kept backups would all be from the last few minutes.
-    let last_incomplete = directory.last_incomplete().await;
+    let last_incomplete = writer
+        .on_series(BackupSeries::incomplete_name)
+        .await
+        .ok()
+        .flatten();
     let mut next_incomplete = Next::after(last_incomplete.map(|name| name.taken_s), interval);
     // Another history shows only until this one has overtaken it, so the first backup does not wait then.
     let started = node.status();
     let is_beyond = |name: &BackupName| name.is_beyond(started.term, started.applied_index.unwrap_or(0));
-    let names = directory.names().await.unwrap_or_default();
+    let names = writer.on_series(BackupSeries::names).await.unwrap_or_default();
     if names.iter().chain(&last_incomplete).any(is_beyond) {
         next = Next::after(None, interval);
         next_incomplete = next;
     }
     loop {
-        published.send_replace(Some(status.clone()));
         while !is_serving() || !next.is_due(interval) {
             sleep(CHECK_INTERVAL).await;
         }
-        let save = async {
-            let take = || node.backup(SNAPSHOT_TIME).map_err(|error| error.to_string());
-            let added = context
-                .services
-                .add_parts(take().await?, false, SNAPSHOT_TIME)
-                .await;
-            let (cause, incomplete) = match added {
-                Ok(added) if added.failures.is_empty() => {
-                    return directory.save(added.backup, Content::Complete).await;
-                }
-                Ok(added) => (added.failures.join(". Also "), Some(added.backup)),
-                Err(cause) => (cause, None),
-            };
-            if next_incomplete.is_due(interval) {
-                let backup = match incomplete {
-                    Some(backup) => backup,
-                    None => {
-                        context
-                            .services
-                            .add_optional_parts(take().await?, false, SNAPSHOT_TIME)
-                            .await?
-                            .backup
-                    }
-                };
-                let (name, _) = directory.save(backup, Content::Incomplete).await?;
-                next_incomplete = Next::after(Some(name.taken_s), interval);
-                directory.delete_surplus(name).await?;
-            }
-            Err(format!(
-                "{cause}; {} has the keys, without that service",
-                directory.incomplete().display()
-            ))
+        let attempt = Box::pin(writer.attempt(next_incomplete.is_due(interval))).await;
+        let (saved, run) = match attempt {
+            Ok((saved, run)) => (Some(saved), run),
+            Err(cause) => (None, BackupRun::now(Some(cause))),
         };
-        status.failure = match Box::pin(save).await {
-            Ok((name, saved)) => {
-                tracing::info!(
-                    target: LOG_TARGET,
-                    node_id = local.node,
-                    file = %saved.file.display(),
-                    bytes = saved.bytes,
-                    "backup written and verified"
-                );
-                let file = saved.file.display().to_string();
-                let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
-                context.audit.record(audited);
+        status.failure.clone_from(&run.failure);
+        match saved {
+            Some(saved) if saved.is_complete => {
+                writer.announce(&saved);
                 next = Next::after(Some(saved.taken_s), interval);
-                status.last = Some(saved);
                 next_incomplete = Next::after(None, interval);
-                directory.delete_surplus(name).await.err()
+                status.last = Some(saved);
             }
-            Err(cause) => {
+            incomplete => {
+                if let Some(saved) = incomplete {
+                    next_incomplete = Next::after(Some(saved.taken_s), interval);
+                }
                 next = Next::retry();
-                Some(format!("it failed, and is repeated every minute: {cause}"))
+                let repeated = |cause| format!("it failed, and is repeated every minute: {cause}");
+                status.failure = status.failure.map(repeated);
             }
-        };
+        }
         context.problems.note(ProblemKind::BackupFailed, problem(&status));
+        published.send_replace(Some(status.clone()));
+        if let Err(cause) = note.store(&kv, Some(&run)).await {
+            tracing::warn!(target: LOG_TARGET, node_id = local.node, cause, "the cluster has not learned of this backup");
+        }
     }
 }
 
@@ -185,180 +164,102 @@ impl Next {
     }
 }
 
-/// Whether a backup has the data of all services.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Content {
-    Complete,
-    Incomplete,
-}
-
-/// Directory of the backups, which other nodes and programs may use too.
-#[derive(Clone, Debug)]
-struct Directory {
-    path: PathBuf,
-    prefix: String,
-    keep: usize,
-    signer: IdentityWatch,
+/// Takes the backups of one node, and writes them to its series.
+struct Writer<'a> {
+    series: BackupSeries,
+    config: BackupConfig,
+    context: &'a Context,
+    node: &'a RaftNode<ClusterState>,
     tasks: TaskGroup,
 }
 
-impl Directory {
-    /// Last complete backup of this node.
-    async fn last(&self) -> Result<Option<SavedBackup>, String> {
-        let own = self.clone();
-        self.blocking(move || {
-            let complete = own.list()?.into_iter().filter(|name| name.lacked.is_none());
-            let Some(name) = complete.max() else {
-                return Ok(None);
-            };
-            let file = own.path.join(name.file_name(&own.prefix));
-            let bytes = File::open(&file)?.size()?;
-            Ok(Some(saved(name, file, bytes)))
-        })
-        .await
-    }
-
-    /// [`Self::list`] on a thread that may block.
-    async fn names(&self) -> Result<Vec<BackupName>, String> {
-        let own = self.clone();
-        self.blocking(move || own.list()).await
-    }
-
-    /// Backups of this node that have a date in their name.
-    fn list(&self) -> io::Result<Vec<BackupName>> {
-        let names = rivven_disk::names(&self.path)?;
-        Ok(names
-            .iter()
-            .filter_map(|name| BackupName::parse(name, &self.prefix))
-            .collect())
-    }
-
-    /// Path of the newest backup while that is incomplete.
-    fn incomplete(&self) -> PathBuf {
-        self.path.join(format!("{}incomplete", self.prefix))
-    }
-
-    /// [`Self::incomplete_name`] on a thread that may block.
-    async fn last_incomplete(&self) -> Option<BackupName> {
-        let own = self.clone();
-        self.blocking(move || own.incomplete_name()).await.ok()?
-    }
-
-    /// Dated name for the backup at [`Self::incomplete`], if there is one. Reads the whole file.
-    fn incomplete_name(&self) -> io::Result<Option<BackupName>> {
-        if !rivven_disk::exists(&self.incomplete())? {
-            return Ok(None);
-        }
-        // A file that fails its verification counts as the oldest backup.
-        let report = verify_backup(&self.incomplete()).ok();
-        let report = report.as_ref();
-        let signature = report.and_then(|report| report.signature.as_ref());
-        Ok(Some(BackupName {
-            term: report.map_or(0, |report| report.last.term),
-            index: report.map_or(0, |report| report.last.index),
-            taken_s: signature.map_or(0, |signature| signature.at_s),
-            lacked: Some(report.map_or(Lacked::of([]), lacked_by)),
-        }))
-    }
-
-    /// Gives the backup at [`Self::incomplete`] its dated name, under which it is kept like any other.
-    fn date_incomplete(&self) -> io::Result<()> {
-        let Some(name) = self.incomplete_name()? else {
-            return Ok(());
+impl Writer<'_> {
+    /// Saves a complete backup. If a state or a service fails and `may_lack` is set, saves all the rest instead.
+    async fn attempt(&self, may_lack: bool) -> Result<(SavedBackup, BackupRun), String> {
+        let services = &self.context.services;
+        let added = services
+            .add_parts(self.take().await?, States::Available, false, SNAPSHOT_TIME)
+            .await;
+        let (cause, incomplete) = match added {
+            Ok(added) if added.failures.is_empty() => return self.save(added.backup).await,
+            Ok(added) => (added.failures.join(". Also "), Some(added.backup)),
+            Err(cause) => (cause, None),
         };
-        rename(&self.incomplete(), &self.path.join(name.file_name(&self.prefix)))
+        let file = self.series.incomplete();
+        let failure = format!("{cause}; {} has the keys, without that service", file.display());
+        if !may_lack {
+            return Err(failure);
+        }
+        let backup = match incomplete {
+            Some(backup) => backup,
+            None => {
+                services
+                    .add_parts(self.take().await?, States::None, false, SNAPSHOT_TIME)
+                    .await?
+                    .backup
+            }
+        };
+        let (saved, mut run) = self.save(backup).await?;
+        run.failure = Some(failure);
+        Ok((saved, run))
     }
 
-    /// Writes a backup, verifies it, and gives it its name. An interrupted one leaves a file that the next one
-    /// replaces.
-    async fn save(&self, backup: Backup, content: Content) -> Result<(BackupName, SavedBackup), String> {
-        let partial = self.path.join(format!("{}partial", self.prefix));
-        let result = self.write(backup, &partial, content).await;
+    async fn take(&self) -> Result<Backup, String> {
+        self.node
+            .backup(SNAPSHOT_TIME)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    fn announce(&self, saved: &SavedBackup) {
+        let file = saved.file.display().to_string();
+        let node_id = self.context.local.node;
+        tracing::info!(target: LOG_TARGET, node_id, %file, bytes = saved.bytes, "backup written and verified");
+        let audited = AuditEntry::new("backup.save", file, AuditOutcome::Done);
+        self.context.audit.record(audited);
+    }
+
+    /// Writes a backup, and adds it to the series. An interrupted one leaves a file that the next one replaces.
+    async fn save(&self, backup: Backup) -> Result<(SavedBackup, BackupRun), String> {
+        let result = self.write(backup).await;
         if result.is_err() {
             // Frees the space. A later attempt removes the file too.
-            let _ = self.blocking(move || remove(&partial)).await;
+            let _ = self.on_series(|series| remove(&series.partial_file())).await;
         }
         result
     }
 
-    async fn write(
-        &self,
-        backup: Backup,
-        partial: &Path,
-        content: Content,
-    ) -> Result<(BackupName, SavedBackup), String> {
+    async fn write(&self, backup: Backup) -> Result<(SavedBackup, BackupRun), String> {
         let mut backup = backup
-            .signed_by(&self.signer.current())
+            .signed_by(&self.context.identity.current())
             .await
             .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
-        let path = partial.to_path_buf();
         // Values are not encrypted, so only the owner may read the file.
-        let created = self.blocking(move || {
-            remove(&path)?;
-            File::create_new(&path, 0o600)
+        let created = self.on_series(|series| {
+            remove(&series.partial_file())?;
+            File::create_new(&series.partial_file(), 0o600)
         });
         let file = Arc::new(created.await?);
         while let Some(bytes) = backup.next().await.map_err(|error| error.to_string())? {
             let file = Arc::clone(&file);
             self.blocking(move || (&*file).write_all(&bytes)).await?;
         }
-        let mut name = BackupName {
-            term: backup.last_term(),
-            index: backup.last_index(),
-            taken_s: unix_ms() / 1_000,
-            lacked: None,
-        };
-        let from = partial.to_path_buf();
-        let own = self.clone();
         let checksum = backup.checksum();
-        let finished = self.blocking(move || {
+        let keep = NonZeroUsize::new(self.config.keep);
+        let taken_s = unix_ms() / 1_000;
+        let added = self.on_series(move |series| {
             file.sync()?;
-            let report = verify_backup(&from).map_err(io::Error::other)?;
-            if report.crc32c != checksum {
-                return Err(io::Error::other("the written file differs from the backup"));
-            }
-            let to = match content {
-                Content::Complete => own.path.join(name.file_name(&own.prefix)),
-                Content::Incomplete => {
-                    name.lacked = Some(lacked_by(&report));
-                    own.date_incomplete()?;
-                    own.incomplete()
-                }
-            };
-            rename(&from, &to)?;
-            Ok((name, saved(name, to, report.bytes)))
+            series.add(checksum, taken_s, keep)
         });
-        finished.await
+        added.await
     }
 
-    /// Deletes the oldest backups of this node beyond the configured number, and sets aside those of another history.
-    async fn delete_surplus(&self, newest: BackupName) -> Result<(), String> {
-        let own = self.clone();
-        let deleted = self.blocking(move || {
-            if newest.lacked.is_none() {
-                own.date_incomplete()?;
-            }
-            let all = own.list()?;
-            for name in all
-                .iter()
-                .filter(|name| name.is_beyond(newest.term, newest.index))
-            {
-                let aside = own.path.join(name.set_aside_name(&own.prefix));
-                rename(&own.path.join(name.file_name(&own.prefix)), &aside)?;
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    file = %aside.display(),
-                    "an earlier backup has writes that this cluster lacks; it is kept until you delete it"
-                );
-            }
-            for name in surplus(all, newest, own.keep) {
-                remove(&own.path.join(name.file_name(&own.prefix)))?;
-            }
-            Ok(())
-        });
-        deleted
-            .await
-            .map_err(|cause| format!("the new backup is good, but old ones cannot be deleted: {cause}"))
+    async fn on_series<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&BackupSeries) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let series = self.series.clone();
+        self.blocking(move || work(&series)).await
     }
 
     /// Runs disk operations, and describes their error.
@@ -376,21 +277,7 @@ impl Directory {
                 _ if rivven_disk::is_full(&error) => "make room there, or keep fewer backups",
                 _ => "check the disk",
             };
-            format!("{}: {error}; {remedy}", self.path.display())
+            format!("{}: {error}; {remedy}", self.config.dir.display())
         })
-    }
-}
-
-fn lacked_by(report: &BackupReport) -> Lacked {
-    let lacked = report.services.iter().filter(|(_, bytes)| bytes.is_none());
-    Lacked::of(lacked.map(|(name, _)| name.as_str()))
-}
-
-fn saved(name: BackupName, file: PathBuf, bytes: u64) -> SavedBackup {
-    SavedBackup {
-        file,
-        taken_s: name.taken_s,
-        bytes,
-        last_index: name.index,
     }
 }

@@ -638,9 +638,37 @@ catalogue! {
         explains: &[SnapshotNotWritten, BackupFailed, AuditFailed, ReplicaFailed, PlaneImpaired, StateImageFailed],
     }
 
+    // Backups
+
+    /// A schedule or a job has made no complete backup for two of its intervals.
+    BackupOverdue("backup-overdue", Degraded, "a backup is overdue") {
+        remedy: "check the node or the job that the message names, and its volume",
+        command: Anywhere("rivven-node doctor"),
+    }
+    /// The newest backup of the keys or the records is more than two days old, and no schedule or job promises the next.
+    BackupOld("backup-old", Healthy, "the newest backup is old") {
+        remedy: "schedule backups, or tell the cluster the interval of your job with `--every`",
+        command: Anywhere("rivven-node backup save DIR --every 1d --plan"),
+    }
+    /// The last run of a job with `--every` has not saved everything.
+    BackupJobFailed("backup-job-failed", Degraded, "a backup job has failed") {
+        remedy: "remove the cause that the message names, and run the job again",
+        command: Anywhere("rivven-node backup save DIR"),
+    }
+    /// The program in `backup.copy_program` has failed, so the newest backups may exist only on this site.
+    BackupCopyFailed("backup-copy-failed", Degraded, "it cannot copy its backups") {
+        remedy: "run the program by hand as the user of the node, and remove the cause; the node tries again every minute",
+        command: OnNode("rivven-node status --node"),
+    }
+    /// The volume of some backups lacks room for the versions that are still to come, or for three days of growth.
+    BackupVolumeLow("backup-volume-low", Degraded, "a backup volume will soon be full") {
+        remedy: "enlarge the volume, or keep fewer backups",
+        command: Anywhere("rivven-node backup save DIR --plan"),
+    }
+
     // Programs on a node
 
-    /// The program asks for a set of shards that cannot be created or has another count, or it fails to gain a shard.
+    /// The program asks for a set of shards that cannot be created or has another count, or it fails to gain a shard. Or no node serves a set.
     ShardsNotServed("shards-not-served", Degraded, "it does not serve some shards") {
         remedy: "do what the message says; the node tries again by itself",
         command: OnNode("rivven-node status --node"),

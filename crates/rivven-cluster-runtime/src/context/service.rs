@@ -162,7 +162,8 @@ type WritePart = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 /// Data of a [`Service`] in a backup.
 pub struct BackupPart {
     pub(super) name: String,
-    pub(super) write: WritePart,
+    /// The function that writes the part, or the reason why there is none.
+    pub(super) write: Result<WritePart, String>,
 }
 
 impl BackupPart {
@@ -176,7 +177,16 @@ impl BackupPart {
     ) -> Self {
         Self {
             name: name.into(),
-            write: Box::new(write),
+            write: Ok(Box::new(write)),
+        }
+    }
+
+    /// Part that cannot be saved, for the reason `cause`. For a service of your program, that is the same as an error of
+    /// [`Service::backup`].
+    pub fn failed(name: impl Into<String>, cause: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            write: Err(cause.into()),
         }
     }
 }

@@ -19,9 +19,9 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::runtime::Handle;
 
-pub use self::backup::WithParts;
+pub(crate) use self::backup::States;
 use self::{
-    backup::Assembler,
+    backup::{Assembler, WithParts},
     guard::{Guarded, MAX_CAUSE_BYTES, Method},
 };
 use super::service::{Service, ServiceNode};
@@ -37,10 +37,6 @@ const LOG_TARGET: &str = "rivven_cluster::problems";
 const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
-
-/// A partial backup omits the required services, whose data the Raft log refers to. Such a backup lists this service
-/// name as missing.
-const REQUIRED: &str = "rivven-state";
 
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
@@ -240,35 +236,27 @@ impl Services {
         join_all(Vec::from_iter(judged)).await.concat()
     }
 
-    /// Adds the parts of all services to `backup`.
+    /// Adds the parts of the services to `backup`.
     ///
     /// # Errors
-    /// A required service has failed, or the disk has no room for the backup.
-    pub async fn add_parts(
+    /// A part that `states` requires has failed, or the disk has no room for the backup.
+    pub(crate) async fn add_parts(
         &self,
         backup: Backup,
-        is_stale: bool,
-        within: Duration,
-    ) -> Result<WithParts, String> {
-        self.whole
-            .add_parts(backup, self.list(), None, is_stale, within)
-            .await
-    }
-
-    /// Like [`Self::add_parts`], but leaves out the services that were added with `is_required`.
-    ///
-    /// # Errors
-    /// The disk has no room for the backup.
-    pub async fn add_optional_parts(
-        &self,
-        backup: Backup,
+        states: States,
         is_stale: bool,
         within: Duration,
     ) -> Result<WithParts, String> {
         let mut services = self.list();
-        services.retain(|guarded| !guarded.is_required);
-        self.reduced
-            .add_parts(backup, services, Some(REQUIRED), is_stale, within)
+        let assembler = match states {
+            States::All | States::Available => &self.whole,
+            States::None => {
+                services.retain(|guarded| !guarded.is_required);
+                &self.reduced
+            }
+        };
+        assembler
+            .add_parts(backup, services, states, is_stale, within)
             .await
     }
 

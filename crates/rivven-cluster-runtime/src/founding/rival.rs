@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Founding, FoundingId, other_side::STOPPED_AFTER};
-use crate::{Problem, ProblemKind};
+use crate::{Problem, ProblemKind, catalogue::span::span};
 
 /// A member can tell the leader that a competing cluster takes precedence. The leader then refuses requests from
 /// applications for this long.
@@ -59,7 +59,7 @@ impl History {
 
     fn describe(&self, now_ms: u64) -> String {
         let age = match self.id.unix_ms() {
-            Some(at_ms) => format!("founded {} ago", age(now_ms.saturating_sub(at_ms) / 1000)),
+            Some(at_ms) => format!("founded {} ago", span(now_ms.saturating_sub(at_ms) / 1000)),
             None => "founded by an earlier release".to_owned(),
         };
         let size = self.summary.map_or_else(
@@ -72,15 +72,6 @@ impl History {
             },
         );
         format!("founding {} ({age}, {size})", self.id)
-    }
-}
-
-fn age(seconds: u64) -> String {
-    match seconds {
-        ..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        172_800.. => format!("{} days", seconds / 86_400),
     }
 }
 

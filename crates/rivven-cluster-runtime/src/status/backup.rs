@@ -1,5 +1,8 @@
 //! [`BackupStatus`]: result of the scheduled backups of a node.
 
+pub(crate) mod note;
+pub(crate) mod outlook;
+
 use std::path::PathBuf;
 
 use serde::Serialize;
@@ -14,7 +17,7 @@ pub struct BackupStatus {
     pub failure: Option<String>,
 }
 
-/// Complete and verified backup.
+/// Backup of keys in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SavedBackup {
@@ -26,4 +29,8 @@ pub struct SavedBackup {
     pub bytes: u64,
     /// Last log index that it contains.
     pub last_index: u64,
+    /// Whether it has the data of all states and services.
+    pub is_complete: bool,
+    /// Whether it has writes that the cluster has lost since. Such a backup is never deleted.
+    pub is_other_history: bool,
 }

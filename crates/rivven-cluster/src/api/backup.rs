@@ -2,44 +2,10 @@
 
 use std::time::Duration;
 
+use rivven_cluster_runtime::BackupError;
 use rivven_raft::{Backup, Consistency, Refounding};
 
 use crate::Cluster;
-
-/// Failure to back up a running cluster. Nothing was changed.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BackupError {
-    /// The cluster is not founded yet, or this node is stopping. Wait, or ask another node.
-    #[error("this node has no state to back up: {cause}")]
-    NotReady {
-        /// Condition that the node waits for.
-        cause: String,
-    },
-    /// No quorum confirmed the commit index to include, or the snapshot could not be written.
-    #[error(transparent)]
-    Raft(#[from] rivven_raft::BackupError),
-    /// This node cannot add a state of `rivven-state`. Ask another node, or make room in the data directory.
-    #[error(
-        "the states cannot be backed up: {cause}; mend that, ask another node, or save the rest with `--without-states`"
-    )]
-    States {
-        /// State and reason.
-        cause: String,
-    },
-}
-
-impl BackupError {
-    /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "not-ready",
-            Self::Raft(error) => error.code(),
-            Self::States { .. } => "states-not-backed-up",
-        }
-    }
-}
 
 impl Cluster {
     /// Takes a consistent snapshot of the replicated state, including every write acknowledged before this call:
@@ -59,9 +25,10 @@ impl Cluster {
     /// # Errors
     /// No backup was ready within `within`; [`BackupError`] names the cause.
     pub async fn backup(&self, within: Duration) -> Result<Backup, BackupError> {
-        let raft = self.raft().running();
-        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        self.complete(raft.backup(within).await?, false, within).await
+        self.0
+            .context
+            .backup(self.raft(), Consistency::Linearizable, within)
+            .await
     }
 
     /// Like [`Self::backup`], with the state that this node has applied: it needs no quorum and writes no file, but may
@@ -72,9 +39,9 @@ impl Cluster {
     /// # Errors
     /// The node has no state, or no backup was ready within `within`.
     pub async fn backup_stale(&self, within: Duration) -> Result<Backup, BackupError> {
-        let raft = self.raft().running();
-        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        self.complete(raft.backup_stale(within).await?, true, within)
+        self.0
+            .context
+            .backup(self.raft(), Consistency::Stale, within)
             .await
     }
 
@@ -89,43 +56,24 @@ impl Cluster {
         consistency: Consistency,
         within: Duration,
     ) -> Result<Backup, BackupError> {
-        let raft = self.raft().running();
-        let raft = raft.map_err(|cause| BackupError::NotReady { cause })?;
-        let is_stale = consistency == Consistency::Stale;
-        let backup = match is_stale {
-            true => raft.backup_stale(within).await?,
-            false => raft.backup(within).await?,
-        };
-        let added = Box::pin(
-            self.0
-                .context
-                .services
-                .add_optional_parts(backup, is_stale, within),
-        );
-        let not_written = |cause| BackupError::NotReady {
-            cause: format!("{cause}; make room, or ask another node"),
-        };
-        self.sign(added.await.map_err(not_written)?.backup).await
+        self.0
+            .context
+            .backup_without_states(self.raft(), consistency, within)
+            .await
     }
 
-    /// Adds the parts of the services and the signature.
-    async fn complete(
-        &self,
-        backup: Backup,
-        is_stale: bool,
-        within: Duration,
-    ) -> Result<Backup, BackupError> {
-        let added = Box::pin(self.0.context.services.add_parts(backup, is_stale, within));
-        let backup = added.await.map_err(|cause| BackupError::States { cause })?.backup;
-        self.sign(backup).await
+    /// Like [`Self::backup`], without each state that cannot be saved. `verify_backup` names these states.
+    ///
+    /// # Errors
+    /// As [`Self::backup`].
+    pub async fn backup_available(&self, within: Duration) -> Result<Backup, BackupError> {
+        self.0.context.backup_available(self.raft(), within).await
     }
 
-    async fn sign(&self, backup: Backup) -> Result<Backup, BackupError> {
-        let unread = |error: std::io::Error| BackupError::NotReady {
-            cause: format!("its snapshot cannot be read: {error}; ask another node"),
-        };
-        let signer = self.0.context.identity.current();
-        backup.signed_by(&signer).await.map_err(unread)
+    /// Current certificate of this node, with which it signs its backups.
+    #[must_use]
+    pub fn identity(&self) -> crate::identity::NodeIdentity {
+        self.0.context.identity.current()
     }
 
     /// Restores from a backup and recoveries from a single survivor that this cluster went through, newest first. Empty

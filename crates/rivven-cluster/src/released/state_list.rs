@@ -94,12 +94,11 @@ impl Service for StateList {
 
     fn backup(&self, _is_stale: bool) -> ServiceFuture<'_, Result<Vec<BackupPart>, String>> {
         let list = self.node.published.states();
-        let mut records = list.records.iter();
-        let lacking = records.find(|(name, record)| record.has_data && !self.hosted.contains(name));
-        Box::pin(ready(match lacking {
-            Some((name, _)) => Err(format!("the program of this node does not run state {name}")),
-            None => Ok(Vec::new()),
-        }))
+        let records = list.records.iter();
+        let lacking = records.filter(|(name, record)| record.has_data && !self.hosted.contains(name));
+        let cause = |name| format!("the program of this node does not run state {name}");
+        let parts = lacking.map(|(name, _)| BackupPart::failed(name, cause(name)));
+        Box::pin(ready(Ok(parts.collect())))
     }
 }
 

@@ -9,6 +9,7 @@
     reason = "helpers of tests fail by panicking"
 )]
 
+mod backups;
 mod disk;
 mod drains;
 mod founding;

@@ -2,6 +2,7 @@
 
 mod admin_address;
 pub(crate) mod confirm;
+pub(crate) mod origin;
 pub(crate) mod server;
 pub(crate) mod setting;
 

@@ -56,6 +56,12 @@ impl Failure {
         }
     }
 
+    /// Cause and remedy in one line.
+    pub(crate) fn message(&self) -> String {
+        let help = self.help.as_ref().map(|help| format!("; {help}"));
+        format!("{}{}", self.cause, help.unwrap_or_default())
+    }
+
     pub(crate) fn usage(code: &str, message: impl fmt::Display) -> Self {
         Self::new(FailureKind::Usage, code, message)
     }
@@ -110,7 +116,6 @@ impl Failure {
     }
 
     /// Stable code in kebab case, listed in `docs/errors.md`.
-    #[cfg(test)]
     pub(crate) fn code(&self) -> &str {
         &self.code
     }

@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Back up and repair",
         &[
-            "snapshot", "records", "recover", "reset", "check", "store", "state", "idle",
+            "backup", "snapshot", "records", "recover", "reset", "check", "store", "state", "idle",
         ],
     ),
     ("Use this program", &["context", "completions", "help"]),
@@ -193,6 +193,23 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
     ("rebalance resume", &["rebalance resume 7"]),
     ("rebalance cancel", &["rebalance cancel 7"]),
     ("ring", &["ring --svg ring.svg"]),
+    (
+        "backup save",
+        &[
+            "backup save /mnt/backups --keep 7 --every 1d",
+            "backup save /mnt/backups --keep 7 --plan",
+        ],
+    ),
+    ("backup list", &["backup list /mnt/backups"]),
+    ("backup verify", &["backup verify /mnt/backups --ca certs"]),
+    (
+        "backup restore",
+        &[
+            "backup restore /mnt/backups --config node1.yaml --keep-certificates",
+            "backup restore /mnt/backups",
+            "backup restore /mnt/backups orders --as orders-old --until 2026-12-24T18:00",
+        ],
+    ),
     (
         "snapshot save",
         &["snapshot save monday.backup", "snapshot save - > monday.backup"],

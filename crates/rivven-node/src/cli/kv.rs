@@ -1,7 +1,7 @@
 //! `rivven-node kv`: reads, writes and watches keys as a client of the cluster.
 
 pub(super) mod connection;
-mod dump;
+pub(crate) mod dump;
 mod export;
 mod import;
 mod lease;

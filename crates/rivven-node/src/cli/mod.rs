@@ -1,6 +1,7 @@
 //! Command line of `rivven-node`.
 
 mod args;
+mod backup;
 mod cert;
 mod cluster;
 mod context;
@@ -174,6 +175,9 @@ enum Command {
     /// states.
     #[command(subcommand)]
     State(StateCommand),
+    /// Save, list, verify and restore backups of all data, in one directory.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Save, verify and restore backups of keys and states.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
@@ -285,6 +289,7 @@ fn run_command(command: Command, out: &mut Output) -> Result<(), Failure> {
         Command::Quota(command) => quota::run(command, out),
         Command::State(command) => state::run(command, out),
         Command::Feature(command) => feature::run(command, out),
+        Command::Backup(command) => backup::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Records(command) => records::run(command, out),
         Command::Recover(args) => recover::run(args, out),

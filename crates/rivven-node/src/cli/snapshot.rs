@@ -6,7 +6,8 @@ pub(super) mod owner;
 mod pipe;
 pub(crate) mod recover;
 pub(crate) mod reset;
-mod source;
+pub(crate) mod source;
+pub(crate) mod target;
 
 use std::{
     collections::BTreeMap,
@@ -19,17 +20,20 @@ use std::{
 use clap::{Args, Subcommand};
 use rivven_cluster::{
     identity::date_text,
-    offline::{self, BackupReport, BackupSignature, MemberEntry, OfflineError, Refounding},
+    lifecycle::BackupRun,
+    offline::{self, BackupReport, MemberEntry, OfflineError, Refounding},
 };
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
-use self::source::SourceArgs;
+use self::{
+    source::SourceArgs,
+    target::{EARLIER_AUTHORITY, Target, origin_warning},
+};
 use super::{
-    args::{LogFormat, RunArgs},
+    args::origin::OriginArgs,
     failure::{Failure, not_written},
     output::{Output, progress::Progress},
-    run::{config, log},
     runtime::block_on,
 };
 
@@ -56,7 +60,7 @@ pub(crate) enum SnapshotCommand {
         origin: OriginArgs,
     },
     /// Create a NEW cluster of one node from a backup. The new cluster has a different id, so it needs new
-    /// certificates.
+    /// certificates, unless you give --keep-certificates.
     ///
     /// Create the certificates with `rivven-node cert init` before you restore. After the restore, start the node,
     /// which leads alone. Then start the other nodes with empty data directories and the new certificates, so that they
@@ -65,14 +69,6 @@ pub(crate) enum SnapshotCommand {
     /// If you run the command as root, the restored files get the same owner as the data directory. If that directory
     /// is missing or belongs to root, they get the same owner as the directory of the certificates.
     Restore(RestoreArgs),
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct OriginArgs {
-    /// Accept the backup only if it was signed by a node of the cluster that it comes from. PATH is the ca.pem of that
-    /// cluster, or a directory that contains the file.
-    #[arg(long, value_name = "PATH")]
-    ca: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -90,6 +86,9 @@ pub(crate) struct RestoreArgs {
     /// ./rivven-data/ID.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Restore in place of the lost cluster, so that all its certificates stay valid.
+    #[arg(long)]
+    keep_certificates: bool,
     #[command(flatten)]
     origin: OriginArgs,
 }
@@ -99,12 +98,7 @@ pub(crate) fn run(command: SnapshotCommand, out: &mut Output) -> Result<(), Fail
         SnapshotCommand::Save { file, source, .. } if pipe::is_standard(&file) => pipe::save(&source),
         SnapshotCommand::Save { file, force, source } => save(&file, force, &source, out),
         SnapshotCommand::Verify { file, origin } => {
-            let report = pipe::read_backup(&file, pipe::temporary_file, |path| {
-                Ok(match &origin.ca {
-                    Some(ca) => offline::verify_backup_from(path, ca)?,
-                    None => offline::verify_backup(path).map_err(OfflineError::from)?,
-                })
-            })?;
+            let report = pipe::read_backup(&file, pipe::temporary_file, |path| Ok(origin.verify(path)?))?;
             show(&file, &report, out);
             Ok(())
         }
@@ -154,6 +148,7 @@ fn save(file: &Path, force: bool, source: &SourceArgs, out: &mut Output) -> Resu
         return Err(exists(file));
     }
     finish(partial, file)?;
+    source.note(file, &BackupRun::of_keys(&report));
     show(file, &report, out);
     Ok(())
 }
@@ -189,65 +184,11 @@ fn directory(file: &Path) -> &Path {
 }
 
 fn restore(args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let RestoreArgs {
-        file,
-        config,
-        tls_dir,
-        data_dir,
-        origin,
-    } = args;
-    log::start(LogFormat::Text)?;
-    let config = config::load(&RunArgs {
-        config: Some(config),
-        tls_dir,
-        data_dir,
-        ..RunArgs::default()
+    let target = Target::load(args.config, args.tls_dir, args.data_dir, args.keep_certificates)?;
+    let create_copy = || file_near(&target.data_dir());
+    pipe::read_backup(&args.file, create_copy, |file| {
+        target.restore(file, &args.origin, out)
     })?;
-    let data_dir = config.effective().data_dir.unwrap_or_default();
-    let handover = owner::Handover::before_restore(&config.effective());
-    let create_copy = || file_near(&data_dir);
-    let restored = pipe::read_backup(&file, create_copy, |file| {
-        block_on(async {
-            Ok(match &origin.ca {
-                Some(ca) => offline::restore_from(config.effective(), file, ca).await?,
-                None => offline::restore(config.effective(), file).await?,
-            })
-        })
-    });
-    // A restore that fails may have created a certificate.
-    let given = handover.finish();
-    let restored = restored?;
-    let user = given?;
-    let Refounding {
-        cluster, last_index, ..
-    } = &restored.refounding;
-    out.fields(serde_json::json!({
-        "cluster_id": restored.cluster.to_string(),
-        "earlier_cluster_id": cluster.to_string(),
-        "last_index": last_index,
-        "node_id": restored.node,
-        "data_dir": restored.data_dir.to_string_lossy(),
-    }));
-    out.line(format_args!(
-        "restored everything up to entry {last_index} of cluster {cluster} to {}",
-        restored.data_dir.display()
-    ));
-    if let Some(user) = user {
-        out.line(format_args!("the files belong to {user}"));
-    }
-    if let Some(warning) = origin_warning(restored.signature.as_ref()) {
-        tracing::warn!("{warning}");
-    }
-    out.line(format_args!(
-        "this is a NEW cluster, {}, with a certificate authority of its own: certificates, join tokens and data \
-         directories of the old one are of no use here",
-        restored.cluster
-    ));
-    out.line(format_args!(
-        "start node {} with this configuration; others join it with empty data directories and certificates of the \
-         new authority. Keep their former directories: this backup has no records",
-        restored.node
-    ));
     out.line("if your program stores partition data: once all nodes have joined, run `rivven-node topic elect --all --reason restore`");
     out.line("if the records are lost too, run `rivven-node records restore DIR --fill` instead");
     Ok(())
@@ -265,27 +206,6 @@ fn file_near(data_dir: &Path) -> Result<NamedTempFile, Failure> {
     name.push(".piped.backup");
     partial_file(Path::new(&name))
 }
-
-/// Reason why the author of a backup is not proven; `None` if it is.
-fn origin_warning(signature: Option<&BackupSignature>) -> Option<&'static str> {
-    match signature {
-        None => Some(
-            "the backup has no signature, as earlier releases write them, so nothing proves who wrote it; trust its \
-             content only as far as everybody who could write to the file",
-        ),
-        Some(signature) if !signature.is_trusted => Some(
-            "nobody checked whose signature the backup has; to check it, give --ca with the ca.pem of the cluster that \
-             it is from",
-        ),
-        Some(signature) if signature.is_by_earlier_authority => Some(EARLIER_AUTHORITY),
-        Some(_) => None,
-    }
-}
-
-/// Warning about a signature under an authority that was replaced.
-const EARLIER_AUTHORITY: &str = "the authority that certified the node that signed it was replaced since; if its key was \
-                                 stolen, the thief can have written the backup: then delete ca-old.pem, and such backups are \
-                                 refused";
 
 /// Contents of a backup, for `-o json`.
 #[derive(Serialize)]
@@ -417,9 +337,10 @@ impl From<OfflineError> for Failure {
     fn from(error: OfflineError) -> Self {
         match error {
             OfflineError::Setup(error) => error.into(),
-            OfflineError::TlsInside { .. } | OfflineError::NoAddress | OfflineError::NoAuthority { .. } => {
-                Self::usage(error.code(), &error)
-            }
+            OfflineError::OtherCluster { .. }
+            | OfflineError::TlsInside { .. }
+            | OfflineError::NoAddress
+            | OfflineError::NoAuthority { .. } => Self::usage(error.code(), &error),
             error => Self::runtime(error.code(), &error),
         }
     }

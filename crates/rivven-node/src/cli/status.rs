@@ -7,7 +7,7 @@ mod node;
 pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(crate) mod text;
 
 use std::{collections::BTreeMap, time::Duration};
 

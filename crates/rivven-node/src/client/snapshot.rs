@@ -56,6 +56,12 @@ impl AdminClient {
         self.download(&endpoints::SNAPSHOT.query(query).target).await
     }
 
+    /// Like [`Self::snapshot`], without each state that cannot be saved.
+    pub(crate) async fn available_snapshot(&self) -> Result<SnapshotStream, ClientError> {
+        self.download(&endpoints::SNAPSHOT.query("available=true").target)
+            .await
+    }
+
     async fn download(&self, target: &str) -> Result<SnapshotStream, ClientError> {
         let (head, body) = self.open(Ask::get(target)).await?;
         let text = |name: &str| head.headers.get(name)?.to_str().ok();

@@ -53,3 +53,4 @@ mod tokens;
 #[cfg(target_os = "linux")]
 mod topics;
 mod typed;
+mod whole_backups;

@@ -85,7 +85,10 @@ fn the_commands_of_the_page_on_credentials_work_in_order() {
 
 #[test]
 fn the_commands_of_the_pages_on_backups_work_in_order() {
-    let shown = run("back-up.md", &["snapshot save", "rivven-node check"]);
+    let shown = run(
+        "back-up.md",
+        &["backup save", "backup restore", "rivven-node check"],
+    );
     for text in [
         "the node can be started",
         "origin    proven",

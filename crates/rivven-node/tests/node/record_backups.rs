@@ -26,16 +26,16 @@ use crate::{
 };
 
 /// Cluster with the operator `ann`.
-struct Site(Shell);
+pub(crate) struct Site(pub(crate) Shell);
 
 impl Site {
-    async fn start(harness: Harness) -> Self {
+    pub(crate) async fn start(harness: Harness) -> Self {
         let site = Self(Shell::start_prepared(harness).await);
         prints(&mut site.0.command("cert issue --ca tls --operator ann"));
         site
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = self.0.command(words);
         command
             .env("RIVVEN_SERVER", self.0.server())
@@ -44,16 +44,16 @@ impl Site {
     }
 
     #[track_caller]
-    fn run(&self, words: &str) -> String {
+    pub(crate) fn run(&self, words: &str) -> String {
         prints(&mut self.command(words))
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.0.dir().join(name)
     }
 
     /// Appends records with keys and a header.
-    fn produce(&self, topic: &str, numbers: std::ops::Range<u32>) {
+    pub(crate) fn produce(&self, topic: &str, numbers: std::ops::Range<u32>) {
         let lines: Vec<_> = numbers.map(|number| format!("key{number}:{number}\n")).collect();
         self.0.app(
             &format!("produce {topic} -K : --header shop=north"),
@@ -63,7 +63,7 @@ impl Site {
 
     /// All that `consume` shows of the records, in the order of partitions and offsets.
     #[track_caller]
-    fn read(&self, words: &str) -> Vec<Value> {
+    pub(crate) fn read(&self, words: &str) -> Vec<Value> {
         let lines = self.run(&format!("consume {words} --exit -o json"));
         let mut records: Vec<Value> = lines
             .lines()
@@ -84,7 +84,7 @@ impl Site {
         records
     }
 
-    async fn await_status(&self, is_expected: impl Fn(&str) -> bool) {
+    pub(crate) async fn await_status(&self, is_expected: impl Fn(&str) -> bool) {
         until("the status is as expected", async || {
             let (text, _) = said(self.command("status").output()?);
             ensure!(is_expected(&text), text);
@@ -122,7 +122,7 @@ async fn a_restored_topic_has_the_offsets_times_and_groups_of_the_saved_one() {
     for words in ["records restore saved", "records restore saved --fill"] {
         fails(&mut site.command(words), 1, "topic-exists");
     }
-    site.run("records restore saved --as copy");
+    site.run("records restore saved --as copy --groups");
     assert_eq!(site.read("copy"), site.read("orders"));
     assert_eq!(site.read("copy --group billing").len(), 10);
     let settings = site.run("topic list copy");

@@ -105,12 +105,17 @@ impl SystemCommand {
         lost: BTreeMap<NodeId, Option<InstanceId>>,
     ) -> Vec<Self> {
         let mut commands = Vec::new();
-        // A restore creates a new cluster, whose only member is of this release. After a recovery, members of an
+        // After a restore, the only member is of this release. After a recovery, members of an
         // earlier release may return.
-        if record.cause == RefoundingCause::Restored {
+        let level = match record.cause {
+            RefoundingCause::Restored => Some(Refound::TIMED_LEVEL),
+            RefoundingCause::RestoredInPlace => Some(Refound::IN_PLACE_LEVEL),
+            RefoundingCause::Recovered => None,
+        };
+        if let Some(level) = level {
             commands.push(Self::Finalize {
                 feature: RIVVEN_FEATURE.to_owned(),
-                level: Refound::TIMED_LEVEL,
+                level,
                 checked: true,
             });
         }

@@ -20,6 +20,8 @@ pub enum RefoundingCause {
     Restored,
     /// The quorum was lost, and the group continues from the log of one surviving member.
     Recovered,
+    /// A backup was restored in place of its lost cluster, which keeps its id and its certificates.
+    RestoredInPlace,
 }
 
 impl RefoundingCause {
@@ -29,6 +31,7 @@ impl RefoundingCause {
         match self {
             Self::Restored => "restored",
             Self::Recovered => "recovered",
+            Self::RestoredInPlace => "restored-in-place",
         }
     }
 }
@@ -97,6 +100,9 @@ pub struct Refound {
 impl Refound {
     /// Level of the feature `rivven` from which on numbers continue at the time of a refounding.
     pub const TIMED_LEVEL: u32 = 7;
+
+    /// Level from which on members know [`RefoundingCause::RestoredInPlace`].
+    pub(crate) const IN_PLACE_LEVEL: u32 = 9;
 }
 
 /// Refoundings of a group.

@@ -39,6 +39,17 @@ struct Cleanup {
 }
 
 impl PartialDir {
+    /// Checks that [`Self::create`] would find `target` free. Changes nothing.
+    ///
+    /// # Errors
+    /// `target` has other files than those of an interrupted attempt, or cannot be read.
+    pub fn check(target: &Path) -> Result<(), NodeDirError> {
+        match may_exist(&partial_path(target).join(MOVING)) {
+            true => Ok(()),
+            false => check_empty(target),
+        }
+    }
+
     /// Creates the directory of `node` in `cluster`, to become `target`, which must be missing, or empty except for
     /// `lost+found` and names that end in `.partial`. `random` becomes the instance id.
     ///

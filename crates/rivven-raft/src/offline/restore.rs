@@ -9,14 +9,14 @@ use futures_util::{FutureExt, future::BoxFuture};
 use openraft::storage::RaftLogStorage;
 use rivven_raft_proto::{
     Refounding, RefoundingCause, StateMachine,
-    system::{Features, Levels},
+    system::{Features, Levels, System},
 };
 use rivven_raft_store_impl::{LogOptions, NodeDir, RedbLogStore, SnapshotError, WriterMode};
 use rivven_types::PeerAddr;
 
 use super::{
     OfflineError, SoleMember, append_refounding,
-    report::{OpenBackup, open},
+    report::{BackupReport, OpenBackup, open},
     voters,
 };
 use crate::{
@@ -61,7 +61,14 @@ pub async fn restore_backup<S: StateMachine>(
     dir: &NodeDir,
     founder: RestoreAs,
 ) -> Result<Refounding, OfflineError> {
-    restore(MachineType::of::<S>(), (file, None), dir, founder).await
+    restore(
+        MachineType::of::<S>(),
+        (file, None),
+        dir,
+        founder,
+        RefoundingCause::Restored,
+    )
+    .await
 }
 
 pub(super) fn restore<'a>(
@@ -69,6 +76,7 @@ pub(super) fn restore<'a>(
     (file, authorities): (&'a Path, Option<&'a Authorities>),
     dir: &'a NodeDir,
     founder: RestoreAs,
+    cause: RefoundingCause,
 ) -> BoxFuture<'a, Result<Refounding, OfflineError>> {
     async move {
         let OpenBackup {
@@ -76,7 +84,7 @@ pub(super) fn restore<'a>(
             report,
             state_len,
         } = open(file, authorities)?;
-        if report.cluster == dir.cluster() {
+        if report.cluster == dir.cluster() && cause == RefoundingCause::Restored {
             return Err(OfflineError::SameCluster {
                 path: file.to_path_buf(),
                 cluster: report.cluster,
@@ -95,7 +103,7 @@ pub(super) fn restore<'a>(
         })?;
         let meta = backup.meta().clone();
         let record = Refounding::new(
-            RefoundingCause::Restored,
+            cause,
             founder.at_ms,
             dir.node(),
             dir.instance(),
@@ -146,5 +154,54 @@ pub async fn restore_backup_from<S: StateMachine>(
     dir: &NodeDir,
     founder: RestoreAs,
 ) -> Result<Refounding, OfflineError> {
-    restore(MachineType::of::<S>(), (file, Some(authorities)), dir, founder).await
+    restore(
+        MachineType::of::<S>(),
+        (file, Some(authorities)),
+        dir,
+        founder,
+        RefoundingCause::Restored,
+    )
+    .await
+}
+
+/// Like [`restore_backup_from`], into a directory of the backup's own cluster. The caller must keep the old members from
+/// serving beside the new group, as `rivven-cluster` does with its foundings.
+///
+/// # Errors
+/// As [`restore_backup_from`].
+#[cfg(feature = "signed-backups")]
+pub async fn restore_in_place<S: StateMachine>(
+    file: &Path,
+    authorities: &Authorities,
+    dir: &NodeDir,
+    founder: RestoreAs,
+) -> Result<Refounding, OfflineError> {
+    let cause = RefoundingCause::RestoredInPlace;
+    restore(
+        MachineType::of::<S>(),
+        (file, Some(authorities)),
+        dir,
+        founder,
+        cause,
+    )
+    .await
+}
+
+/// Verifies a backup, and decodes its state. Blocks.
+///
+/// # Errors
+/// The backup is damaged, or cannot be decoded by this release.
+pub fn read_backup<S: StateMachine>(file: &Path) -> Result<(BackupReport, S::Snapshot), OfflineError> {
+    let backup = open(file, None)?;
+    let decode = || {
+        let content = backup.file.content().take(backup.state_len.unwrap_or(u64::MAX));
+        let (_, mut state) = attachments::split(content, None)?;
+        System::decode(Features::accepting_any(), &mut state)?;
+        S::decode_snapshot(&mut state)
+    };
+    let state = decode().map_err(|error| OfflineError::BackupNotUnderstood {
+        path: file.to_path_buf(),
+        cause: error.to_string(),
+    })?;
+    Ok((backup.report, state))
 }

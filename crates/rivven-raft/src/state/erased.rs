@@ -189,7 +189,7 @@ impl<S: StateMachine> ErasedMachine for Typed<S> {
 
     fn refounded(&mut self, ctx: &ApplyCtx, cause: RefoundingCause) {
         self.0.refounded(ctx);
-        if cause == RefoundingCause::Restored {
+        if cause != RefoundingCause::Recovered {
             self.0.cluster_replaced(ctx);
         }
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::{
-    IdentityError, NodeIdentity,
+    IdentityError, NodeIdentity, Role,
     check::{self, MAX_CERTIFICATES},
     files::{Files, read_text},
     rotation::OLD_CA_FILE,
@@ -124,6 +124,21 @@ impl Authorities {
 }
 
 impl NodeIdentity {
+    /// Authorities that this identity trusts, with those that they have replaced if it has `ca-old.pem` in its directory.
+    #[must_use]
+    pub fn authorities(&self) -> Authorities {
+        let stored = self
+            .0
+            .dir
+            .as_ref()
+            .and_then(|dir| Authorities::read(dir, self.provider()).ok());
+        Authorities {
+            anchors: self.0.anchors.clone(),
+            earlier: stored.map(|stored| stored.earlier).unwrap_or_default(),
+            provider: self.provider().clone(),
+        }
+    }
+
     /// Signs `digest`, the SHA-256 of data of the kind `purpose`. `None` if the provider cannot use the key for
     /// signatures.
     #[must_use]
@@ -203,8 +218,37 @@ impl MemberSignature {
         cluster: ClusterId,
         authorities: &Authorities,
     ) -> Result<SignerAuthority, SignatureError> {
+        // Only certificates of members are valid for servers.
+        self.check_for(cluster, authorities, KeyUsage::server_auth())
+    }
+
+    /// Like [`Self::check_signer`], but accepts an operator of `cluster` too.
+    ///
+    /// # Errors
+    /// [`SignatureError`].
+    pub fn check_node_or_operator(
+        &self,
+        cluster: ClusterId,
+        authorities: &Authorities,
+    ) -> Result<SignerAuthority, SignatureError> {
+        // Every template of names has the role as a segment of its own. So is the name, and a client may be named
+        // `operator`.
+        let signer = self.signer();
+        let has = |role: Role| signer.split('/').any(|segment| segment.parse() == Ok(role));
+        match has(Role::Operator) && !has(Role::Client) {
+            true => self.check_for(cluster, authorities, KeyUsage::client_auth()),
+            false => self.check_signer(cluster, authorities),
+        }
+    }
+
+    fn check_for(
+        &self,
+        cluster: ClusterId,
+        authorities: &Authorities,
+        usage: KeyUsage,
+    ) -> Result<SignerAuthority, SignatureError> {
         let check =
-            |anchors: &[CertificateDer<'_>]| self.check_under(cluster, anchors, &authorities.provider);
+            |anchors: &[CertificateDer<'_>]| self.check_under(cluster, anchors, &authorities.provider, usage);
         match check(&authorities.anchors) {
             Err(SignatureError::OtherAuthority { .. }) => {
                 check(&authorities.earlier).map(|()| SignerAuthority::Earlier)
@@ -218,6 +262,7 @@ impl MemberSignature {
         cluster: ClusterId,
         anchors: &[CertificateDer<'_>],
         provider: &Provider,
+        usage: KeyUsage,
     ) -> Result<(), SignatureError> {
         let signer = self.signer();
         let chain: Vec<_> = self
@@ -235,8 +280,7 @@ impl MemberSignature {
             &anchors,
             intermediates,
             UnixTime::since_unix_epoch(Duration::from_secs(self.at_s)),
-            // Only certificates of members are valid for servers.
-            KeyUsage::server_auth(),
+            usage,
             None,
             None,
         );
@@ -344,6 +388,16 @@ mod tests {
                 expired.check_signer(CLUSTER, &ours.authorities()),
                 Err(SignatureError::NotValidThen { signer })
             );
+            for (subject, is_accepted) in [
+                (Subject::Node(1), true),
+                (Subject::Operator(Label::new("ann").unwrap()), true),
+                (Subject::Client(Label::new("operator").unwrap()), false),
+            ] {
+                let signed = ours.identity(&subject).sign("backup", &digest).unwrap();
+                let checked = |by: &Cluster| signed.check_node_or_operator(CLUSTER, &by.authorities());
+                assert_eq!(checked(&ours).is_ok(), is_accepted, "{subject:?}");
+                assert!(checked(&theirs).is_err());
+            }
             let client = ours.identity(&Subject::Client(Label::new("billing").unwrap()));
             let by_client = client.sign("backup", &digest).unwrap();
             assert!(matches!(

@@ -3,7 +3,8 @@
 //! An optional service first writes its parts to a separate file, on its own thread. If the service fails, hangs or
 //! writes endlessly, the backup still succeeds without the parts of that service.
 //!
-//! A required service writes directly into the backup. If a required service fails, the whole backup fails.
+//! A required service writes directly into the backup. If one of its parts fails, the whole backup fails, unless the
+//! caller accepts a backup without that part.
 
 use std::{
     collections::BTreeSet,
@@ -35,13 +36,27 @@ const MAX_PART_NAME_BYTES: usize = 64;
 /// Size in bytes of the buffer through which a service's part of a backup is written and copied.
 const PIECE_BYTES: usize = 256 << 10;
 
+/// Service that a backup lists as missing if it has no states. With the name of a state after it, it stands for that state.
+const REQUIRED: &str = "rivven-state";
+
+/// Parts of the required services that a backup must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum States {
+    /// Each one.
+    All,
+    /// Those that can be saved. The backup names the others.
+    Available,
+    /// None of them.
+    None,
+}
+
 /// Backup to which the data of the services has been added.
 #[derive(Debug)]
-pub struct WithParts {
+pub(crate) struct WithParts {
     /// The backup.
-    pub backup: Backup,
+    pub(crate) backup: Backup,
     /// Error message of each service whose parts are missing from the backup.
-    pub failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 /// Assembles backups in a file of the data directory, one backup at a time.
@@ -69,13 +84,12 @@ impl Assembler {
         }
     }
 
-    /// Adds the data of `services` to `backup`. `left_out` names a service whose data the caller omits on purpose. The
-    /// backup then records that this service's data is missing.
+    /// Adds the data of `services` to `backup`. The backup records which data is missing.
     pub(super) async fn add_parts(
         &self,
         backup: Backup,
         services: Vec<Arc<Guarded>>,
-        left_out: Option<&str>,
+        states: States,
         is_stale: bool,
         within: Duration,
     ) -> Result<WithParts, String> {
@@ -89,7 +103,7 @@ impl Assembler {
                 .iter()
                 .map(|guarded| self.stored_parts(guarded, is_stale, within / 2));
             let (of_required, of_optional) = join(join_all(of_required), join_all(of_optional)).await;
-            let mut attachments = Vec::from_iter(left_out.map(missing));
+            let mut attachments = Vec::from_iter((states == States::None).then(|| missing(REQUIRED)));
             let mut failures = Vec::new();
             for (guarded, stored) in optional.iter().zip(of_optional) {
                 guarded.note(Method::Backup, stored.as_ref().err());
@@ -102,7 +116,17 @@ impl Assembler {
                 }
             }
             for parts in of_required {
-                attachments.extend(parts??.into_iter().map(|part| (part.name, part.write)));
+                for part in parts?? {
+                    match part.write {
+                        Ok(write) => attachments.push((part.name, write)),
+                        Err(cause) if states == States::All => return Err(cause),
+                        Err(cause) => {
+                            failures.push(cause);
+                            // The name of a service has no `_`.
+                            attachments.push(missing(&format!("{REQUIRED}-{}", part.name.replace('_', "-"))));
+                        }
+                    }
+                }
             }
             if attachments.is_empty() {
                 return Ok(WithParts { backup, failures });
@@ -205,7 +229,7 @@ fn store(
     for part in parts {
         let start = out.written;
         let mut buffered = BufWriter::with_capacity(PIECE_BYTES, &mut out);
-        (part.write)(&mut buffered)?;
+        part.write.map_err(io::Error::other)?(&mut buffered)?;
         buffered.flush()?;
         drop(buffered);
         let range = start..out.written;

@@ -1,16 +1,15 @@
 //! Text formats of key dumps: the JSON lines of `kv export`, and the output of `etcdctl get -w json` and
 //! `consul kv export`. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
-use bytes::Bytes;
 use data_encoding::BASE64;
 use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 /// Prefix of the keys that the cluster itself uses. These keys contain ids and revisions, which would mean something
 /// else in another cluster.
-pub(super) const OWN_KEYS: &str = "rivven/";
+pub(crate) const OWN_KEYS: &str = "rivven/";
 
 /// One line of the output of `kv export`.
 ///
@@ -69,10 +68,23 @@ struct ConsulKey {
     value: String,
 }
 
+/// Place of one key and its value in a [`Dump`].
+#[derive(Debug)]
+struct Entry {
+    key: Range<usize>,
+    value: Range<usize>,
+}
+
 /// Keys to import.
 #[derive(Debug, Default)]
 pub(super) struct Dump {
-    pub(super) keys: BTreeMap<String, Bytes>,
+    /// All keys and all values, one after the other. A map would take several times the memory for small keys.
+    keys: String,
+    values: Vec<u8>,
+    /// Sorted by key, without repeats, once the input is read.
+    entries: Vec<Entry>,
+    /// Description of each key that cannot be imported.
+    pub(super) invalid: Vec<String>,
     /// Number of keys that the import skips because they were attached to a lease. In the new cluster nobody would
     /// renew that lease or delete the keys.
     pub(super) leased: u64,
@@ -88,7 +100,7 @@ impl Dump {
             for list in documents::<Vec<ConsulKey>>(text) {
                 for entry in list? {
                     dump.flagged += u64::from(entry.flags != 0);
-                    dump.add(prefix, &entry.key, base64(&entry.key, &entry.value)?)?;
+                    dump.add(prefix, &entry.key, &base64(&entry.key, &entry.value)?);
                 }
             }
         } else if documents::<AnyObject>(text)
@@ -109,10 +121,42 @@ impl Dump {
                     (None, Some(encoded)) => base64(&key, &encoded)?,
                     _ => return Err(format!("the key {key} needs either `value` or `value_base64`")),
                 };
-                dump.add(prefix, &key, value)?;
+                dump.add(prefix, &key, &value);
             }
         }
+        dump.sort()?;
         Ok(dump)
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Keys in their order, with their values.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.entries.iter().map(|entry| self.read(entry))
+    }
+
+    /// Whether the input looks like one that was exported without its values.
+    pub(super) const fn has_only_empty_values(&self) -> bool {
+        !self.entries.is_empty() && self.values.is_empty()
+    }
+
+    fn read(&self, entry: &Entry) -> (&str, &[u8]) {
+        let key = self.keys.get(entry.key.clone()).unwrap_or_default();
+        (key, self.values.get(entry.value.clone()).unwrap_or_default())
+    }
+
+    fn sort(&mut self) -> Result<(), String> {
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.sort_unstable_by_key(|entry| self.read(entry));
+        entries.dedup_by_key(|entry| self.read(entry));
+        self.entries = entries;
+        let mut neighbours = self.entries().zip(self.entries().skip(1));
+        match neighbours.find(|((key, _), (next, _))| key == next) {
+            Some(((key, _), _)) => Err(format!("the key {key} has two different values")),
+            None => Ok(()),
+        }
     }
 
     fn add_range(&mut self, prefix: &str, range: EtcdRange) -> Result<(), String> {
@@ -121,30 +165,32 @@ impl Dump {
         }
         for entry in range.kvs {
             let key = String::from_utf8(base64(&entry.key, &entry.key)?);
-            let key = key.map_err(|_| format!("the key {} (base64) is not UTF-8", entry.key))?;
-            match entry.lease {
-                Some(_) => self.leased += 1,
-                None => self.add(prefix, &key, base64(&key, &entry.value)?)?,
+            match (key, entry.lease) {
+                (_, Some(_)) => self.leased += 1,
+                (Ok(key), None) => self.add(prefix, &key, &base64(&key, &entry.value)?),
+                (Err(_), None) => self
+                    .invalid
+                    .push(format!("the key {:.100} (base64) is not UTF-8", entry.key)),
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, prefix: &str, key: &str, value: Vec<u8>) -> Result<(), String> {
-        let whole = format!("{prefix}{key}");
-        if !(1..=MAX_KEY_BYTES).contains(&whole.len()) || value.len() > MAX_VALUE_BYTES {
-            return Err(format!(
-                "the key `{key:.100}` has {} bytes and its value {}, and the fixed limits are 1 to {MAX_KEY_BYTES} and \
-                 {MAX_VALUE_BYTES}",
-                whole.len(),
+    fn add(&mut self, prefix: &str, key: &str, value: &[u8]) {
+        let key_bytes = prefix.len() + key.len();
+        if !(1..=MAX_KEY_BYTES).contains(&key_bytes) || value.len() > MAX_VALUE_BYTES {
+            return self.invalid.push(format!(
+                "the key `{key:.100}` has {key_bytes} bytes and its value {}, and the fixed limits are 1 to {MAX_KEY_BYTES} \
+                 and {MAX_VALUE_BYTES}",
                 value.len()
             ));
         }
-        let value = Bytes::from(value);
-        match self.keys.insert(whole, value.clone()) {
-            Some(earlier) if earlier != value => Err(format!("the key {key} has two different values")),
-            Some(_) | None => Ok(()),
-        }
+        self.entries.push(Entry {
+            key: self.keys.len()..self.keys.len() + key_bytes,
+            value: self.values.len()..self.values.len() + value.len(),
+        });
+        self.keys.extend([prefix, key]);
+        self.values.extend(value);
     }
 }
 
@@ -174,11 +220,18 @@ mod tests {
         for (text, leased, flagged) in [(&*own.join("\n"), 0, 0), (etcd, 1, 0), (consul, 0, 1)] {
             let dump = Dump::parse(text, "x/").unwrap();
             assert_eq!(
-                dump.keys,
-                [("x/a".into(), vec![0xff].into()), ("x/b".into(), Bytes::new())].into()
+                Vec::from_iter(dump.entries()),
+                [("x/a", &[0xff][..]), ("x/b", &[])]
             );
             assert_eq!((dump.leased, dump.flagged), (leased, flagged));
         }
+    }
+
+    #[test]
+    fn each_invalid_key_is_named_and_the_others_are_kept() {
+        let etcd = r#"{"header":{},"kvs":[{"key":"/w=="},{"key":""},{"key":"YQ=="},{"key":"YQ=="}]}"#;
+        let dump = Dump::parse(etcd, "").unwrap();
+        assert_eq!((dump.len(), dump.invalid.len()), (1, 2));
     }
 
     #[test]
@@ -187,7 +240,6 @@ mod tests {
             r#"{"key":"a","value":"1"} {"key":"b","val"#,
             r#"{"key":"a","value":"1"} {"key":"a","value":"2"}"#,
             r#"{"key":"a"}"#,
-            r#"{"key":"","value":"1"}"#,
             r#"{"key":"a","flags":0,"value":"/w=="}"#,
             r#"[{"key":"a","value":"text"}]"#,
             r#"{"header":{},"more":true}"#,

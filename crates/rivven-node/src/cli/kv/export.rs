@@ -1,15 +1,24 @@
 //! `rivven-node kv export`.
 
-use std::io::{self, Write as _};
+use std::{
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
-use rivven_cluster::{Consistency, KeyRange};
+use rivven_cluster::{Consistency, KeyRange, advice::shell_quoted, offline};
 
 use super::{
     connection::{ConnectArgs, with_kv},
     dump::{Line, OWN_KEYS},
 };
-use crate::cli::{failure::Failure, output::Output, runtime::block_on};
+use crate::cli::{
+    backup::{directory::Directory, keys::user_keys},
+    failure::Failure,
+    output::{Output, counted},
+    runtime::block_on,
+    streams::records::{common::remark, restore::time_ms},
+};
 
 /// Maximum number of keys that one read fetches.
 const PAGE_KEYS: usize = 1_000;
@@ -19,11 +28,21 @@ pub(crate) struct ExportArgs {
     /// Prefix of the keys to export. Default: all keys, except the cluster's own keys below rivven/.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
+    /// Export from this backup instead of a running cluster: a file, or a directory of backups.
+    #[arg(long, value_name = "PATH")]
+    backup: Option<PathBuf>,
+    /// Choose the last backup of the directory from before this time: a date such as 2026-12-24T18:00 (UTC), or an age such
+    /// as 2h. Default: the newest.
+    #[arg(long, value_name = "TIME", value_parser = time_ms, requires = "backup")]
+    until: Option<u64>,
     #[command(flatten)]
     connection: ConnectArgs,
 }
 
 pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
+    if let Some(path) = &args.backup {
+        return export_backup(path, args, out);
+    }
     let wants_own = args.prefix.starts_with(OWN_KEYS);
     let mut leased = 0_u64;
     block_on(with_kv(&args.connection, async |kv| {
@@ -56,5 +75,36 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
             "keys with a lease or a time to live, which are left out: {leased}"
         );
     }
+    Ok(())
+}
+
+fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
+    let (content, lacks) = match path.is_dir() {
+        true => {
+            let chosen = Directory::read(path)?.choose_keys(args.until)?;
+            remark(&format!("exporting from {}", chosen.saved.file.display()));
+            let lacks = chosen.lacks(Some(&args.prefix));
+            (chosen.content, lacks)
+        }
+        false => (offline::read_backup(path)?, Vec::new()),
+    };
+    lacks.iter().for_each(|lack| remark(&format!("warning: {lack}")));
+    let mut count = 0_u64;
+    for (key, value) in user_keys(&content, &args.prefix) {
+        out.json_line(&Line::new(key, value));
+        count += 1;
+    }
+    if count == 0 {
+        let other = lacks.first().map_or_else(
+            || "an earlier backup".to_owned(),
+            |lack| format!("--backup {}", shell_quoted(&lack.backup.file.to_string_lossy())),
+        );
+        let message = format!(
+            "the backup has no key that begins with {:?}; check the prefix, or choose {other}",
+            args.prefix
+        );
+        return Err(Failure::runtime("nothing-to-restore", message));
+    }
+    remark(&format!("exported {}", counted(count, "key")));
     Ok(())
 }

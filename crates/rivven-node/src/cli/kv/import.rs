@@ -14,13 +14,17 @@ use super::{
 };
 use crate::cli::{
     failure::Failure,
-    output::{Output, printable},
+    output::{Output, counted, printable},
     runtime::block_on,
+    streams::records::common::remark,
     typed::read_text,
 };
 
 /// Maximum size of the input. The whole input is checked in memory before the first key is written.
 const MAX_INPUT_BYTES: u64 = 1 << 30;
+
+/// Maximum number of invalid keys that are named.
+const MAX_NAMED: usize = 100;
 
 /// Maximum number of reads or writes in flight.
 const AT_ONCE: usize = 32;
@@ -39,6 +43,16 @@ pub(crate) struct ImportArgs {
     /// consumer groups, and delete records.
     #[arg(long)]
     own_keys: bool,
+    /// Import the other keys if some are not UTF-8, or exceed the limits of a key or a value.
+    #[arg(long)]
+    skip_invalid: bool,
+    /// Fail unless the input has exactly this many keys to import. An input that is cut at the end of a line looks complete
+    /// otherwise. Only 0 accepts an input without keys.
+    #[arg(long, value_name = "N")]
+    expect: Option<usize>,
+    /// Let an input in which all values are empty overwrite values.
+    #[arg(long)]
+    empty_values: bool,
     /// List the keys that are new or differ, and change nothing.
     #[arg(long)]
     plan: bool,
@@ -59,7 +73,7 @@ enum Existing {
 /// Imported key that the cluster either lacks, or has with a different value.
 struct Change<'a> {
     key: &'a str,
-    value: &'a Bytes,
+    value: &'a [u8],
     /// Revision of the key's current value in the cluster, or `None` for a new key.
     replaces: Option<u64>,
 }
@@ -73,8 +87,8 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
         Failure::usage("bad-import", message)
     })?;
     if let Some(key) = dump
-        .keys
-        .keys()
+        .entries()
+        .map(|(key, _)| key)
         .find(|key| !args.own_keys && key.starts_with(OWN_KEYS))
     {
         let message = format!(
@@ -83,9 +97,17 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
         );
         return Err(Failure::usage("bad-import", message));
     }
+    check(&dump, args)?;
     args.connection.announce();
     let changes = block_on(with_kv(&args.connection, async |kv| {
         let changes = compare(&kv, &dump).await?;
+        let is_overwriting =
+            args.existing == Existing::Overwrite && changes.iter().any(|change| change.replaces.is_some());
+        if is_overwriting && !args.empty_values && dump.has_only_empty_values() {
+            let message = "all values are empty, and would overwrite others, so nothing was imported; export them again without \
+                           --keys-only, or add --empty-values";
+            return Err(Failure::usage("bad-import", message));
+        }
         if !args.plan {
             write(&kv, &changes, args.existing).await?;
         }
@@ -93,9 +115,9 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
     }))?;
     let different = changes.iter().filter(|change| change.replaces.is_some()).count();
     let new = changes.len() - different;
-    let equal = dump.keys.len() - changes.len();
+    let equal = dump.len() - changes.len();
     out.fields(json!({
-        "new": new, "equal": equal, "different": different, "leased": dump.leased, "is_plan": args.plan,
+        "new": new, "equal": equal, "different": different, "leased": dump.leased, "invalid": dump.invalid.len(), "is_plan": args.plan,
     }));
     for change in changes.iter().filter(|_| args.plan) {
         let kind = change.replaces.map_or("new", |_| "differs");
@@ -113,13 +135,39 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
             dump.leased
         ));
     }
-    if !dump.keys.is_empty() && dump.keys.values().all(Bytes::is_empty) {
+    if dump.has_only_empty_values() {
         out.line("all values are empty; if they should not be, export them again without --keys-only");
     }
     if dump.flagged > 0 {
         out.line(format_args!("keys whose flags are left out: {}", dump.flagged));
     }
     Ok(())
+}
+
+/// Refuses an input that is not whole, or has keys that cannot be imported.
+fn check(dump: &Dump, args: &ImportArgs) -> Result<(), Failure> {
+    for cause in dump.invalid.iter().take(MAX_NAMED) {
+        remark(&format!(
+            "{}: {cause}",
+            if args.skip_invalid { "skipped" } else { "invalid" }
+        ));
+    }
+    let count = dump.len();
+    let cause = match (dump.invalid.first(), args.expect) {
+        (Some(first), _) if !args.skip_invalid => format!(
+            "{first} ({} in all); correct them, or import the others with --skip-invalid",
+            counted(dump.invalid.len() as u64, "such key")
+        ),
+        (_, Some(expected)) if expected != count => {
+            format!("it has {count} keys, and not {expected}; export it again")
+        }
+        (_, None) if count == 0 => {
+            "it has no key; check the command that has written it, or add --expect 0".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    let message = format!("nothing was imported from {}: {cause}", args.file.display());
+    Err(Failure::usage("bad-import", message))
 }
 
 fn read(args: &ImportArgs) -> Result<Dump, String> {
@@ -134,7 +182,7 @@ fn read(args: &ImportArgs) -> Result<Dump, String> {
 }
 
 async fn compare<'a>(kv: &Kv, dump: &'a Dump) -> Result<Vec<Change<'a>>, Failure> {
-    let reads = stream::iter(&dump.keys)
+    let reads = stream::iter(dump.entries())
         .map(|(key, value)| async move { (key, value, kv.get(key, Consistency::Linearizable).await) });
     let mut reads = reads.buffered(AT_ONCE);
     let mut changes = Vec::new();
@@ -166,7 +214,11 @@ async fn write(kv: &Kv, changes: &[Change<'_>], existing: Existing) -> Result<()
         .filter(|change| change.replaces.is_none() || existing == Existing::Overwrite);
     let writes = stream::iter(wanted).map(|change| async move {
         let swap = kv
-            .swap(change.key, change.replaces, Some(change.value.clone()))
+            .swap(
+                change.key,
+                change.replaces,
+                Some(Bytes::copy_from_slice(change.value)),
+            )
             .await?;
         if matches!(swap, Swap::Done { .. }) {
             return Ok(());

@@ -6,10 +6,13 @@ use std::{
     path::Path,
 };
 
+use rivven_cluster::lifecycle::BackupRun;
 use tempfile::NamedTempFile;
 
 use super::source::SourceArgs;
-use crate::cli::{failure::Failure, output::progress::Progress, runtime::block_on};
+use crate::cli::{
+    failure::Failure, output::progress::Progress, runtime::block_on, streams::records::save::STANDARD_OUTPUT,
+};
 
 /// Whether `file` stands for standard input or output.
 pub(super) fn is_standard(file: &Path) -> bool {
@@ -52,7 +55,9 @@ pub(super) fn save(source: &SourceArgs) -> Result<(), Failure> {
             "saved {bytes} bytes up to entry {last}, CRC32C {checksum:08x}"
         );
         Ok(())
-    })
+    })?;
+    source.note(Path::new(STANDARD_OUTPUT), &BackupRun::now(None));
+    Ok(())
 }
 
 /// Calls `read` with the path of the backup `file`, or of its copy if it is a stream. Errors name the stream.

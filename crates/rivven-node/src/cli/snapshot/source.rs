@@ -1,17 +1,18 @@
 //! Options of `snapshot save` that choose the node to ask, and the consistency of the backup.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use clap::Args;
+use rivven_cluster::lifecycle::{BackupKind, BackupNote, BackupRun};
 
 use crate::{
-    cli::{args::ChangeArgs, failure::Failure},
+    cli::{args::ChangeArgs, failure::Failure, runtime::block_on},
     client::SnapshotStream,
 };
 
 /// Timeout for the node's first answer. It is longer than the node's own timeout of 600 s for a snapshot. A slow
 /// snapshot therefore times out on the node first, and the node can report the cause.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
+pub(crate) const SNAPSHOT_TIME: Duration = Duration::from_secs(630);
 
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
@@ -26,6 +27,22 @@ pub(crate) struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// Tells the cluster of the backup at `place`, so that it knows its age. The backup is good without that, so a failure is
+    /// ignored.
+    pub(super) fn note(&self, place: &Path, run: &BackupRun) {
+        if self.stale || run.failure.is_some() || self.without_states {
+            return;
+        }
+        let note = BackupNote::new(BackupKind::Keys, None, place, None).after(None, Some(run));
+        let value = serde_json::to_vec(&note).unwrap_or_default();
+        drop(block_on(async {
+            let mut client = self.ask.client().await?;
+            let stored = client.put(&note.key(), value.into()).await;
+            client.close().await;
+            Ok(stored?)
+        }));
+    }
+
     /// Starts to receive the backup.
     pub(super) async fn open(&self) -> Result<SnapshotStream, Failure> {
         let client = self.ask.client().await?.with_timeout(SNAPSHOT_TIME);

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use comfy_table::Table;
 use rivven_admin::HealthBody;
 use rivven_cluster::{HealthFinding, HealthState, NodeHealth};
+use rivven_cluster::{
+    NodeId,
+    lifecycle::{BackupKind, BackupOutlook},
+};
 
 use super::{
     streams,
@@ -37,24 +41,62 @@ pub(super) fn text(health: &HealthBody, out: &Output) -> String {
     if let Some(line) = without_backup(health) {
         text = format!("{text}\n\n{line}");
     }
-    let backups = health
-        .nodes
-        .iter()
-        .filter_map(|node| node.backup_taken_s.zip(node.node_id));
-    if let Some((taken_s, node)) = backups.max() {
-        text = format!(
-            "{text}\n\nlast backup: {}, by node {node}",
-            ago(taken_s, health.at_s)
-        );
+    let ages = backup_ages(health);
+    if !ages.is_empty() {
+        text = format!("{text}\n\n{}", ages.join("\n"));
     }
     text
+}
+
+/// One line for each kind of data, with the age of its newest complete backup.
+fn backup_ages(health: &HealthBody) -> Vec<String> {
+    let outlook = BackupOutlook::new(health.backups.clone());
+    let noted = |kind| {
+        outlook
+            .newest(kind)
+            .and_then(|note| Some((note.taken_s?, note.node)))
+    };
+    // Nodes of earlier releases write no notes.
+    let scheduled = health
+        .nodes
+        .iter()
+        .filter_map(|node| Some((node.backup_taken_s?, node.node_id)));
+    let line = |subject: &str, (taken_s, node): (u64, Option<NodeId>)| {
+        let writer = node.map_or_else(|| "a command".to_owned(), |node| format!("node {node}"));
+        format!("last {subject}: {}, by {writer}", ago(taken_s, health.at_s))
+    };
+    let newest = [
+        ("backup", scheduled.chain(noted(BackupKind::Keys)).max()),
+        ("backup of all records", noted(BackupKind::Records)),
+        ("backup that is copied off the site", noted(BackupKind::Copy)),
+    ];
+    let mut lines = Vec::from_iter(
+        newest
+            .into_iter()
+            .filter_map(|(subject, newest)| Some(line(subject, newest?))),
+    );
+    // After a failure, some parts are newer than the last complete backup.
+    for note in health.backups.iter().filter(|note| note.failure.is_some()) {
+        let parts = note.parts.iter();
+        lines.extend(
+            parts.map(|(part, taken_s)| {
+                line(&format!("backup of {}", printable(part)), (*taken_s, note.node))
+            }),
+        );
+    }
+    lines
 }
 
 /// Lines about the data that has no backup, if there is any.
 fn without_backup(health: &HealthBody) -> Option<String> {
     let mut lines = Vec::new();
     // The node that makes the backups may be one that does not answer.
-    if health.state == HealthState::Healthy && health.nodes.iter().all(|node| node.backup_taken_s.is_none()) {
+    let has_job = health
+        .backups
+        .iter()
+        .any(|note| note.kind == BackupKind::Keys && note.interval_s.is_some());
+    let has_schedule = health.nodes.iter().any(|node| node.backup_taken_s.is_some());
+    if health.state == HealthState::Healthy && !has_schedule && !has_job {
         lines.push("no scheduled backup of keys and states; set `backup.dir`".to_owned());
     }
     let mut topics = health
@@ -68,7 +110,7 @@ fn without_backup(health: &HealthBody) -> Option<String> {
         };
         let name = printable(&first.name);
         lines.push(format!(
-            "no backup of topic {name}{more}; set `backup.records`, or run `rivven-node records save DIR`"
+            "no backup of topic {name}{more}; set `backup.records`, or run `rivven-node backup save DIR`"
         ));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -34,7 +34,7 @@ pub(super) fn left(end_s: u64, now_s: u64) -> String {
 }
 
 /// Time since `then_s`, in days, hours or minutes.
-pub(super) fn ago(then_s: u64, now_s: u64) -> String {
+pub(crate) fn ago(then_s: u64, now_s: u64) -> String {
     // The clock of another node may be ahead.
     format!("{} ago", left(now_s.max(then_s.saturating_add(1)), then_s))
 }

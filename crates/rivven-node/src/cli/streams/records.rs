@@ -1,16 +1,17 @@
 //! `rivven-node records`: saves, lists, verifies and restores backups of topics.
 
-mod common;
+pub(crate) mod common;
 mod inspect;
-mod restore;
-mod save;
+mod obstacles;
+pub(crate) mod restore;
+pub(crate) mod save;
 mod target;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use crate::cli::{failure::Failure, output::Output};
+use crate::cli::{args::origin::OriginArgs, failure::Failure, output::Output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecordsCommand {
@@ -24,6 +25,8 @@ pub(crate) enum RecordsCommand {
     Verify {
         /// Directory or file that `records save` has written, or - for standard input.
         path: PathBuf,
+        #[command(flatten)]
+        origin: OriginArgs,
     },
     Restore(restore::RestoreArgs),
 }
@@ -32,7 +35,7 @@ pub(crate) fn run(command: RecordsCommand, out: &mut Output) -> Result<(), Failu
     match command {
         RecordsCommand::Save(args) => save::run(&args, out),
         RecordsCommand::List { path } => inspect::list(&path, out),
-        RecordsCommand::Verify { path } => inspect::verify(&path, out),
-        RecordsCommand::Restore(args) => restore::run(&args, out),
+        RecordsCommand::Verify { path, origin } => inspect::verify(&path, &origin, out),
+        RecordsCommand::Restore(args) => restore::run(&args, restore::Caller::Records, out),
     }
 }

@@ -350,10 +350,13 @@ impl Records {
         }
         for (node, member) in lost {
             let bound = member.or_else(|| known.get(node).and_then(|other| other.instance));
-            if bound.is_none() && record.cause == RefoundingCause::Recovered && !self.removed.contains(node) {
+            if bound.is_none() && record.cause != RefoundingCause::Restored && !self.removed.contains(node) {
                 self.removed.push_back(*node);
                 drop_oldest(&mut self.removed);
             }
+        }
+        if record.cause == RefoundingCause::RestoredInPlace {
+            self.removed.retain(|node| *node != record.node);
         }
         self.members.insert(record.node, own);
     }

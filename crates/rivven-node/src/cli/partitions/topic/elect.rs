@@ -159,8 +159,9 @@ fn conclude(
         0 => {}
         _ if lacks_stores => {
             let message = "no replica of any partition has data; if a volume is not mounted or a path is wrong, restart \
-                           the nodes with their storage. If the data is gone for good, or none was written, add \
-                           --accept-loss";
+                           the nodes with their storage. If you have a backup, run `rivven-node backup restore DIR`, or \
+                           `rivven-node records restore DIR --fill`, before anything is appended. If the data is gone \
+                           for good, or none was written, add --accept-loss";
             return Err(Failure::runtime("no-replica-to-elect", message));
         }
         left => {

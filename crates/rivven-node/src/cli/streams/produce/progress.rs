@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::resume::Point;
 use crate::cli::failure::Failure;
 
-/// Maximum size of the progress file. A topic has up to 16,384 partitions, and each takes up to 110 bytes in the file.
-const MAX_BYTES: u64 = 2 << 20;
+/// Maximum size of the progress file. A topic has up to 16,384 partitions, and each takes up to 160 bytes in the file.
+const MAX_BYTES: u64 = 3 << 20;
 
 const MODE: u32 = 0o644;
 
@@ -36,6 +36,10 @@ pub(super) struct Progress {
     /// batches that may already be stored.
     #[serde(default)]
     pub(super) first_sent_ms: BTreeMap<u32, u64>,
+    /// Offset after the last acknowledged record of this import, and the time of that acknowledgement, by partition. A later
+    /// run can so tell that the topic has lost records, as in a restore from an older backup.
+    #[serde(default)]
+    pub(super) stored: BTreeMap<u32, (u64, u64)>,
 }
 
 /// Content of the progress file, in JSON, tagged with a format version.
@@ -101,6 +105,15 @@ impl ProgressFile {
         let json = serde_json::to_vec(&Versioned::First(progress.clone()));
         let json = json.map_err(|error| unusable(&self.path, error))?;
         disk::replace(&self.path, &json, MODE).map_err(|error| unusable(&self.path, error))
+    }
+
+    pub(super) fn of_lost_records(&self, partition: u32, end: u64) -> Failure {
+        let text = format!(
+            "says that partition {partition} has records of this import up to offset {}, but the topic has lost some, as in a \
+             restore from an older backup; find the missing ones with `consume`, and import them with a new file",
+            end.saturating_sub(1)
+        );
+        failure(&self.path, &text)
     }
 
     pub(super) fn of_other_import(&self, progress: &Progress) -> Failure {

@@ -15,7 +15,9 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rivven_cluster::{Outcome, hashring::key_partition, transport::random_bytes, unix_ms};
+use rivven_cluster::{
+    Outcome, hashring::key_partition, identity::CLOCK_TOLERANCE_S, transport::random_bytes, unix_ms,
+};
 use rivven_log::{LogError, MAX_RECORD_BYTES, NewRecord, Producer, Sequence};
 use tokio::time::{Instant, timeout_at};
 
@@ -59,6 +61,7 @@ pub(super) async fn produce(
         line: 0,
         point: Point::first(&args.fingerprint()),
         sequences: BTreeMap::new(),
+        ends: BTreeMap::new(),
         stored: 0,
     };
     if let Some(progress) = import.file.read()? {
@@ -89,6 +92,8 @@ struct Import<'a> {
     point: Point,
     /// Sequence number for the next batch of each partition.
     sequences: BTreeMap<u32, Sequence>,
+    /// See [`Progress::stored`].
+    ends: BTreeMap<u32, (u64, u64)>,
     stored: u64,
 }
 
@@ -126,6 +131,8 @@ impl Import<'_> {
         if self.point != end || self.producer.partition(0).await?.topic_id() != topic_id {
             return Err(self.file.of_other_import(&round.progress));
         }
+        self.ends.clone_from(&round.progress.stored);
+        self.require_earlier_records().await?;
         let errors = self.send(&mut round).await?;
         if let Some((partition, _)) = errors.iter().find(|(_, error)| is_forgotten(error)) {
             let message = format!(
@@ -145,6 +152,26 @@ impl Import<'_> {
         Ok(())
     }
 
+    /// Fails if a partition no longer has the last record that this import has stored there, unless that has expired.
+    async fn require_earlier_records(&self) -> Result<(), Failure> {
+        for (&partition, &(end, time_ms)) in &self.ends {
+            let log = self.producer.partition(partition).await?;
+            let offsets = log.offsets().await?;
+            let mut is_lost = offsets.end < end;
+            if !is_lost && offsets.start < end {
+                // Other records may have taken the offsets. They are newer, by more than two clocks differ.
+                let newer = log
+                    .offset_at_time_within(offsets, time_ms + CLOCK_TOLERANCE_S * 1_000)
+                    .await?;
+                is_lost = newer < end;
+            }
+            if is_lost {
+                return Err(self.file.of_lost_records(partition, end));
+            }
+        }
+        Ok(())
+    }
+
     async fn new_round(&self) -> Result<Round, LogError> {
         Ok(Round::new(Progress {
             topic_id: self.producer.partition(0).await?.topic_id(),
@@ -153,6 +180,7 @@ impl Import<'_> {
             end: self.point,
             pending: BTreeMap::new(),
             first_sent_ms: BTreeMap::new(),
+            stored: self.ends.clone(),
         }))
     }
 
@@ -264,6 +292,11 @@ impl Import<'_> {
                 Ok(first) => {
                     offsets.insert(partition, first..);
                     self.stored += count;
+                    self.ends.insert(partition, (first + count, unix_ms()));
+                    round
+                        .progress
+                        .stored
+                        .insert(partition, (first + count, unix_ms()));
                     if let Some(mut sequence) = round.progress.pending.remove(&partition) {
                         sequence.number += count;
                         self.sequences.insert(partition, sequence);

@@ -13,7 +13,10 @@ use std::{
 
 use rivven_admin::internal::endpoints;
 use rivven_backup::{Archive, ArchiveError, Backups, Progress, SavedTopic, Selection, TopicInfo};
-use rivven_cluster::{Client, identity::date_text};
+use rivven_cluster::{
+    Client,
+    identity::{Authorities, NodeIdentity, date_text},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -33,16 +36,16 @@ const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether `path` stands for standard input or output.
-pub(super) fn is_standard(path: &Path) -> bool {
+pub(crate) fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
 /// Whether `path` is a stream with a single backup, and not a directory of backups.
-pub(super) fn is_stream(path: &Path) -> bool {
+pub(crate) fn is_stream(path: &Path) -> bool {
     is_standard(path) || path.exists() && !path.is_dir()
 }
 
-pub(super) fn open(path: &Path, selection: &Selection) -> Result<Archive, ArchiveError> {
+pub(crate) fn open(path: &Path, selection: &Selection) -> Result<Archive, ArchiveError> {
     if is_standard(path) {
         return Archive::read(Box::new(io::stdin()), Path::new("standard input"), selection);
     }
@@ -56,22 +59,38 @@ pub(super) fn open(path: &Path, selection: &Selection) -> Result<Archive, Archiv
     Archive::read(Box::new(file), path, selection)
 }
 
+/// Returns an error for each damaged file of a directory, and with `authorities` for each backup of unproven origin.
+pub(crate) fn verify_dir(
+    dir: &Path,
+    authorities: Option<&Authorities>,
+    progress: &Progress,
+) -> Result<Vec<ArchiveError>, ArchiveError> {
+    match authorities {
+        Some(authorities) => rivven_backup::verify_from(dir, authorities, progress),
+        None => rivven_backup::verify(dir, progress),
+    }
+}
+
 /// Connections to the cluster: an admin client for the topics, and a client for their records.
-pub(super) struct Session {
-    pub(super) admin: AdminClient,
-    pub(super) client: Client,
-    pub(super) backups: Backups,
+pub(crate) struct Session {
+    pub(crate) admin: AdminClient,
+    pub(crate) client: Client,
+    pub(crate) backups: Backups,
+    /// Certificate of the connections, which signs backups.
+    pub(crate) signer: Option<NodeIdentity>,
 }
 
 impl Session {
     /// Connects, runs `work`, and disconnects.
-    pub(super) fn run<T>(
+    pub(crate) fn run<T>(
         connection: &ConnectArgs,
         work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         block_on(Box::pin(async {
             let client = connect(connection).await?;
+            let config = connection.server().config_or_dev(connection.timeout).await?;
             let mut session = Self {
+                signer: config.identity().ok(),
                 admin: ChangeArgs::of(connection.server()).client().await?,
                 backups: Backups::from(&client).with_timeout(connection.timeout),
                 client,
@@ -84,7 +103,7 @@ impl Session {
     }
 
     /// All topics of the cluster, by name.
-    pub(super) async fn topics(&mut self) -> Result<BTreeMap<String, TopicInfo>, Failure> {
+    pub(crate) async fn topics(&mut self) -> Result<BTreeMap<String, TopicInfo>, Failure> {
         #[derive(Deserialize)]
         struct Listing {
             topics: Vec<TopicInfo>,
@@ -99,7 +118,7 @@ impl Session {
 }
 
 /// Runs `work`, and shows its progress on standard error. Each progress line begins with `verb`, such as "saved".
-pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) -> (T, Progress) {
+pub(crate) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) -> (T, Progress) {
     let progress = Progress::default();
     let shown = progress.clone();
     let (running, ended) = mpsc::channel::<()>();
@@ -139,12 +158,12 @@ pub(super) fn with_progress<T>(verb: &str, work: impl FnOnce(&Progress) -> T) ->
 }
 
 /// Prints a line to standard error, which keeps it separate from the command's result.
-pub(super) fn remark(text: &str) {
+pub(crate) fn remark(text: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(text));
 }
 
 /// Prints all `errors` but the last, and returns the last error with `advice`. Succeeds if there are no errors.
-pub(super) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Result<(), Failure> {
+pub(crate) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Result<(), Failure> {
     let Some(last) = errors.pop() else {
         return Ok(());
     };
@@ -154,12 +173,12 @@ pub(super) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Resu
 
 /// Row for one topic in the output of a backup command.
 #[derive(Serialize)]
-pub(super) struct TopicRow {
-    pub(super) name: String,
-    pub(super) partitions: usize,
-    pub(super) records: u64,
-    pub(super) groups: usize,
-    pub(super) taken_ms: u64,
+pub(crate) struct TopicRow {
+    pub(crate) name: String,
+    pub(crate) partitions: usize,
+    pub(crate) records: u64,
+    pub(crate) groups: usize,
+    pub(crate) taken_ms: u64,
 }
 
 impl From<&SavedTopic> for TopicRow {
@@ -174,7 +193,7 @@ impl From<&SavedTopic> for TopicRow {
     }
 }
 
-pub(super) fn show_topics(topics: &[TopicRow], out: &mut Output) {
+pub(crate) fn show_topics(topics: &[TopicRow], out: &mut Output) {
     let mut rows = table(["TOPIC", "PARTITIONS", "RECORDS", "GROUPS", "SAVED AT"]);
     for topic in topics {
         rows.add_row([

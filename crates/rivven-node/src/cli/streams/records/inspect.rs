@@ -6,8 +6,9 @@ use rivven_backup::Selection;
 use serde::Serialize;
 use serde_json::json;
 
-use super::common::{TopicRow, fail_with_any, is_stream, open, show_topics, with_progress};
+use super::common::{TopicRow, fail_with_any, is_stream, open, show_topics, verify_dir, with_progress};
 use crate::cli::{
+    args::origin::OriginArgs,
     failure::Failure,
     output::{Output, sizes::size},
 };
@@ -63,22 +64,24 @@ pub(super) fn list(path: &Path, out: &mut Output) -> Result<(), Failure> {
     fail_with_any(damage, "`records restore --backup N` takes one of the others")
 }
 
-pub(super) fn verify(path: &Path, out: &mut Output) -> Result<(), Failure> {
+pub(super) fn verify(path: &Path, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
+    let mut selection = Selection::default();
+    selection.authorities = origin.authorities()?;
     let (damage, read) = with_progress("verified", |progress| match is_stream(path) {
-        true => open(path, &Selection::default())?
-            .verify(progress)
-            .map(|()| Vec::new()),
-        false => rivven_backup::verify(path, progress),
+        true => open(path, &selection)?.verify(progress).map(|()| Vec::new()),
+        false => verify_dir(path, selection.authorities.as_ref(), progress),
     });
     fail_with_any(
         damage?,
         "If the cluster still has the records, move the damaged file away, save again, and delete the manifests of those backups",
     )?;
-    let result = json!({ "records": read.records(), "bytes": read.bytes() });
+    let is_proven = selection.authorities.is_some();
+    let origin = if is_proven { "; the origin is proven" } else { "" };
+    let result = json!({ "records": read.records(), "bytes": read.bytes(), "is_proven": is_proven });
     out.done(
         &result,
         format_args!(
-            "all checked, nothing is damaged (records: {}, {})",
+            "all checked, nothing is damaged (records: {}, {}){origin}",
             read.records(),
             size(read.bytes())
         ),

@@ -1,21 +1,23 @@
-//! `rivven-node records restore`.
+//! `rivven-node records restore`, which is also the second step of `backup restore`.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, Selection};
-use rivven_cluster::{Settings, partition::Scope, unix_ms};
+use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, SavedTopic, Selection};
+use rivven_cluster::identity::date_text;
 use rivven_consumer::StartAt;
 use rivven_log::RESTORING_SETTING;
 use serde_json::json;
 
 use super::{
     common::{Session, TopicRow, fail_with_any, is_standard, open, remark, show_topics, with_progress},
+    obstacles::{self, Defaults, RETENTION_TIME},
     target::{Planner, Target, TargetArgs},
 };
-use crate::cli::{failure::Failure, kv::connection::ConnectArgs, output::Output, streams::place::Place};
-
-const RETENTION_TIME: &str = "retention-time";
+use crate::cli::{
+    args::origin::OriginArgs, failure::Failure, kv::connection::ConnectArgs, output::Output,
+    streams::place::Place,
+};
 
 /// Create topics from a backup, with their records and the offsets of their consumer groups.
 ///
@@ -25,36 +27,41 @@ const RETENTION_TIME: &str = "retention-time";
 /// continue.
 ///
 /// The command needs an operator certificate, and the cluster must have finalised feature level 8.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Directory or file that `records save` has written, or - for standard input.
-    path: PathBuf,
+    /// Directory of the backups. For `records restore` also a file, or - for standard input.
+    pub(crate) path: PathBuf,
     /// Names of the saved topics. Default: all.
     #[arg(value_name = "TOPIC")]
-    topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     /// Restore only the records before this time.
     ///
     /// TIME is a date such as 2026-12-24T18:00 (UTC), an age such as 2h, or @MS with milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = time_ms)]
-    until: Option<u64>,
+    pub(crate) until: Option<u64>,
     /// Number of the backup, from `records list`. Default: the newest backup, or with --until the first one taken after
     /// that time.
     #[arg(long, value_name = "N")]
     backup: Option<u64>,
     #[command(flatten)]
-    target: TargetArgs,
+    pub(crate) target: TargetArgs,
     /// Restore even if files in the backup directory are damaged. Reading the offsets of the missing records will then
     /// fail.
     #[arg(long)]
     accept_loss: bool,
-    /// Verify the backup and show its topics. Changes nothing.
+    /// Leave the topics alone that have records, and restore the others.
     #[arg(long)]
-    plan: bool,
+    skip_existing: bool,
     #[command(flatten)]
-    connection: ConnectArgs,
+    pub(crate) origin: OriginArgs,
+    /// Verify the backup, and show what a restore would do. Changes nothing.
+    #[arg(long)]
+    pub(crate) plan: bool,
+    #[command(flatten)]
+    pub(crate) connection: ConnectArgs,
 }
 
-fn time_ms(text: &str) -> Result<u64, String> {
+pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
     match Place::parse(text) {
         Ok(Place::At(StartAt::TimeMs(time_ms))) => Ok(time_ms),
         Err(cause) if text.starts_with('@') => Err(cause),
@@ -65,11 +72,21 @@ fn time_ms(text: &str) -> Result<u64, String> {
     }
 }
 
-pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+/// Command that restores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Records,
+    /// `backup restore` shows its plan first, and passes over the unfinished backup of a copy.
+    Backup,
+}
+
+pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Result<(), Failure> {
     let mut selection = Selection::default();
     selection.topics.clone_from(&args.topics);
     selection.backup = args.backup;
     selection.until_ms = args.until;
+    selection.authorities = args.origin.authorities()?;
+    selection.skips_unfinished = caller == Caller::Backup && args.backup.is_none() && !args.accept_loss;
     let mut archive = open(&args.path, &selection).map_err(|error| match error {
         ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
             error.code(),
@@ -77,21 +94,34 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         ),
         error => error.into(),
     })?;
-    if args.backup.is_none() {
-        name_earlier_records(&archive)?;
-    }
+    archive
+        .skipped()
+        .iter()
+        .for_each(|error| remark(&format!("warning: {error}")));
+    name_earlier_records(&archive, args)?;
+    require_records(&archive, args, &selection)?;
     // Plan the restore before verifying the backup. Verifying a large backup takes long, and the user should not have
     // to wait for it only to have the restore refused.
-    let targets = Session::run(&args.connection, async |session| {
-        let targets = plan(session, &archive, args).await?;
-        if args.plan {
-            warn_of_retention(session, &targets).await?;
-        }
-        Ok(targets)
+    let planned = Session::run(&args.connection, async |session| {
+        check(session, &archive, args).await
     })?;
-    let mut rows: Vec<_> = archive.topics().iter().map(TopicRow::from).collect();
-    for (row, target) in rows.iter_mut().zip(targets) {
-        row.name = target.restore.name;
+    let row = |(saved, target): &(&SavedTopic, Target)| TopicRow {
+        name: target.restore.name.clone(),
+        groups: if target.restore.has_groups {
+            saved.groups.len()
+        } else {
+            0
+        },
+        ..TopicRow::from(*saved)
+    };
+    let mut rows = Vec::from_iter(planned.iter().map(row));
+    if planned.len() < archive.topics().len() {
+        selection.topics = Vec::from_iter(planned.iter().map(|(saved, _)| saved.info.name.clone()));
+        archive = open(&args.path, &selection)?;
+    }
+    if caller == Caller::Backup && !args.plan && !out.is_json() {
+        out.line(format_args!("plan: restore from {}", args.path.display()));
+        show_topics(&rows, out);
     }
     with_progress("verified", |progress| {
         verify(&mut archive, args, &selection, progress)
@@ -107,39 +137,86 @@ pub(super) fn run(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     } else if is_standard(&args.path) {
         with_progress("verified", |progress| archive.verify(progress)).0?;
     }
+    let is_empty = rows.iter().all(|row| row.records == 0);
     if !out.json(&json!({ "topics": rows, "is_plan": args.plan })) {
         show_topics(&rows, out);
         out.line(match (args.plan, args.until) {
             (true, Some(_)) => "nothing was changed; the numbers include the records from --until on",
             (true, None) => "nothing was changed",
+            (false, _) if is_empty => "the topics exist, but they are empty",
             (false, _) => "restored",
         });
+    }
+    if is_empty {
+        remark("warning: this backup brings back no record; `records list` shows what the others have");
     }
     Ok(())
 }
 
-/// Checks whether an earlier backup has records that the chosen backup lacks. That happens, for example, if the cluster
-/// lost those records between the two backups.
+/// Names the records that an earlier backup has, and the chosen one lacks.
 ///
-/// If the chosen backup has no records at all of an affected topic, this function fails. For any other affected topic,
-/// it only prints a warning.
-fn name_earlier_records(archive: &Archive) -> Result<(), Failure> {
-    let earlier = archive.earlier_records();
-    for topic in archive.topics() {
-        let name = &topic.info.name;
-        let Some(number) = earlier.get(name) else {
-            continue;
-        };
-        if topic.records() == 0 {
+/// Fails if the restore would bring back nothing of a topic whose records were lost, or nothing at all, unless the user has
+/// chosen the backup by its number.
+fn name_earlier_records(archive: &Archive, args: &RestoreArgs) -> Result<(), Failure> {
+    let lost = archive.earlier_records();
+    let omissions = archive.omissions();
+    let is_empty = archive.topics().iter().all(|topic| topic.records() == 0);
+    let has_records = |name: &String| {
+        let topic = archive.topics().iter().find(|topic| topic.info.name == *name);
+        topic.map(|topic| topic.records() > 0)
+    };
+    let others = omissions
+        .iter()
+        .filter(|omission| !lost.contains_key(&omission.topic));
+    let others = others.map(|omission| (&omission.topic, omission.backup, Some(omission)));
+    for (name, number, omission) in lost
+        .iter()
+        .map(|(name, number)| (name, *number, None))
+        .chain(others)
+    {
+        let has_records = has_records(name);
+        let is_needed = is_empty || omission.is_none() || args.topics.contains(name);
+        if args.backup.is_none() && has_records != Some(true) && is_needed {
             let message = format!(
                 "the chosen backup has no records of {name}, but backup {number} has; add --backup {number}, or another number \
                  of `records list`"
             );
             return Err(Failure::runtime("backup-not-found", message));
         }
-        remark(&format!(
-            "warning: backup {number} has records of {name} that the chosen one lacks; --backup {number} restores that instead"
-        ));
+        remark(&match (omission, has_records) {
+            (None, _) => format!(
+                "warning: backup {number} has records of {name} that the chosen one lacks; --backup {number} restores that instead"
+            ),
+            (Some(omission), None) => format!(
+                "warning: backup {number} of {} has topic {name} with {} records, and the chosen one lacks it; name that topic \
+                 to restore it",
+                date_text(omission.taken_ms / 1_000),
+                omission.records
+            ),
+            (Some(omission), Some(_)) => format!(
+                "warning: backup {number} of {} has {} records of {name} that have expired or were deleted since; --backup \
+                 {number} restores that instead",
+                date_text(omission.taken_ms / 1_000),
+                omission.records
+            ),
+        });
+    }
+    Ok(())
+}
+
+/// Fails if the backup has no topic, or if `--until` leaves out all its records.
+fn require_records(archive: &Archive, args: &RestoreArgs, selection: &Selection) -> Result<(), Failure> {
+    if archive.topics().is_empty() {
+        let message = "the chosen backup has no topic; `records list` shows what the others have";
+        return Err(Failure::runtime("nothing-to-restore", message));
+    }
+    let has_records = archive.topics().iter().any(|topic| topic.records() > 0);
+    // A pipe can be read only once. Damage is reported by the verification.
+    let may_check = has_records && args.until.is_some() && !is_standard(&args.path);
+    if may_check && open(&args.path, selection)?.is_empty().unwrap_or(false) {
+        let message = "the chosen backup has no record from before --until; choose a later time, or an earlier backup with \
+                       --backup N";
+        return Err(Failure::runtime("nothing-to-restore", message));
     }
     Ok(())
 }
@@ -168,6 +245,56 @@ fn verify(
     Ok(())
 }
 
+/// Plans the restore, and fails with all its obstacles.
+async fn check<'a>(
+    session: &mut Session,
+    archive: &'a Archive,
+    args: &RestoreArgs,
+) -> Result<Vec<(&'a SavedTopic, Target)>, Failure> {
+    let planner = Planner::new(session, archive, &args.path, &args.target, args.until).await?;
+    let mut planned = Vec::new();
+    let mut obstacles = Vec::new();
+    for saved in archive.topics() {
+        match planner.target(session, saved).await {
+            Ok(target) => planned.push((saved, target)),
+            Err(failure)
+                if failure.code() == "topic-exists" && args.skip_existing && !is_standard(&args.path) =>
+            {
+                remark(&format!(
+                    "warning: topic {} exists, and is left as it is",
+                    saved.info.name
+                ));
+            }
+            Err(failure) => obstacles.push(failure),
+        }
+    }
+    obstacles.extend(obstacles::find(session, &planned, args.until.is_none()).await?);
+    if !obstacles.is_empty() {
+        let first = obstacles.remove(0);
+        obstacles
+            .iter()
+            .for_each(|obstacle| remark(&format!("also: {}", obstacle.message())));
+        return Err(first);
+    }
+    if planned.is_empty() {
+        let message = "all topics of the backup exist; restore one beside its original with --as NAME, or delete it first";
+        return Err(Failure::runtime("nothing-to-restore", message));
+    }
+    if args.plan {
+        let defaults = Defaults::read(session).await?;
+        for (_, target) in &planned {
+            if let Some(retention) = defaults.expires(target, 0) {
+                remark(&format!(
+                    "warning: any records of {} that are older than {retention} would expire at once; --set \
+                     {RETENTION_TIME}=unlimited keeps them",
+                    target.restore.name
+                ));
+            }
+        }
+    }
+    Ok(planned)
+}
+
 async fn plan(session: &mut Session, archive: &Archive, args: &RestoreArgs) -> Result<Vec<Target>, Failure> {
     let planner = Planner::new(session, archive, &args.path, &args.target, args.until).await?;
     let mut targets = Vec::new();
@@ -193,14 +320,14 @@ async fn restore(
         Ok(restored) => restored,
         Err(error) => return Err(interrupted(session, &topics, &error).await),
     };
-    let default_retention = default_retention(session).await?;
+    let defaults = Defaults::read(session).await?;
     for ((target, restored), row) in targets.iter().zip(restored).zip(rows) {
         target.open_to_clients(session).await?;
         row.records = restored.records;
         row.groups = restored.groups;
-        let retention = target.settings.get(RETENTION_TIME).or(default_retention.as_ref());
-        if let Some((retention, oldest_ms)) = retention.zip(restored.oldest_ms)
-            && has_expired(oldest_ms, retention)
+        if let Some(retention) = restored
+            .oldest_ms
+            .and_then(|oldest_ms| defaults.expires(target, oldest_ms))
         {
             remark(&format!(
                 "warning: the records of {} that are older than {retention} expire now; to keep them, delete the topic, and \
@@ -226,34 +353,4 @@ async fn interrupted(session: &mut Session, targets: &[RestoreTarget], error: &A
     }
     let advice = "The unfinished topics serve no client; repeat the command to continue, or delete them";
     Failure::runtime(error.code(), format!("{error}. {advice}"))
-}
-
-async fn warn_of_retention(session: &mut Session, targets: &[Target]) -> Result<(), Failure> {
-    let default = default_retention(session).await?;
-    for target in targets {
-        let retention = target.settings.get(RETENTION_TIME).or(default.as_ref());
-        if let Some(retention) = retention.filter(|retention| has_expired(0, retention)) {
-            remark(&format!(
-                "warning: any records of {} that are older than {retention} would expire at once; --set \
-                 {RETENTION_TIME}=unlimited keeps them",
-                target.restore.name
-            ));
-        }
-    }
-    Ok(())
-}
-
-async fn default_retention(session: &mut Session) -> Result<Option<String>, Failure> {
-    let setting = session.admin.settings().await?.settings.remove(RETENTION_TIME);
-    Ok(setting.map(|setting| setting.value))
-}
-
-fn has_expired(time_ms: u64, retention: &str) -> bool {
-    let change = BTreeMap::from([(RETENTION_TIME.to_owned(), Some(retention.to_owned()))]);
-    let settings = Settings::default()
-        .with(Scope::Topic, &change)
-        .unwrap_or_default();
-    settings
-        .quantity(RETENTION_TIME)
-        .is_some_and(|limit_ms| unix_ms().saturating_sub(time_ms) > limit_ms)
 }

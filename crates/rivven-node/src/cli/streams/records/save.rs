@@ -4,18 +4,24 @@ use std::{
     io::{self, IsTerminal as _},
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use clap::Args;
 use rivven_backup::{Progress, SaveOptions, Saved};
+use rivven_cluster::lifecycle::{BackupKind, BackupNote};
 use serde_json::json;
 
 use super::common::{Session, TopicRow, fail_with_any, is_standard, remark, show_topics, with_progress};
 use crate::cli::{
+    args::duration,
     failure::Failure,
     kv::connection::ConnectArgs,
     output::{Output, sizes::size},
 };
+
+/// Place that the cluster notes for a backup to standard output.
+pub(crate) const STANDARD_OUTPUT: &str = "/dev/stdout";
 
 /// Save topics with their settings, their records and the offsets of their consumer groups. Writes can continue
 /// meanwhile.
@@ -29,11 +35,29 @@ pub(crate) struct SaveArgs {
     /// Names of the topics. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Number of backups to keep of each topic. Default: all.
-    #[arg(long, value_name = "N")]
-    keep: Option<NonZeroUsize>,
+    #[command(flatten)]
+    job: JobArgs,
     #[command(flatten)]
     connection: ConnectArgs,
+}
+
+/// Options of a job that saves regularly.
+#[derive(Debug, Args)]
+pub(crate) struct JobArgs {
+    /// Number of backups to keep of the keys, and of each topic, state and service. Default: all.
+    #[arg(long, value_name = "N")]
+    pub(crate) keep: Option<NonZeroUsize>,
+    /// Interval of the job that runs this command, such as 1d. `status` then reports a backup that fails or is overdue.
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub(crate) every: Option<Duration>,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = duration(text)?;
+    match (60..=366 * 86_400).contains(&interval.as_secs()) {
+        true => Ok(interval),
+        false => Err(format!("`{text}` is not within 1m and 366d")),
+    }
 }
 
 pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
@@ -43,7 +67,7 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
             let message = "a backup is not written to a terminal; name a directory, or redirect the output";
             return Err(Failure::usage("file-not-written", message));
         }
-        if args.keep.is_some() {
+        if args.job.keep.is_some() {
             return Err(Failure::usage(
                 "bad-parameter",
                 "a stream has one backup; leave out --keep, or name a directory",
@@ -56,21 +80,7 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
         })
     });
     let saved = saved?;
-    if let Some(error) = &saved.not_noted {
-        remark(&format!("warning: `status` will not show this backup: {error}"));
-    }
-    if let Some(number) = saved.other_history {
-        remark(&format!(
-            "warning: the cluster has lost records of backup {number}, so that one is kept; `records restore --backup {number}` \
-             brings them back"
-        ));
-    }
-    if copied.lost_records() > 0 {
-        remark(&format!(
-            "warning: the cluster had lost {} of these records; the backup keeps only their offsets",
-            copied.lost_records()
-        ));
-    }
+    warn(&saved, &copied);
     let amount = format!("{}, {}", copied.records(), size(copied.bytes()));
     let Some(number) = saved.number else {
         remark(&format!(
@@ -91,21 +101,61 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
     fail_with_any(saved.failures, "The other topics are saved")
 }
 
-async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Saved, Failure> {
+/// Prints what an operator should know about a backup that has succeeded.
+pub(crate) fn warn(saved: &Saved, copied: &Progress) {
+    if let Some(error) = &saved.not_noted {
+        remark(&format!("warning: `status` will not show this backup: {error}"));
+    }
+    if let Some(number) = saved.other_history {
+        remark(&format!(
+            "warning: the cluster has lost records of backup {number}, so that one is kept; `records restore --backup {number}` \
+             brings them back"
+        ));
+    }
+    if copied.lost_records() > 0 {
+        remark(&format!(
+            "warning: the cluster had lost {} of these records; the backup keeps only their offsets",
+            copied.lost_records()
+        ));
+    }
+    for error in &saved.unreadable_offsets {
+        remark(&format!("warning: a key of a group is left out: {error}"));
+    }
+}
+
+/// Options that save the topics `names`, or all topics if there are none.
+pub(crate) async fn options(
+    session: &mut Session,
+    names: &[String],
+    job: &JobArgs,
+    place: &Path,
+) -> Result<SaveOptions, Failure> {
     let mut topics = session.topics().await?;
-    if let Some(name) = args.topics.iter().find(|name| !topics.contains_key(*name)) {
+    if let Some(name) = names.iter().find(|name| !topics.contains_key(*name)) {
         let message = format!(
             "there is no topic {name}; name the directory first, and then topics of `rivven-node topic list`"
         );
         return Err(Failure::runtime("unknown-topic", message));
     }
-    topics.retain(|name, _| args.topics.is_empty() || args.topics.contains(name));
+    topics.retain(|name, _| names.is_empty() || names.contains(name));
     let mut options = SaveOptions::new(
         session.admin.status().await?.cluster_id,
         topics.into_values().collect(),
     );
-    options.is_whole_cluster = args.topics.is_empty();
-    options.keep = args.keep;
+    options.is_whole_cluster = names.is_empty();
+    options.keep = job.keep;
+    options.signer.clone_from(&session.signer);
+    options.note = Some(BackupNote::new(BackupKind::Records, None, place, job.every));
+    Ok(options)
+}
+
+async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Saved, Failure> {
+    let place = if is_standard(&args.dir) {
+        Path::new(STANDARD_OUTPUT)
+    } else {
+        &args.dir
+    };
+    let options = options(session, &args.topics, &args.job, place).await?;
     let backups = &session.backups;
     Ok(match is_standard(&args.dir) {
         true => {

@@ -10,7 +10,9 @@
 use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
-use rivven_admin::{ChangeTopicBody, CreateTopicBody, NewTopicBody, PartitionBody, internal::endpoints};
+use rivven_admin::{
+    ChangeTopicBody, CreateTopicBody, NewTopicBody, PartitionBody, PositionBody, internal::endpoints,
+};
 use rivven_backup::{Archive, RestoreTarget, SavedTopic, TopicInfo};
 use rivven_cluster::{NodeId, identity::date_text};
 use rivven_log::RESTORING_SETTING;
@@ -30,8 +32,8 @@ const LEVEL: u32 = 8;
 /// placeholders for the lost records, so the restored topic has no loss to accept.
 const ACCEPTED_LOSS: &str = "x-accepted-loss";
 
-#[derive(Debug, Args)]
-pub(super) struct TargetArgs {
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TargetArgs {
     /// Name of the new topic, if only one is restored. Default: the saved name.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
@@ -40,7 +42,7 @@ pub(super) struct TargetArgs {
     /// Such topics exist, for example, after `snapshot restore`. If their partitions have no leaders, the command
     /// elects leaders.
     #[arg(long)]
-    fill: bool,
+    pub(crate) fill: bool,
     /// Replicas of each partition: 1 to 15. Default: as saved.
     #[arg(long, value_name = "N")]
     replication_factor: Option<u16>,
@@ -50,13 +52,27 @@ pub(super) struct TargetArgs {
     /// Leave out the saved offsets of groups.
     #[arg(long)]
     no_groups: bool,
+    /// Restore the offsets of groups into a copy too, which --as makes of a topic that still exists.
+    #[arg(long, conflicts_with = "no_groups")]
+    groups: bool,
 }
 
 pub(super) struct Target {
     pub(super) restore: RestoreTarget,
     /// Settings that the topic will have.
     pub(super) settings: BTreeMap<String, String>,
+    /// Number of replicas of a new topic, or the fewest that run of a partition of an existing one.
+    pub(super) replicas: usize,
+    pub(super) action: Action,
     step: Step,
+}
+
+/// What a restore does with a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Create,
+    Fill,
+    Continue,
 }
 
 /// Request that prepares a topic for the restore. It creates the topic or changes an existing one. Either way, clients
@@ -129,21 +145,26 @@ impl<'a> Planner<'a> {
             self.until_ms.unwrap_or(u64::MAX)
         );
         let mut restore = RestoreTarget::new(name);
-        restore.has_groups = !self.args.no_groups;
+        // The groups of the original do not read its copy, and would only show a lag there.
+        let is_copy = *name != saved.info.name && self.existing.contains_key(&saved.info.name);
+        restore.has_groups = !self.args.no_groups && (self.args.groups || !is_copy);
         let Some(existing) = self.existing.get(name) else {
             let settings = applied(&saved.info.settings, &self.changes(&backup, &restore));
+            let replicas = self
+                .args
+                .replication_factor
+                .unwrap_or(saved.info.replication_factor);
             let mut body = NewTopicBody::from(CreateTopicBody {
                 name: name.clone(),
                 partitions: count,
-                replication_factor: self
-                    .args
-                    .replication_factor
-                    .or(Some(saved.info.replication_factor)),
+                replication_factor: Some(replicas),
             });
             body.settings.clone_from(&settings);
             return Ok(Target {
                 restore,
                 settings,
+                replicas: replicas.into(),
+                action: Action::Create,
                 step: Step::Create(body),
             });
         };
@@ -152,11 +173,18 @@ impl<'a> Planner<'a> {
         restore.partitions_with_saved_epochs = match unfinished {
             Some(value) => continued(self.path, name, value, &backup)?,
             None if !self.args.fill => {
-                return Err(exists(
-                    name,
-                    "exists, and is never overwritten",
-                    ", or add --fill if it has lost all its records",
-                ));
+                let mut alternative = ", or add --fill if it has lost all its records";
+                for partition in &partitions {
+                    if positions(session, partition)
+                        .await?
+                        .iter()
+                        .any(|position| position.offset > 0)
+                    {
+                        alternative = ", or delete it";
+                        break;
+                    }
+                }
+                return Err(exists(name, "exists, and is never overwritten", alternative));
             }
             None if partitions.len() > saved.partitions.len() => {
                 return Err(exists(
@@ -171,13 +199,16 @@ impl<'a> Planner<'a> {
             None => 0,
         };
         let mut elections = BTreeMap::new();
+        let mut replicas = usize::MAX;
         for partition in &partitions {
+            let positions = positions(session, partition).await?;
+            replicas = replicas.min(positions.len());
             // A new restore checks that each partition is empty, and chooses a leader if the partition has none.
             //
             // A resumed restore skips this step, except for leaderless partitions if `--fill` is given. Such partitions
             // remain if the earlier run was interrupted before it had elected all leaders.
             if unfinished.is_none() || self.args.fill && partition.leader.is_none() {
-                let node = empty_replica(session, partition).await?;
+                let node = empty_replica(partition, &positions)?;
                 elections.extend(partition.leader.is_none().then_some((partition.partition, node)));
             }
         }
@@ -190,6 +221,8 @@ impl<'a> Planner<'a> {
         Ok(Target {
             restore,
             settings,
+            replicas,
+            action: unfinished.map_or(Action::Fill, |_| Action::Continue),
             step: Step::Change { body, elections },
         })
     }
@@ -249,8 +282,9 @@ fn applied(
 }
 
 fn exists(topic: &str, cause: &str, alternative: &str) -> Failure {
-    let message =
-        format!("topic {topic} {cause}; name the other topics, restore it with --as NAME{alternative}");
+    let message = format!(
+        "topic {topic} {cause}; name the other topics or add --skip-existing, restore it with --as NAME{alternative}"
+    );
     Failure::runtime("topic-exists", message)
 }
 
@@ -307,24 +341,33 @@ fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
     later.last().map_or(0, |(partition, _)| partition.partition + 1)
 }
 
+/// Ends of the replicas of a partition that run.
+async fn positions(session: &mut Session, partition: &PartitionBody) -> Result<Vec<PositionBody>, Failure> {
+    let query = format!(
+        "topic={}&partition={}",
+        percent_encoded(&partition.topic),
+        partition.partition
+    );
+    Ok(session
+        .admin
+        .call(endpoints::POSITIONS.query(query))
+        .await?
+        .replicas)
+}
+
 /// Chooses the replica that is to lead an empty partition. The replica must be running. Fails if any replica has
 /// records.
 ///
 /// If the partition has a leader, chooses that leader. Otherwise chooses the first replica that answers, in the order
 /// of the partition's replica list. That list begins with the preferred leader.
-async fn empty_replica(session: &mut Session, partition: &PartitionBody) -> Result<NodeId, Failure> {
+fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Result<NodeId, Failure> {
     let topic = &partition.topic;
     let number = partition.partition;
-    let query = format!("topic={}&partition={number}", percent_encoded(topic));
-    let positions = session
-        .admin
-        .call(endpoints::POSITIONS.query(query))
-        .await?
-        .replicas;
     if let Some(position) = positions.iter().find(|position| position.offset > 0) {
         let cause = format!(
-            "has records in partition {number} on node {}, and is never overwritten",
-            position.node
+            "has records in partition {number} on node {}, or has had some, up to offset {}; an offset is never used twice",
+            position.node,
+            position.offset - 1
         );
         return Err(exists(topic, &cause, ", or delete it"));
     }

@@ -1,0 +1,132 @@
+//! [`Copier`]: runs `backup.copy_program` after each scheduled backup.
+//!
+//! It runs beside the schedule, so a slow copy delays no backup.
+
+use std::{path::PathBuf, process::Stdio, time::Duration};
+
+use rivven_cluster::{
+    Consistency, Kv,
+    lifecycle::{BackupNote, BackupRun},
+};
+use tokio::{
+    io::AsyncReadExt as _,
+    process::Command,
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+/// Delay before a failed copy is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The program is killed after this time, or after the interval of the backups if that is longer.
+const MIN_TIME_LIMIT: Duration = Duration::from_secs(6 * 3_600);
+
+/// Number of bytes that are kept from the end of the program's error output.
+const TAIL_BYTES: usize = 400;
+
+/// Time for which that output is read after the program has ended. A process that it has left behind may keep it open.
+const TAIL_TIME: Duration = Duration::from_millis(200);
+
+pub(super) struct Copier {
+    pub(super) program: PathBuf,
+    pub(super) dir: PathBuf,
+    pub(super) interval: Duration,
+    pub(super) note: BackupNote,
+    pub(super) kv: Kv,
+}
+
+impl Copier {
+    /// Copies the directory whenever `saved`, the time of its newest backup, changes. Tells `report` of each result.
+    pub(super) async fn run(self, mut saved: watch::Receiver<Option<u64>>, report: impl Fn(Option<String>)) {
+        let mut copied_s = None;
+        loop {
+            // Without a backup, the volume may not be mounted, and a copy could empty the other site.
+            let Ok(Some(saved_s)) = saved
+                .wait_for(|saved_s| saved_s.is_some() && *saved_s != copied_s)
+                .await
+                .map(|found| *found)
+            else {
+                return;
+            };
+            if copied_s.is_none() && self.noted_s().await == Some(saved_s) {
+                copied_s = Some(saved_s);
+                continue;
+            }
+            let failure = self.copy().await.err();
+            let program = self.program.display();
+            let message = |cause| {
+                format!("the copy program {program} has failed, and is repeated every minute: {cause}")
+            };
+            report(failure.as_ref().map(message));
+            let mut run = BackupRun::now(failure);
+            // The copy is as old as the backup in it.
+            run.taken_s = saved_s;
+            if let Err(cause) = self.note.store(&self.kv, Some(&run)).await {
+                tracing::warn!(cause, "the cluster has not learned of this copy");
+            }
+            match run.failure {
+                Some(_) => sleep(RETRY_INTERVAL).await,
+                None => {
+                    tracing::info!(dir = %self.dir.display(), "backups copied");
+                    copied_s = Some(saved_s);
+                }
+            }
+        }
+    }
+
+    /// Time of the backup that was copied last before this process has started.
+    async fn noted_s(&self) -> Option<u64> {
+        let entry = self
+            .kv
+            .get(&self.note.key(), Consistency::Linearizable)
+            .await
+            .ok()??;
+        let note: BackupNote = serde_json::from_slice(&entry.value).ok()?;
+        note.taken_s.filter(|_| note.failure.is_none())
+    }
+
+    async fn copy(&self) -> Result<(), String> {
+        let mut command = Command::new(&self.program);
+        command
+            .arg(&self.dir)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
+        let started = command.kill_on_drop(true).spawn();
+        let mut child =
+            started.map_err(|error| format!("it cannot be started: {error}; name an executable file"))?;
+        let mut output = child.stderr.take();
+        let mut tail = Vec::new();
+        let limit = self.interval.max(MIN_TIME_LIMIT);
+        let ended = {
+            let mut reading = std::pin::pin!(async {
+                let mut piece = [0; TAIL_BYTES];
+                while let Some(output) = &mut output
+                    && let Ok(count @ 1..) = output.read(&mut piece).await
+                {
+                    tail.extend(piece.iter().take(count));
+                    tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+                }
+            });
+            let mut ending = std::pin::pin!(timeout(limit, child.wait()));
+            tokio::select! {
+                () = &mut reading => ending.await,
+                ended = &mut ending => {
+                    let _ = timeout(TAIL_TIME, reading).await;
+                    ended
+                }
+            }
+        };
+        let cause = match ended {
+            Ok(Ok(status)) if status.success() => return Ok(()),
+            Ok(Ok(status)) => format!("it has ended with {status}"),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("it was killed after {} h", limit.as_secs() / 3_600),
+        };
+        let tail = String::from_utf8_lossy(&tail);
+        Err(match tail.trim() {
+            "" => cause,
+            tail => format!("{cause}, after writing \"{}\"", tail.escape_debug()),
+        })
+    }
+}

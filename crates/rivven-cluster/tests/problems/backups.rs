@@ -1,0 +1,121 @@
+//! Backups that fail, do not come, or will lack room.
+
+use std::{fs, path::Path, time::Duration};
+
+use cluster_rig::{Machine, Rig};
+use rivven_cluster::{
+    ProblemKind,
+    lifecycle::{BackupKind, BackupNote, BackupRun},
+};
+use tokio::time::sleep;
+
+use crate::operator::{Operator as _, healthy_cluster};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Note of a job outside the cluster.
+fn job(interval: Option<Duration>) -> BackupNote {
+    BackupNote::new(BackupKind::Records, None, Path::new("/mnt/backups"), interval)
+}
+
+async fn report(rig: &Rig, job: &BackupNote, run: &BackupRun) {
+    job.store(&rig.node(1).kv(), Some(run)).await.unwrap();
+}
+
+/// Provokes and resolves `backup-overdue`, `backup-job-failed`.
+#[tokio::test(start_paused = true)]
+async fn a_job_that_stays_away_or_fails_is_reported_by_all_nodes() {
+    let rig = healthy_cluster(3).await;
+    let job = job(Some(MINUTE / 2));
+    report(&rig, &job, &BackupRun::now(None)).await;
+    sleep(MINUTE * 3 / 4).await;
+    assert_eq!(rig.node(2).health().await.findings, []);
+    let found = rig.finds(2, ProblemKind::BackupOverdue).await;
+    assert!(
+        format!("{found:?}").contains("records in /mnt/backups"),
+        "{found:?}"
+    );
+    report(&rig, &job, &BackupRun::now(None)).await;
+    rig.healthy().await;
+
+    report(&rig, &job, &BackupRun::now(Some("no leader".into()))).await;
+    let found = rig.finds(3, ProblemKind::BackupJobFailed).await;
+    assert!(format!("{found:?}").contains(&job.key()), "{found:?}");
+    rig.node(1).kv().delete(job.key()).await.unwrap();
+    rig.healthy().await;
+}
+
+/// Provokes and resolves `backup-old`.
+#[tokio::test(start_paused = true)]
+async fn a_single_backup_is_old_after_two_days() {
+    let rig = healthy_cluster(1).await;
+    let mut run = BackupRun::now(None);
+    run.taken_s -= 2 * 86_400;
+    report(&rig, &job(None), &run).await;
+    rig.finds(1, ProblemKind::BackupOld).await;
+    report(&rig, &job(None), &BackupRun::now(None)).await;
+    rig.healthy().await;
+}
+
+/// Provokes and resolves `backup-volume-low`.
+#[tokio::test(start_paused = true)]
+async fn a_volume_is_low_before_a_backup_fails_but_not_after_one_large_run() {
+    let rig = healthy_cluster(1).await;
+    let job = job(Some(60 * MINUTE));
+    let save = async |written_mib: u64, free_mib: Option<u64>| {
+        let mut run = BackupRun::now(None);
+        run.written_bytes = Some(written_mib << 20);
+        run.versions_left = 6;
+        run.free_bytes = free_mib.map(|mib| mib << 20);
+        report(&rig, &job, &run).await;
+        sleep(MINUTE / 6).await;
+    };
+    for written_mib in [1, 1, 100] {
+        save(written_mib, Some(500)).await;
+        assert_eq!(rig.node(1).health().await.findings, []);
+    }
+    save(100, Some(400)).await;
+    rig.finds(1, ProblemKind::BackupVolumeLow).await;
+    save(100, None).await;
+    rig.healthy().await;
+}
+
+/// Provokes and resolves `backup-failed`.
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_repeated_once_its_directory_exists() {
+    let mut rig = Rig::simulated(1);
+    let dir = rig.path().join("backups");
+    rig.config_mut(1).backup.dir = Some(dir.clone());
+    rig.boot(1).await;
+    let found = rig.finds(1, ProblemKind::BackupFailed).await;
+    let create = format!("mkdir -p {} && chown ", dir.display());
+    assert!(found.command.starts_with(&create), "{found:?}");
+    fs::create_dir(&dir).unwrap();
+    rig.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_founding_sets_the_backups_of_the_earlier_one_aside_at_once() {
+    let mut rig = Rig::simulated(1);
+    let dir = rig.path().join("backups");
+    fs::create_dir(&dir).unwrap();
+    rig.boot(1).await;
+    rig.healthy().await;
+    for _ in 0..50 {
+        rig.node(1).kv().put("k", "v").await.unwrap();
+    }
+    let are_set_aside = async || {
+        sleep(Duration::from_secs(30)).await;
+        let names = rivven_cluster::disk::names(&dir).unwrap();
+        let mut found: Vec<bool> = names.iter().map(|name| name.contains("other-history")).collect();
+        found.sort_unstable();
+        found
+    };
+    rig.config_mut(1).backup.dir = Some(dir.clone());
+    rig.restart(1).await;
+    assert_eq!(are_set_aside().await, [false]);
+    rig.restart(1).await;
+    assert_eq!(are_set_aside().await, [false]);
+    rig.restart_on(Machine::new(1)).await;
+    assert_eq!(are_set_aside().await, [false, true]);
+}

@@ -1,0 +1,100 @@
+//! [`Directory`]: the backups that all schedules and jobs have written to one directory.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use rivven_backup::{ArchiveError, SavedTopic};
+use rivven_cluster::lifecycle::{BackupSeries, SavedBackup};
+
+use crate::cli::failure::Failure;
+
+pub(crate) struct Directory {
+    pub(super) path: PathBuf,
+    pub(super) series: Vec<Series>,
+}
+
+/// Backups of one schedule or job.
+pub(super) struct Series {
+    /// `None` for a directory of `records save`.
+    pub(super) cluster: Option<String>,
+    /// Backups of keys, the oldest first.
+    pub(super) keys: Vec<SavedBackup>,
+    pub(super) records_dir: PathBuf,
+}
+
+/// Versions of one topic in a series.
+pub(super) struct Versions {
+    pub(super) count: usize,
+    pub(super) newest: SavedTopic,
+}
+
+impl Directory {
+    /// Fails if the directory has no backup.
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        let unreadable = |cause| ArchiveError::Io {
+            path: path.to_owned(),
+            cause,
+        };
+        let mut series = Vec::new();
+        for found in BackupSeries::all_in(path).map_err(unreadable)? {
+            series.push(Series {
+                cluster: Some(found.cluster().to_string()),
+                keys: found.list().map_err(unreadable)?,
+                records_dir: found.records_dir(),
+            });
+        }
+        series.push(Series {
+            cluster: None,
+            keys: Vec::new(),
+            records_dir: path.to_owned(),
+        });
+        series.retain(|series| !series.keys.is_empty() || series.has_records());
+        if series.is_empty() {
+            let message = format!(
+                "{} has no backup; name the directory of `backup save` or of `backup.dir`, and check that its volume is mounted",
+                path.display()
+            );
+            return Err(Failure::runtime("backup-not-found", message));
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            series,
+        })
+    }
+
+    /// Leaves out the series of other clusters than the one whose id begins with `prefix`.
+    pub(super) fn keep_cluster(&mut self, prefix: &str) -> Result<(), Failure> {
+        self.series
+            .retain(|series| series.cluster.as_ref().is_some_and(|id| id.starts_with(prefix)));
+        if self.series.is_empty() {
+            let message = format!(
+                "the directory has no backup of cluster {prefix}; `rivven-node backup list` shows its clusters"
+            );
+            return Err(Failure::runtime("backup-not-found", message));
+        }
+        Ok(())
+    }
+}
+
+impl Series {
+    pub(super) fn has_records(&self) -> bool {
+        rivven_backup::list(&self.records_dir).is_ok()
+    }
+
+    /// Topics in the manifests that can be read, by name.
+    pub(super) fn topics(&self) -> BTreeMap<String, Versions> {
+        let mut all = BTreeMap::<String, Versions>::new();
+        let backups = rivven_backup::list(&self.records_dir).into_iter().flatten();
+        for topic in backups.flat_map(|listed| listed.topics.unwrap_or_default()) {
+            let earlier = all.remove(&topic.info.name);
+            // A run that has not saved a topic carries its last version over.
+            let count = earlier.map_or(1, |earlier| {
+                earlier.count + usize::from(earlier.newest.taken_ms != topic.taken_ms)
+            });
+            all.insert(topic.info.name.clone(), Versions { count, newest: topic });
+        }
+        all
+    }
+}

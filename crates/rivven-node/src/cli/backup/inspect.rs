@@ -1,0 +1,160 @@
+//! `rivven-node backup list` and `verify`, which need no node.
+
+use std::{collections::BTreeMap, path::Path};
+
+use rivven_cluster::{
+    identity::date_text,
+    lifecycle::{BackupRun, SavedBackup},
+    offline, unix_ms,
+};
+use serde::Serialize;
+use serde_json::json;
+
+use super::directory::{Directory, Series};
+use crate::cli::{
+    args::origin::OriginArgs,
+    failure::Failure,
+    output::{Output, counted, or_dash, printable, sizes::size, table},
+    status::text::ago,
+    streams::records::common::{remark, verify_dir, with_progress},
+};
+
+/// Versions of the keys, or of one state, service or topic.
+#[derive(Serialize)]
+struct Row {
+    data: String,
+    versions: usize,
+    newest_s: u64,
+    /// Number of records in the newest version of a topic.
+    records: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    cluster_id: Option<&'a str>,
+    keys: &'a [SavedBackup],
+    records_dir: Option<&'a Path>,
+    data: Vec<Row>,
+}
+
+pub(super) fn list(dir: &Path, out: &mut Output) -> Result<(), Failure> {
+    let directory = Directory::read(dir)?;
+    let all = Vec::from_iter(directory.series.iter().map(listed));
+    if out.json(&json!({ "series": all })) {
+        return Ok(());
+    }
+    let now_s = unix_ms() / 1_000;
+    for (index, series) in all.iter().enumerate() {
+        if index > 0 {
+            out.line("");
+        }
+        let mut rows = table(["DATA", "VERSIONS", "NEWEST", "AGE", "RECORDS"]);
+        for row in &series.data {
+            let time = row.newest_s;
+            rows.add_row([
+                printable(&row.data),
+                row.versions.to_string(),
+                date_text(time),
+                ago(time, now_s),
+                or_dash(row.records),
+            ]);
+        }
+        out.table(rows);
+        for saved in series.keys {
+            let note = match (saved.is_other_history, saved.is_complete) {
+                (true, _) => ", with writes that the cluster has lost since",
+                (false, false) => ", incomplete",
+                (false, true) => "",
+            };
+            out.line(format_args!(
+                "keys     {} ({}{note})",
+                saved.file.display(),
+                size(saved.bytes)
+            ));
+        }
+        if let Some(dir) = series.records_dir {
+            out.line(format_args!("records  {}", dir.display()));
+        }
+    }
+    Ok(())
+}
+
+fn listed(series: &Series) -> Listed<'_> {
+    let mut parts = BTreeMap::new();
+    // A complete backup has all parts that existed at its time, so only the newest one has to be read.
+    for (index, saved) in series.keys.iter().enumerate().rev() {
+        let report = offline::verify_backup(&saved.file);
+        let Ok(report) = report.inspect_err(|error| remark(&format!("warning: {error}"))) else {
+            continue;
+        };
+        let earlier = series.keys.iter().take(index).filter(|_| saved.is_complete);
+        for part in BackupRun::of_keys(&report).parts {
+            let has_part = |other: &&SavedBackup| other.is_complete || part == "keys";
+            let count = 1 + earlier.clone().filter(has_part).count();
+            parts.entry(part).or_insert((0, saved.taken_s)).0 += count;
+        }
+        if saved.is_complete {
+            break;
+        }
+    }
+    let of_keys = parts.into_iter().map(|(data, (versions, newest_s))| Row {
+        data,
+        versions,
+        newest_s,
+        records: None,
+    });
+    let of_records = series.topics().into_iter().map(|(name, versions)| Row {
+        data: format!("topic {name}"),
+        versions: versions.count,
+        newest_s: versions.newest.taken_ms / 1_000,
+        records: Some(versions.newest.records()),
+    });
+    Listed {
+        cluster_id: series.cluster.as_deref(),
+        keys: &series.keys,
+        records_dir: series.has_records().then_some(&series.records_dir),
+        data: of_keys.chain(of_records).collect(),
+    }
+}
+
+pub(super) fn verify(dir: &Path, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
+    let directory = Directory::read(dir)?;
+    let authorities = origin.authorities()?;
+    let mut failures = Vec::new();
+    let mut files = 0;
+    let (verified, read) = with_progress("verified", |progress| {
+        for series in &directory.series {
+            files += series.keys.len() as u64;
+            let of_keys = series
+                .keys
+                .iter()
+                .filter_map(|saved| origin.verify(&saved.file).err());
+            failures.extend(of_keys.map(Failure::from));
+            if series.has_records() {
+                let damage = verify_dir(&series.records_dir, authorities.as_ref(), progress)?;
+                failures.extend(damage.into_iter().map(Failure::from));
+            }
+        }
+        Ok::<(), Failure>(())
+    });
+    verified?;
+    if let Some(last) = failures.pop() {
+        failures.iter().for_each(|failure| remark(&failure.message()));
+        return Err(last);
+    }
+    let origin = match authorities {
+        Some(_) => "the origin is proven",
+        None => "--ca checks the origin too",
+    };
+    let result = json!({ "keys": files, "records": read.records(), "bytes": read.bytes(), "is_proven": authorities.is_some() });
+    let amount = format!(
+        "{} of keys, {}",
+        counted(files, "backup"),
+        counted(read.records(), "record")
+    );
+    out.done(
+        &result,
+        format_args!("all checked, nothing is damaged ({amount}); {origin}"),
+    );
+    Ok(())
+}

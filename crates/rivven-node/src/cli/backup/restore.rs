@@ -1,0 +1,237 @@
+//! `rivven-node backup restore`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use clap::Args;
+use rivven_cluster::{advice::shell_quoted, identity::date_text};
+
+use super::{
+    directory::{Directory, Series, Versions},
+    keys::{Chosen, parts, several_clusters, user_keys},
+};
+use crate::cli::{
+    failure::Failure,
+    output::{Output, counted, joined, printable},
+    snapshot::target::{Target, origin_warning},
+    streams::records::{
+        common::{Session, remark},
+        restore::{self as records, Caller},
+    },
+};
+
+/// Restore a lost cluster, or topics of a running one. Shows its plan first, and overwrites nothing.
+///
+/// With --config, the command restores the keys, states and services into the empty data directory of one node. Start that
+/// node and then the others. Without --config, it restores the records into the running cluster, which needs an operator
+/// certificate.
+#[derive(Debug, Args)]
+#[group(id = "backup-restore")]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    records: records::RestoreArgs,
+    /// Configuration file (YAML) of the node that gets the keys.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["topics", "backup", "name", "settings", "replication_factor"])]
+    config: Option<PathBuf>,
+    /// Empty or missing data directory of that node. Default: the one that the configuration names.
+    #[arg(long, value_name = "DIR", requires = "config")]
+    data_dir: Option<PathBuf>,
+    /// Restore in place of the lost cluster, so that all its certificates stay valid. Default: a new cluster, for which the
+    /// configuration must name new certificates.
+    #[arg(long, requires = "config")]
+    keep_certificates: bool,
+    /// Backup of keys to restore, from `backup list`. Default: the newest, or the last one before --until.
+    #[arg(long, value_name = "FILE", requires = "config")]
+    keys: Option<PathBuf>,
+    /// Id of the cluster to restore, or its beginning, if the directory has backups of several.
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+}
+
+pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
+    let mut directory = Directory::read(&args.records.path)?;
+    if let Some(cluster) = &args.cluster {
+        directory.keep_cluster(cluster)?;
+    }
+    if let Some(config) = args.config.take() {
+        let target = Target::load(config, None, args.data_dir.take(), args.keep_certificates)?;
+        return restore_keys(&directory, &target, &args, out);
+    }
+    let mut records = args.records;
+    let choose = async |session: &mut Session| choose_records(session, directory, &records.topics).await;
+    records.path = Session::run(&records.connection, choose)?;
+    records.target.fill = true;
+    records::run(&records, Caller::Backup, out)
+}
+
+fn restore_keys(
+    directory: &Directory,
+    target: &Target,
+    args: &RestoreArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let chosen = match &args.keys {
+        Some(file) => directory.named_keys(file)?,
+        None => directory.choose_keys(args.records.until)?,
+    };
+    let file = chosen.saved.file.clone();
+    let key_count = user_keys(&chosen.content, "").count();
+    let parts = parts(&chosen.content);
+    let is_empty = key_count == 0 && parts.is_empty();
+    out.fields(serde_json::json!({ "file": file.to_string_lossy(), "taken_s": chosen.saved.taken_s, "is_plan": args.records.plan }));
+    out.line(format_args!(
+        "plan: restore the backup of {} from {}",
+        date_text(chosen.saved.taken_s),
+        file.display()
+    ));
+    let (topics, others): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.starts_with("topic "));
+    let contents = [
+        counted(key_count as u64, "key"),
+        counted(topics.len() as u64, "topic"),
+    ];
+    out.line(format_args!(
+        "it has {}",
+        joined(contents.iter().chain(others), ", ")
+    ));
+    for (name, _) in chosen
+        .content
+        .report
+        .services
+        .iter()
+        .filter(|(_, bytes)| bytes.is_none())
+    {
+        out.line(format_args!("warning: {name} is MISSING from it"));
+    }
+    let has_records = describe_records(directory, &chosen, out);
+    let lacks = chosen.lacks(None);
+    for lack in &lacks {
+        out.line(format_args!("warning: {}", printable(&lack.to_string())));
+    }
+    if let Some(lack) = lacks
+        .iter()
+        .find(|lack| args.keys.is_none() && (is_empty || lack.is_unsaved))
+    {
+        let message = format!(
+            "the newest backup lacks {}; restore the earlier one with --keys {}, or this one all the same with --keys {}",
+            lack.what,
+            shell_quoted(&lack.backup.file.to_string_lossy()),
+            shell_quoted(&file.to_string_lossy())
+        );
+        return Err(Failure::runtime("backup-incomplete", message));
+    }
+    if is_empty {
+        out.line("warning: this backup brings back no key, topic or state");
+    }
+    drop(chosen);
+    let origin = &args.records.origin;
+    if args.records.plan {
+        let report = target.check(&file, origin)?;
+        if let Some(warning) = origin_warning(report.signature.as_ref()) {
+            out.line(format_args!("warning: {warning}"));
+        }
+        out.line("nothing was changed");
+        return Ok(());
+    }
+    target.restore(&file, origin, out)?;
+    if has_records {
+        let dir = shell_quoted(&directory.path.to_string_lossy());
+        let until = args.records.until.map(|until_ms| format!(" --until @{until_ms}"));
+        let ca = origin
+            .ca
+            .as_ref()
+            .map(|ca| format!(" --ca {}", shell_quoted(&ca.to_string_lossy())));
+        let options = String::from_iter(until.into_iter().chain(ca));
+        out.line(format_args!(
+            "once all nodes are ready, restore the records: `rivven-node backup restore {dir}{options}`"
+        ));
+    }
+    out.line("if the nodes still have their partition data, run `rivven-node topic elect --all --reason restore` instead");
+    Ok(())
+}
+
+/// Says how the backups of records fit the chosen keys. Returns whether there are any.
+fn describe_records(directory: &Directory, chosen: &Chosen, out: &mut Output) -> bool {
+    let mut times_ms = BTreeMap::new();
+    for (name, versions) in directory.series.iter().flat_map(Series::topics) {
+        let time_ms: &mut u64 = times_ms.entry(name).or_default();
+        *time_ms = versions.newest.taken_ms.max(*time_ms);
+    }
+    for name in &chosen.content.topics {
+        match times_ms.get(name) {
+            None => out.line(format_args!("warning: the directory has no records of topic {name}")),
+            Some(time_ms) if time_ms / 1_000 < chosen.saved.taken_s => out.line(format_args!(
+                "warning: the records of topic {name} are of {}, so keys and states may refer to later ones that are lost",
+                date_text(time_ms / 1_000)
+            )),
+            Some(_) => {}
+        }
+    }
+    !times_ms.is_empty()
+}
+
+/// Chooses the directory of records that has most of the `named` topics, or else of those that wait for their records. Among
+/// equals, the newest wins. Warns of the topics that it lacks.
+async fn choose_records(
+    session: &mut Session,
+    directory: Directory,
+    named: &[String],
+) -> Result<PathBuf, Failure> {
+    let refoundings = session.admin.refoundings().await?.refoundings;
+    let mut lineage = BTreeSet::from_iter(refoundings.into_iter().map(|refounding| refounding.cluster_id));
+    lineage.insert(session.admin.status().await?.cluster_id);
+    let mut series = directory.series;
+    series.retain(Series::has_records);
+    let clusters = BTreeSet::from_iter(series.iter().filter_map(|series| series.cluster.clone()));
+    if !clusters.is_disjoint(&lineage) {
+        series.retain(|series| series.cluster.as_ref().is_none_or(|id| lineage.contains(id)));
+    } else if clusters.len() > 1 {
+        return Err(several_clusters(clusters));
+    }
+    let mut wanted = BTreeSet::from_iter(named.iter().cloned());
+    if named.is_empty() {
+        let partitions = session.admin.assignments().await?.partitions.into_iter();
+        wanted.extend(
+            partitions
+                .filter(|partition| partition.leader.is_none())
+                .map(|partition| partition.topic),
+        );
+    }
+    let mut candidates = Vec::from_iter(
+        series
+            .into_iter()
+            .map(|series| (series.topics(), series.records_dir)),
+    );
+    let rank = |topics: &BTreeMap<String, Versions>| {
+        let found = topics
+            .iter()
+            .filter(|(name, _)| wanted.is_empty() || wanted.contains(*name));
+        let times_ms = Vec::from_iter(found.map(|(_, versions)| versions.newest.taken_ms));
+        (times_ms.len().min(wanted.len()), times_ms.into_iter().max())
+    };
+    candidates.sort_by_key(|(topics, _)| rank(topics));
+    let (chosen, dir) = candidates.pop().ok_or_else(|| {
+        let message = "the directory has no backup of records; to restore the keys into a stopped node, add --config FILE";
+        Failure::runtime("backup-not-found", message)
+    })?;
+    for (topics, other_dir) in candidates.iter().filter(|_| named.is_empty()) {
+        for name in topics.keys().filter(|name| !chosen.contains_key(*name)) {
+            remark(&format!(
+                "warning: only {} has topic {name}; name that topic to restore it",
+                other_dir.display()
+            ));
+            wanted.remove(name);
+        }
+    }
+    for name in wanted
+        .iter()
+        .filter(|name| named.is_empty() && !chosen.contains_key(*name))
+    {
+        remark(&format!(
+            "warning: topic {name} has no leader, and no backup; delete it, or begin it empty with `rivven-node topic elect \
+             {name} --accept-loss --reason restore`"
+        ));
+    }
+    Ok(dir)
+}

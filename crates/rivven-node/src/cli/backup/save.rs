@@ -1,0 +1,251 @@
+//! `rivven-node backup save`.
+
+use std::{
+    fs::TryLockError,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use rivven_backup::{ArchiveError, Progress, Saved};
+use rivven_cluster::{
+    disk::{self, File},
+    lifecycle::{BackupKind, BackupNote, BackupOutlook, BackupRun, BackupSeries, SavedBackup},
+    unix_ms,
+};
+use serde_json::json;
+
+use super::estimate;
+use crate::{
+    cli::{
+        args::ChangeArgs,
+        failure::Failure,
+        kv::connection::ConnectArgs,
+        output::{Output, sizes::size},
+        snapshot::source::SNAPSHOT_TIME,
+        streams::records::{
+            common::{Session, TopicRow, remark, show_topics, with_progress},
+            save::{self as records, JobArgs},
+        },
+    },
+    client::SnapshotStream,
+};
+
+/// Backups are not encrypted, so only the owner may read them.
+const MODE: u32 = 0o600;
+
+/// Save the keys, states, services and records of a running cluster to a directory. Writes can continue meanwhile.
+///
+/// Only the records that the directory lacks are copied. If one part fails, all others are saved, and the command fails.
+/// The files are signed, but not encrypted. The command needs an operator certificate.
+#[derive(Debug, Args)]
+pub(crate) struct SaveArgs {
+    /// Directory of the backups. Its parent must exist.
+    dir: PathBuf,
+    #[command(flatten)]
+    job: JobArgs,
+    /// Estimate the room that these backups need, and save nothing.
+    #[arg(long)]
+    plan: bool,
+    #[command(flatten)]
+    connection: ConnectArgs,
+}
+
+/// Results of the two steps. The second is `None` if no node stores records.
+struct Results {
+    keys: Result<(SavedBackup, BackupRun), Failure>,
+    records: Option<Result<Saved, Failure>>,
+    /// Findings about these backups.
+    warnings: Vec<String>,
+}
+
+pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
+    if args.plan {
+        return Session::run(&args.connection, async |session| {
+            let keys_bytes = open_keys(&args.connection).await?.total_bytes;
+            estimate::show(session, &args.dir, &args.job, keys_bytes, out).await
+        });
+    }
+    let (results, copied) = with_progress("saved", |progress| {
+        Session::run(&args.connection, async |session| {
+            save(session, args, progress).await
+        })
+    });
+    let results = results?;
+    let mut failures = Vec::new();
+    match results.keys {
+        Ok((saved, run)) => {
+            out.fields(json!({ "file": saved.file.to_string_lossy(), "parts": run.parts }));
+            out.line(format_args!(
+                "saved {} ({}) in {}",
+                run.parts.join(", "),
+                size(saved.bytes),
+                saved.file.display()
+            ));
+            let incomplete =
+                |cause| format!("{cause}; `rivven-node status` names the cause. All other data is saved");
+            failures.extend(
+                run.failure
+                    .map(|cause| Failure::runtime("backup-incomplete", incomplete(cause))),
+            );
+        }
+        Err(failure) => failures.push(failure.after("the keys are not saved: ")),
+    }
+    match results.records {
+        Some(Ok(saved)) => {
+            records::warn(&saved, &copied);
+            let topics = Vec::from_iter(saved.topics.iter().map(TopicRow::from));
+            out.fields(json!({ "backup": saved.number, "topics": topics, "new_bytes": copied.bytes() }));
+            if !out.is_json() && !topics.is_empty() {
+                show_topics(&topics, out);
+            }
+            out.line(format_args!(
+                "saved the records (new ones: {}, {})",
+                copied.records(),
+                size(copied.bytes())
+            ));
+            let failed = saved.failures.into_iter().map(Failure::from);
+            failures.extend(failed.map(|failure| failure.after("the other topics are saved, but not ")));
+        }
+        Some(Err(failure)) => failures.push(failure.after("no topic is saved: ")),
+        None => {}
+    }
+    results
+        .warnings
+        .iter()
+        .for_each(|warning| remark(&format!("warning: {warning}")));
+    let last = failures.pop();
+    failures.iter().for_each(|failure| remark(&failure.message()));
+    last.map_or(Ok(()), Err)
+}
+
+/// Saves the keys first. Keys and states can hold offsets of records, which the backup must then have.
+async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Result<Results, Failure> {
+    let health = session.admin.health().await?;
+    let cluster = health.cluster_id.parse();
+    let cluster =
+        cluster.map_err(|_| Failure::runtime("not-understood", "the node has sent no cluster id"))?;
+    let series = BackupSeries::new(&args.dir, cluster, None);
+    let kv = session.client.kv();
+    let note = |kind| BackupNote::new(kind, None, &args.dir, args.job.every);
+    let mut warnings = Vec::new();
+    let lock = lock(&args.dir, &series);
+    if let Err(error) = &lock
+        && args.job.every.is_some()
+        && !matches!(error, ArchiveError::Locked { .. })
+    {
+        // The error of the directory is the one to report.
+        drop(
+            note(BackupKind::Keys)
+                .store(&kv, Some(&BackupRun::now(Some(error.to_string()))))
+                .await,
+        );
+    }
+    let _lock = lock?;
+    // A node that does not answer may be the only one that stores records.
+    let has_records = health.nodes.iter().any(|node| node.store.is_some()) || series.records_dir().is_dir();
+    if has_records {
+        // A cluster that is restored from these keys then knows where its records are. The backup of records reports a failure.
+        drop(note(BackupKind::Records).store(&kv, None).await);
+    }
+    let keys = save_keys(&series, args).await;
+    let run = keys.as_ref().map_or_else(
+        |failure| BackupRun::now(Some(failure.message())),
+        |(_, run)| run.clone(),
+    );
+    if let Err(cause) = note(BackupKind::Keys).store(&kv, Some(&run)).await {
+        warnings.push(format!("`status` will not show this backup: {cause}"));
+    }
+    let mut saved_records = None;
+    if has_records {
+        let save = async {
+            let options = records::options(session, &[], &args.job, &args.dir).await?;
+            Ok(session
+                .backups
+                .save(&series.records_dir(), &options, progress)
+                .await?)
+        };
+        saved_records = Some(Box::pin(save).await);
+    }
+    let own = note(BackupKind::Keys).place;
+    let mut notes = session
+        .admin
+        .health()
+        .await
+        .map(|health| health.backups)
+        .unwrap_or_default();
+    notes.retain(|note| note.node.is_none() && note.place == own && note.failure.is_none());
+    let problems = BackupOutlook::new(notes).problems(unix_ms() / 1_000);
+    warnings.extend(problems.into_iter().map(|problem| problem.message));
+    Ok(Results {
+        keys,
+        records: saved_records,
+        warnings,
+    })
+}
+
+/// Creates the directory, and keeps other runs out of the series until the file is dropped.
+fn lock(dir: &Path, series: &BackupSeries) -> Result<File, ArchiveError> {
+    let path = dir.to_owned();
+    if ["identity.json", "owner.json"]
+        .iter()
+        .any(|name| dir.join(name).exists())
+    {
+        return Err(ArchiveError::OfNode { path });
+    }
+    // A missing parent may be a volume that is not mounted.
+    let has_parent = dir
+        .parent()
+        .is_none_or(|parent| parent.as_os_str().is_empty() || parent.is_dir());
+    let created = if has_parent {
+        disk::create_dir(dir)
+    } else {
+        Err(io::ErrorKind::NotFound.into())
+    };
+    let file = created.and_then(|()| File::update(&series.partial_file().with_extension("lock"), MODE));
+    match file.map(|file| (file.try_lock(false), file)) {
+        Ok((Ok(()), file)) => Ok(file),
+        Ok((Err(TryLockError::WouldBlock), _)) => Err(ArchiveError::Locked { path }),
+        Ok((Err(TryLockError::Error(cause)), _)) | Err(cause) => Err(ArchiveError::Io { path, cause }),
+    }
+}
+
+/// Starts to receive a backup with as many states as the node can save.
+async fn open_keys(connection: &ConnectArgs) -> Result<SnapshotStream, Failure> {
+    let client = ChangeArgs::of(connection.server())
+        .client()
+        .await?
+        .with_timeout(SNAPSHOT_TIME);
+    let opened = match client.available_snapshot().await {
+        // The node is of a release before 0.1.5.
+        Err(error) if error.code() == "bad-parameter" => client.snapshot().await,
+        opened => opened,
+    };
+    Ok(match opened {
+        Err(error) if error.code() == "states-not-backed-up" => client.snapshot_without_states(false).await?,
+        opened => opened?,
+    })
+}
+
+async fn save_keys(series: &BackupSeries, args: &SaveArgs) -> Result<(SavedBackup, BackupRun), Failure> {
+    let partial = series.partial_file();
+    let failed = |cause| {
+        let path = args.dir.clone();
+        Failure::from(ArchiveError::Io { path, cause })
+    };
+    let save = async {
+        let mut stream = open_keys(&args.connection).await?;
+        let file = disk::remove(&partial).and_then(|()| File::create_new(&partial, MODE));
+        let file = file.map_err(failed)?;
+        while let Some(bytes) = stream.next().await? {
+            (&file).write_all(&bytes).map_err(failed)?;
+        }
+        file.sync().map_err(failed)?;
+        let checksum = u32::from_str_radix(&stream.checksum, 16).unwrap_or_default();
+        series
+            .add(checksum, unix_ms() / 1_000, args.job.keep)
+            .map_err(failed)
+    };
+    // Frees the space after a failure. The next run removes the file too.
+    Box::pin(save).await.inspect_err(|_| drop(disk::remove(&partial)))
+}

@@ -1,0 +1,190 @@
+//! `rivven-node backup`, and the copy off the site.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::PermissionsExt as _,
+    process::Command,
+};
+
+use rivven_cluster::ClusterConfig;
+
+use crate::{
+    record_backups::Site,
+    streams::Shell,
+    support::{LIMIT, fails, logged, prints, said},
+};
+
+impl Site {
+    fn with_input(&self, words: &str, input: &str) -> Command {
+        fs::write(self.path("input"), input).unwrap();
+        let mut command = self.command(words);
+        command.stdin(File::open(self.path("input")).unwrap());
+        command
+    }
+
+    /// Restores the keys into node 1, after its disk was lost.
+    fn restore_keys(&mut self) -> String {
+        self.0.0.wipe(1).unwrap();
+        let config = self.0.0.node(1).unwrap().spec().config.display().to_string();
+        self.run(&format!(
+            "backup restore saved --ca tls --keep-certificates --config {config}"
+        ))
+    }
+
+    async fn start_nodes(&mut self, nodes: &[u64]) {
+        for node in nodes {
+            self.0.0.node_mut(*node).unwrap().start().unwrap();
+        }
+        self.0.0.wait_ready(nodes, LIMIT).await.unwrap();
+    }
+
+    fn fencing_token(&self) -> u64 {
+        let token = self.run("lock run door -- printenv RIVVEN_FENCING_TOKEN");
+        token.trim().parse().unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_the_certificates_raises_the_tokens_and_refuses_old_disks() {
+    let mut site = Site::start(Shell::prepare(3)).await;
+    site.produce("orders", 0..20);
+    site.run("kv put greeting hello");
+    let expected = site.read("orders");
+    site.run("backup save saved --keep 2");
+    site.run("backup verify saved --ca tls");
+    site.run("kv put greeting later");
+    let token = site.fencing_token();
+
+    site.0.0.kill_all().unwrap();
+    let told = site.restore_keys();
+    assert!(told.contains("revo"), "{told}");
+    site.0.0.wipe(2).unwrap();
+    site.start_nodes(&[1, 2]).await;
+    let old = site.0.0.node_mut(3).unwrap();
+    old.start().unwrap();
+    logged(old, "founding").await;
+    assert!(!site.run("member list").contains("3 "));
+    site.0.0.node_mut(3).unwrap().kill().unwrap();
+    site.0.0.wipe(3).unwrap();
+    site.start_nodes(&[3]).await;
+
+    site.await_status(|text| text.contains("backup restore") && !text.contains("--accept-loss"))
+        .await;
+    site.run("backup restore saved --ca tls --timeout 30s");
+    assert_eq!(site.read("orders"), expected);
+    assert_eq!(site.0.app("kv get greeting", b""), "hello");
+    assert!(site.fencing_token() > token);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistake_that_was_backed_up_leads_to_the_backup_before() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..20);
+    site.run("kv put shop/open yes");
+    site.run("kv put other kept");
+    site.run("backup save saved --keep 3");
+    site.run("topic trim orders --before latest");
+    site.run("kv delete shop/open");
+    site.run("backup save saved --keep 3");
+
+    let (text, exit) = said(
+        site.command("backup restore saved orders --as copy")
+            .output()
+            .unwrap(),
+    );
+    assert!(exit == Some(1) && text.contains("--backup 1"), "{text}");
+    site.run("backup restore saved orders --as copy --backup 1");
+    assert_eq!(site.read("copy").len(), 20);
+
+    let (text, exit) = said(site.command("kv export shop/ --backup saved").output().unwrap());
+    assert_eq!(exit, Some(1), "{text}");
+    let earlier = text
+        .split([' ', '`', '\n'])
+        .rfind(|word| word.ends_with(".backup"))
+        .unwrap();
+    let export = site.run(&format!("kv export shop/ --backup {earlier}"));
+    let (text, exit) = said(
+        site.with_input("kv import - --expect 2", &export)
+            .output()
+            .unwrap(),
+    );
+    assert_eq!(exit, Some(1), "{text}");
+    prints(&mut site.with_input("kv import - --expect 1", &export));
+    assert_eq!(site.run("kv get shop/open"), "yes");
+
+    let stream = site.command("records save - copy").output().unwrap().stdout;
+    fs::write(site.path("stream"), stream).unwrap();
+    site.run("records verify stream --ca tls");
+    site.run("cert init --nodes 1 --out foreign");
+    fails(
+        &mut site.command("records verify stream --ca foreign"),
+        1,
+        "backup-not-authentic",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_finds_what_would_stop_the_restore() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..2);
+    site.run("backup save saved");
+    for (options, code) in [
+        ("--replication-factor 3", "not-enough-nodes"),
+        ("--set min-in-sync-replicas=2", "not-enough-nodes"),
+    ] {
+        let words = format!("backup restore saved orders --as copy --plan {options}");
+        fails(&mut site.command(&words), 1, code);
+    }
+    site.run("backup restore saved orders --as copy --plan");
+    assert!(!site.run("topic list").contains("copy"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_notices_that_a_restore_has_lost_its_records() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..2);
+    site.run("backup save saved");
+    let import = "produce orders -p 0 --progress import.json";
+    prints(&mut site.with_input(import, "one\ntwo\n"));
+    site.0.0.kill_all().unwrap();
+    site.restore_keys();
+    site.start_nodes(&[1]).await;
+    site.run("backup restore saved --timeout 30s");
+    let (text, exit) = said(site.with_input(import, "one\ntwo\nthree\n").output().unwrap());
+    assert!(
+        exit == Some(1) && text.contains("the topic has lost some"),
+        "{text}"
+    );
+}
+
+/// Provokes and resolves `backup-copy-failed`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_copy_is_reported_with_the_words_of_its_program() {
+    let harness = Shell::prepare(1);
+    let dir = harness.dir().join("backups");
+    let program = harness.dir().join("copy");
+    fs::create_dir(&dir).unwrap();
+    fs::write(&program, "#!/bin/sh\ncp -r \"$1\" \"$1/../remote/\"\n").unwrap();
+    fs::write(harness.dir().join("remote"), "").unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(dir.clone());
+        config.backup.copy_program = Some(program.clone());
+        Ok(())
+    };
+    harness.configure(1, schedule).unwrap();
+    let mut site = Site::start(harness).await;
+    site.await_status(|text| text.contains("backup-copy-failed") && text.contains("cp:"))
+        .await;
+    let (checks, _) = said(site.command("doctor").output().unwrap());
+    assert!(checks.contains("writes, locks and renames work"), "{checks}");
+
+    fs::remove_file(site.path("remote")).unwrap();
+    fs::create_dir(site.path("remote")).unwrap();
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    site.start_nodes(&[1]).await;
+    logged(site.0.0.node(1).unwrap(), "backups copied").await;
+    site.await_status(|text| !text.contains("backup-copy-failed"))
+        .await;
+    site.run("backup verify remote/backups --ca tls");
+}
