@@ -130,3 +130,14 @@ pub(crate) fn has_standard_library(target: &str) -> Result<bool> {
     let mut names = files.flatten().map(|file| file.file_name());
     Ok(names.any(|name| name.to_string_lossy().starts_with("libstd-")))
 }
+
+/// Path of the library that shifts the wall clock of a process.
+pub(crate) fn libfaketime() -> std::io::Result<PathBuf> {
+    let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    let mut paths = [&folder, "/usr/lib64", "/usr/lib"]
+        .into_iter()
+        .map(|folder| Path::new(folder).join("faketime/libfaketimeMT.so.1"));
+    paths.find(|path| path.exists()).ok_or_else(|| {
+        std::io::Error::other("a wrong clock needs libfaketime; install the package `libfaketime`")
+    })
+}

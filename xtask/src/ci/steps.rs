@@ -44,6 +44,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("nemesis-states", Plain, None, &[&[NEMESIS_STATES]])),
     (Foreground, ("nemesis-records", Plain, Some("optimised"), &[&[NEMESIS_RECORDS]])),
     (Foreground, ("deploys", Plain, None, &[DEPLOYS])),
+    (Foreground, ("backups", Plain, None, &[BACKUPS])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
@@ -243,6 +244,11 @@ const NEMESIS_STATES: Row = ("nemesis-states", "xtask cluster-test --require-hos
 const NEMESIS_RECORDS: Row = ("nemesis-records", "xtask cluster-test --require-hosts records --duration 600 --release");
 #[rustfmt::skip]
 const NEMESIS_5: Row = ("nemesis-5", "xtask cluster-test --require-hosts nemesis --nodes 5 --duration 900 --release");
+
+const BACKUPS: &[Row] = &[
+    ("backup-years", "xtask backups years --seeds 4"),
+    ("backup-off-site", "xtask backups off-site"),
+];
 
 #[rustfmt::skip]
 const DEPLOYS: &[Row] = &[
