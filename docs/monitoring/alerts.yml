@@ -79,6 +79,26 @@ groups:
             Disks or connections between voters are too slow for the election timeout: `rivven-node doctor` measures
             them. Choose `profile: wan` for voters that are far apart: docs/operating/settings.md.
 
+      - alert: RivvenBackupOverdue
+        expr: time() - (max by (job, kind) (rivven_backup_due_timestamp_seconds) > 0) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup of {{ $labels.job }} is overdue ({{ $labels.kind }})
+          description: >-
+            `rivven-node status` names the node or the job that should have made it: docs/operating/back-up.md.
+
+      - alert: RivvenBackupVolumeLow
+        expr: min by (job) (rivven_backup_needed_bytes - rivven_backup_free_bytes) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The coming backups of {{ $labels.job }} lack {{ $value | humanize1024 }}B
+          description: >-
+            `rivven-node status` names the volume. Enlarge it, or keep fewer backups: docs/operating/back-up.md.
+
   - name: rivven-node
     rules:
       - alert: RivvenNodeDown
