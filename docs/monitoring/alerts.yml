@@ -2,49 +2,87 @@
 #
 # Nodes see the cluster differently after a failure, and a node that is cut off reports all others as failed. Rules
 # about the whole cluster therefore use the best value of all nodes.
+#
+# The rules work under any job name, and with several clusters in one job. alerts.test.yml makes each of them fire.
 groups:
   - name: rivven-cluster
     rules:
+      # 1 for each target that is a node, with the id of its cluster. Releases before 0.1.5 report no id, and are told
+      # apart by job and namespace. A node that stops answering keeps its series while it is a target. The last line
+      # finds nodes that have never answered, by the labels of the shipped configurations.
+      - record: rivven:node
+        expr: >-
+          group by (job, namespace, instance, cluster_id) (rivven_cluster_info)
+          or on (job, instance) group by (job, namespace, instance) (rivven_raft_no_quorum)
+          or on (job, instance) (topk by (job, instance) (1, last_over_time(rivven:node[1d])) and on (job, instance) up == 0)
+          or on (job, instance) group by (job, namespace, instance) (up{job="rivven"} or up{app_kubernetes_io_name="rivven"})
+
+      # A target that now reports another id has not vanished. A single cluster stays reported for longer than a day.
+      - alert: RivvenClusterVanished
+        expr: >-
+          group by (job, namespace, cluster_id) (
+          last_over_time(rivven:node{cluster_id!=""}[1d]) unless on (job, instance) rivven:node)
+          unless on (cluster_id) rivven:node
+          or on () absent(rivven:node)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus has no target of the cluster {{ $labels.cluster_id }}
+          description: >-
+            No other alert can fire for it. Check that its nodes exist, and that Prometheus discovers them. If you have
+            removed the cluster, silence this alert for a day.
+
       - alert: RivvenNoQuorum
-        expr: min by (job) (rivven_raft_no_quorum) == 1
+        expr: >-
+          min by (job, namespace, cluster_id) (
+          rivven_raft_no_quorum * on (job, instance) group_left (cluster_id) rivven:node) == 1
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: The cluster {{ $labels.job }} has lost its quorum, and nothing can be written
+          summary: The cluster {{ or $labels.namespace $labels.job }} has lost its quorum, and nothing can be written
           description: >-
             Start the voters that `rivven-node status` names, or repair the network between them. Only if their disks
             are lost for good: docs/operating/recover.md.
 
       - alert: RivvenNoFailureTolerated
-        expr: max by (job) (rivven_quorum_failures_tolerated) == 0 and max by (job) (rivven_quorum_voters) > 2
+        expr: >-
+          max by (job, namespace, cluster_id) (
+          rivven_quorum_failures_tolerated * on (job, instance) group_left (cluster_id) rivven:node) == 0
+          and max by (job, namespace, cluster_id) (
+          rivven_quorum_voters * on (job, instance) group_left (cluster_id) rivven:node) > 2
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: The cluster {{ $labels.job }} stops writing if one more voter fails
+          summary: The cluster {{ or $labels.namespace $labels.job }} stops writing if one more voter fails
           description: >-
             Start the missing voters. `rivven-node member list` shows them; docs/operating/scale.md replaces one
             that is lost.
 
       - alert: RivvenPartitionsLeaderless
-        expr: min by (job) (rivven_partitions_leaderless) > 0
+        expr: >-
+          min by (job, namespace, cluster_id) (
+          rivven_partitions_leaderless * on (job, instance) group_left (cluster_id) rivven:node) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          summary: "{{ $value }} partitions of {{ or $labels.namespace $labels.job }} have no leader"
           description: >-
             Start the nodes that have their in-sync replicas: `rivven-node topic list NAME` shows them. If these disks
             are lost, an unclean election accepts the loss: docs/operating/recover.md.
 
       - alert: RivvenPartitionsUnderReplicated
-        expr: min by (job) (rivven_partitions_under_replicated) > 0
+        expr: >-
+          min by (job, namespace, cluster_id) (
+          rivven_partitions_under_replicated * on (job, instance) group_left (cluster_id) rivven:node) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} lack in-sync replicas"
+          summary: "{{ $value }} partitions of {{ or $labels.namespace $labels.job }} lack in-sync replicas"
           description: >-
             `rivven-node node list` shows nodes that are down. Start them, or move their replicas away with
             `rivven-node rebalance start --replace-down`.
@@ -60,49 +98,57 @@ groups:
             `replicas-differ` in docs/errors.md.
 
       - alert: RivvenStateNearlyFull
-        expr: max by (job, resource) (rivven_state_used / (rivven_state_limit > 0)) > 0.8
+        expr: >-
+          max by (job, namespace, cluster_id, resource) (
+          rivven_state_used / (rivven_state_limit > 0) * on (job, instance) group_left (cluster_id) rivven:node) > 0.8
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Clients of {{ $labels.job }} have used {{ $value | humanizePercentage }} of the {{ $labels.resource }}"
+          summary: "Clients of {{ or $labels.namespace $labels.job }} have used {{ $value | humanizePercentage }} of the {{ $labels.resource }}"
           description: >-
             At 100 % they can add nothing more. `rivven-node quota list` shows who uses them: docs/operating/quotas.md.
 
       - alert: RivvenElections
-        expr: max by (job) (changes(rivven_raft_term[15m])) > 3
+        expr: >-
+          max by (job, namespace, cluster_id) (
+          changes(rivven_raft_term[15m]) * on (job, instance) group_left (cluster_id) rivven:node) > 3
         labels:
           severity: warning
         annotations:
-          summary: The cluster {{ $labels.job }} has elected {{ $value }} Raft leaders within 15 minutes
+          summary: The cluster {{ or $labels.namespace $labels.job }} has elected {{ $value }} Raft leaders within 15 minutes
           description: >-
             Disks or connections between voters are too slow for the election timeout: `rivven-node doctor` measures
             them. Choose `profile: wan` for voters that are far apart: docs/operating/settings.md.
 
       - alert: RivvenBackupOverdue
-        expr: time() - (max by (job, kind) (rivven_backup_due_timestamp_seconds) > 0) > 0
+        expr: >-
+          time() - (max by (job, namespace, cluster_id, kind) (
+          rivven_backup_due_timestamp_seconds * on (job, instance) group_left (cluster_id) rivven:node) > 0) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The backup of {{ $labels.job }} is overdue ({{ $labels.kind }})
+          summary: The backup of {{ or $labels.namespace $labels.job }} is overdue ({{ $labels.kind }})
           description: >-
             `rivven-node status` names the node or the job that should have made it: docs/operating/back-up.md.
 
       - alert: RivvenBackupVolumeLow
-        expr: min by (job) (rivven_backup_needed_bytes - rivven_backup_free_bytes) > 0
+        expr: >-
+          min by (job, namespace, cluster_id) (
+          (rivven_backup_needed_bytes - rivven_backup_free_bytes) * on (job, instance) group_left (cluster_id) rivven:node) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The coming backups of {{ $labels.job }} lack {{ $value | humanize1024 }}B
+          summary: The coming backups of {{ or $labels.namespace $labels.job }} lack {{ $value | humanize1024 }}B
           description: >-
             `rivven-node status` names the volume. Enlarge it, or keep fewer backups: docs/operating/back-up.md.
 
   - name: rivven-node
     rules:
       - alert: RivvenNodeDown
-        expr: up{job="rivven"} == 0
+        expr: (up == 0) * on (job, instance) group_left (cluster_id) rivven:node
         for: 2m
         labels:
           severity: warning
@@ -179,7 +225,9 @@ groups:
             Enlarge the disk, or lower `retention-time` or `retention-size` of the topics: docs/operating/streams.md.
 
       - alert: RivvenFollowersLag
-        expr: sum by (job, topic) (min_over_time(rivven_stream_lag_records[10m])) > 10000
+        expr: >-
+          sum by (job, namespace, cluster_id, topic) (
+          min_over_time(rivven_stream_lag_records[10m]) * on (job, instance) group_left (cluster_id) rivven:node) > 10000
         for: 5m
         labels:
           severity: warning
@@ -190,8 +238,11 @@ groups:
 
       - alert: RivvenGroupLagGrows
         expr: >-
-          sum by (job, group) (rivven_group_lag_records) > 10000
-          and sum by (job, group) (rivven_group_lag_records) > sum by (job, group) (rivven_group_lag_records offset 10m)
+          sum by (job, namespace, cluster_id, group) (
+          rivven_group_lag_records * on (job, instance) group_left (cluster_id) rivven:node)
+          > sum by (job, namespace, cluster_id, group) (
+          rivven_group_lag_records offset 10m * on (job, instance) group_left (cluster_id) rivven:node offset 10m)
+          > 10000
         for: 15m
         labels:
           severity: warning

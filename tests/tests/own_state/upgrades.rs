@@ -80,6 +80,7 @@ fn a_rolling_deployment_adds_a_state_and_only_an_operator_deletes_it() {
             sim.node(1).backup(secs(10)).await.unwrap_err().code(),
             "states-not-backed-up"
         );
+        sim.node(1).backup_available(secs(10)).await.unwrap();
         let removal = sim
             .node(1)
             .plan_membership(Some(MemberChange::Remove { node: 2 }), None)

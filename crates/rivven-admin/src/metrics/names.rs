@@ -9,6 +9,8 @@ const PREFIX: &str = "rivven_";
 define_metrics! {
     BUILD_INFO = "rivven_build_info", Gauge, &["version"],
         "Always 1; the label is the release that this node runs.";
+    CLUSTER_INFO = "rivven_cluster_info", Gauge, &["cluster_id"],
+        "Always 1; the label is the id of this node's cluster.";
     NODE_READY = "rivven_node_ready", Gauge, &[],
         "Whether all readiness checks pass.";
     NODE_PROBLEMS = "rivven_node_problems", Gauge, &[],

@@ -12,7 +12,7 @@ use rivven_cluster::{
 use super::{
     names::{
         AUDIT_LOST, AUDIT_OMITTED, BACKUP_DUE, BACKUP_FREE, BACKUP_LAST_SUCCESS, BACKUP_NEEDED, BACKUP_TAKEN,
-        BUILD_INFO, CERTIFICATE_EXPIRY, DISK_FREE, DISK_SIZE, LOG_SIZE, MEMBERS_ALIVE, MEMORY_BUDGET,
+        BUILD_INFO, CERTIFICATE_EXPIRY, CLUSTER_INFO, DISK_FREE, DISK_SIZE, LOG_SIZE, MEMBERS_ALIVE, MEMORY_BUDGET,
         MEMORY_BUDGET_USED, NODE_PROBLEM, NODE_PROBLEMS, NODE_READY, OWN_STATE_INDEX, OWN_STATE_SERVING,
         OWN_STATE_WAITING, PARTITIONS, PARTITIONS_LEADERLESS, PARTITIONS_UNDER_REPLICATED,
         QUORUM_FAILURES_TOLERATED, QUORUM_VOTERS, QUORUM_VOTERS_LIVE, RAFT_APPLIED_INDEX, RAFT_COMMIT_INDEX,
@@ -69,7 +69,8 @@ fn state(cluster: &Cluster, measured: &Measurements) -> Vec<Sample> {
         (AUDIT_OMITTED, cluster.audit().omitted()),
     ];
     let version = Some(("version", rivven_types::VERSION.into()));
-    let mut samples = vec![(BUILD_INFO, version, 1)];
+    let cluster_id = Some(("cluster_id", status.cluster_id.clone().into()));
+    let mut samples = vec![(BUILD_INFO, version, 1), (CLUSTER_INFO, cluster_id, 1)];
     samples.extend(plain.map(|(name, value)| (name, None, value)));
     samples.extend(status.backup.as_ref().map(|backup| {
         let last_s = backup.last.as_ref().map_or(0, |last| last.taken_s);

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::support::until;
 
-/// Labels that Prometheus adds to every series.
-const ADDED: [&str; 2] = ["job", "instance"];
+/// Labels that Prometheus adds to every series; the last one on Kubernetes.
+const ADDED: [&str; 3] = ["job", "instance", "namespace"];
 
 /// Compares the files with the metrics of a cluster of three nodes, and leaves it without a quorum.
 pub(crate) async fn check(harness: &mut Harness) {
@@ -45,12 +45,16 @@ pub(crate) async fn check(harness: &mut Harness) {
     .await;
 
     let rules = parse("alerts.yml");
+    let tests = include_str!("../../../../docs/monitoring/alerts.test.yml");
     for rule in rules["groups"]
         .as_array()
         .unwrap()
         .iter()
         .flat_map(|group| group["rules"].as_array().unwrap())
+        .filter(|rule| rule["record"].is_null())
     {
+        let expected = format!("alertname={}", rule["alert"]);
+        assert!(tests.contains(&expected), "alerts.test.yml lacks {expected}");
         for text in ["summary", "description"] {
             assert!(rule["annotations"][text].is_string(), "{rule}: no {text}");
         }
@@ -66,6 +70,7 @@ pub(crate) async fn check(harness: &mut Harness) {
     assert!(expressions.len() > 30, "{expressions:?}");
     for (expression, texts) in expressions {
         let mut result = BTreeSet::from(ADDED);
+        result.extend(expression.contains("rivven:node").then_some("cluster_id"));
         for (name, labels) in selectors(&expression) {
             let known = reported.get(name);
             let known = known.unwrap_or_else(|| panic!("no node reports {name}, in {expression}"));

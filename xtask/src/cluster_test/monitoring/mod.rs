@@ -44,6 +44,7 @@ struct Run<'a, 'b> {
 }
 
 pub(super) async fn run(context: &mut Context<'_>) -> Result<()> {
+    prometheus::test_rules(context.root)?;
     let mut run = Run::start(context).await?;
     run.healthy().await?;
     run.lag().await?;

@@ -134,6 +134,7 @@ impl Prometheus {
         for Target { expr, legend_format } in &panel.targets {
             let query = expr
                 .replace("$job", "rivven")
+                .replace("$instance", ".+")
                 .replace("$__rate_interval", &interval);
             let Samples { result } = self.get("query", Some(&query))?;
             for Sample { metric, value } in result {
@@ -170,6 +171,15 @@ impl Prometheus {
             serde_json::from_str(&answer).with_context(|| format!("{query:?}: {answer}"))?;
         Ok(data)
     }
+}
+
+/// Runs the unit tests of the alert rules.
+pub(super) fn test_rules(root: &Path) -> Result<()> {
+    let mut promtool = Command::new(install(root)?.with_file_name("promtool"));
+    promtool.args(["test", "rules", "alerts.test.yml"]);
+    let status = promtool.current_dir(root.join("docs/monitoring")).status()?;
+    ensure!(status.success(), "the tests of the alert rules have failed");
+    Ok(())
 }
 
 /// Unpacks the package of Debian below the target directory, unless it is there.

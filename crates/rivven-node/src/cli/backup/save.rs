@@ -124,7 +124,7 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
     let health = session.admin.health().await?;
     let cluster = health.cluster_id.parse();
     let cluster =
-        cluster.map_err(|_| Failure::runtime("not-understood", "the node has sent no cluster id"))?;
+        cluster.map_err(|_| Failure::runtime("answer-not-understood", "the node has sent no cluster id"))?;
     let series = BackupSeries::new(&args.dir, cluster, None);
     let kv = session.client.kv();
     let note = |kind| BackupNote::new(kind, None, &args.dir, args.job.every);
