@@ -530,7 +530,7 @@ fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
     let mut tls = tls.map_err(|error| BindError::Tls {
         cause: error.to_string(),
     })?;
-    // The server name says which node is wanted.
+    // An ingress may route by the server name.
     tls.enable_sni = true;
     Ok(TcpClient {
         tls: Arc::new(tls).into(),

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 /// Longest wait for the headers of a request to the admin API, including the idle time of a persistent connection.
-pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+///
+/// Load balancers usually reuse a connection for 60 s, and fail a request if the server has closed it before.
+pub const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longest wait for the headers of a request to the health endpoints, including idle time.
 pub const HEALTH_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of the request line and the headers, in bytes.

@@ -38,7 +38,7 @@ pub(super) async fn discover(
         Purpose::Main
     };
     first_of(remotes, until, |remote| {
-        ask(shared, remote, purpose, (until, deadline))
+        ask(shared, addr, remote, purpose, (until, deadline))
     })
     .await
 }
@@ -57,15 +57,16 @@ pub(super) async fn discover_all(
         let at = if is_one { addr.clone() } else { remote.into() };
         (
             at,
-            ask(shared, remote, Purpose::Discover, (until, deadline)).await,
+            ask(shared, addr, remote, Purpose::Discover, (until, deadline)).await,
         )
     });
     Ok(join_all(asked).await)
 }
 
-/// Returns the identity of the node at `remote`. The handshake must end by `until`, the hello by `deadline`.
+/// Returns the identity of the node at `remote`, to which `addr` resolves. The handshake must end by `until`, the hello by `deadline`.
 async fn ask(
     shared: &Arc<Shared>,
+    addr: &PeerAddr,
     remote: SocketAddr,
     purpose: Purpose,
     (until, deadline): (Instant, Instant),
@@ -75,7 +76,7 @@ async fn ask(
     }
     let own = shared.trust.watch().current();
     let connection = match &shared.tcp_client {
-        Some(client) => tcp_dial::reach_any(shared, client, remote, until).await?,
+        Some(client) => tcp_dial::reach_any(shared, client, addr, remote).await?,
         None => reach_until(until, shared, remote, None).await?,
     };
     // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.

@@ -393,12 +393,12 @@ mod tests {
         check(8, 3, Refusal::Malformed);
         check(LEN - 19, 5, Refusal::Malformed);
         let future = Hello {
-            versions: (2, 3),
+            versions: (3, 4),
             ..hello()
         };
         let refused = Refusal::Version {
             ours: VERSIONS,
-            theirs: (2, 3),
+            theirs: (3, 4),
         };
         // The versions are read first, whatever the length.
         for len in [HEAD_LEN, LEN] {

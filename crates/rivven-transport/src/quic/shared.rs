@@ -311,7 +311,8 @@ impl Shared {
         }
     }
 
-    fn should_log(&self, remote: SocketAddr, reason: &'static str, code: u64) -> Option<u64> {
+    /// Number of equal messages that were suppressed, if this one is to be logged.
+    pub(super) fn should_log(&self, remote: SocketAddr, reason: &'static str, code: u64) -> Option<u64> {
         let key = (remote.ip().to_canonical(), reason, code);
         lock(&self.refusals).note(key, Instant::now())
     }

@@ -7,6 +7,7 @@
 //! an entry relays the connection to the target node. One forwarded port is therefore enough to reach all nodes.
 
 use std::{
+    io,
     net::SocketAddr,
     sync::{
         Arc,
@@ -16,6 +17,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use quinn::VarInt;
 use rivven_transport_rpc::internal::{Dialler, lock};
 use rivven_types::{NodeId, PeerAddr};
 use rustls_pki_types::ServerName;
@@ -26,14 +28,17 @@ use tokio::{
 
 use super::{
     carrier::Connection,
-    config::SERVER_NAME,
+    close,
+    config::{ALPN, SERVER_NAME},
     connect::{expect_node, first_of, resolve},
+    guard::Certified,
     hello_exchange::failed,
     limits::{BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT},
     peer::Peer,
     route::{DialError, Route},
     shared::{Shared, TcpClient},
     tcp::connection::connection_error,
+    trust::Side,
 };
 use crate::identity::dns_name;
 
@@ -42,6 +47,9 @@ use crate::identity::dns_name;
 ///
 /// The node may just be busy with the handshakes of other clients. A second attempt would add to that load.
 const QUEUED_STAGGER: Duration = Duration::from_secs(2);
+
+/// Number of further connections to addresses at which an attempt hangs. All begin within [`BUSY_HANDSHAKE_TIMEOUT`].
+const MAX_REPEATS: usize = 3;
 
 pub(super) async fn reach_peer(
     shared: &Shared,
@@ -59,86 +67,98 @@ pub(super) async fn reach_peer(
     if !matches!(addrs.as_slice(), [only] if entries.contains(only)) {
         addrs.retain(|addr| !entries.contains(addr));
         let (own, others): (Vec<_>, Vec<_>) = entries
-            .into_iter()
+            .iter()
+            .cloned()
             .partition(|entry| peer.addrs().contains(entry));
         addrs.extend(own.into_iter().chain(others));
     }
+    let attempt = |addr, is_queued: Arc<AtomicBool>| async move {
+        let until = Instant::now() + DIAL_TIMEOUT;
+        let remotes = resolve(shared, &addr, until).await?;
+        let (socket, remote) = first_of(remotes, until, |remote| async move {
+            Ok((connect(remote, until).await?, remote))
+        })
+        .await?;
+        is_queued.store(true, Ordering::Relaxed);
+        route.note_answer();
+        let target = Target {
+            addr: &addr,
+            remote,
+            node: Some(peer.node),
+        };
+        target.handshake(shared, client, socket).await
+    };
+    let mut repeatable = addrs.clone();
+    repeatable.retain(|addr| entries.contains(addr));
+    staggered(shared, addrs, repeatable, attempt).await
+}
+
+/// Connects to whichever node answers at `remote`, to which `addr` resolves.
+pub(super) async fn reach_any(
+    shared: &Shared,
+    client: &TcpClient,
+    addr: &PeerAddr,
+    remote: SocketAddr,
+) -> Result<Connection, DialError> {
+    let attempt = |remote, _| async move {
+        let socket = connect(remote, Instant::now() + DIAL_TIMEOUT).await?;
+        let target = Target {
+            addr,
+            remote,
+            node: None,
+        };
+        target.handshake(shared, client, socket).await
+    };
+    staggered(shared, vec![remote], vec![remote], attempt).await
+}
+
+/// Tries `addrs` in their order, until one answers. An attempt sets its flag once its TCP connection is established.
+///
+/// While an attempt hangs, the `repeatable` addresses are tried again. Each may be a load balancer, which has passed the
+/// first connection to a frozen node.
+async fn staggered<A: Clone, F: Future<Output = Result<Connection, DialError>>>(
+    shared: &Shared,
+    addrs: Vec<A>,
+    repeatable: Vec<A>,
+    attempt: impl Fn(A, Arc<AtomicBool>) -> F,
+) -> Result<Connection, DialError> {
     let mut addrs = addrs.into_iter();
+    let mut repeats = Vec::from_iter(repeatable.into_iter().cycle().take(MAX_REPEATS)).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut causes = Vec::new();
+    let mut next = addrs.next();
     loop {
         let is_queued = Arc::new(AtomicBool::new(false));
-        let queued = Arc::clone(&is_queued);
-        let on_queued = move || {
-            queued.store(true, Ordering::Relaxed);
-            route.note_answer();
-        };
-        let attempt = |addr| reach_node(shared, client, addr, peer.node, on_queued);
-        attempts.extend(addrs.next().map(attempt));
+        attempts.extend(next.map(|addr| attempt(addr, Arc::clone(&is_queued))));
+        let is_repeat = addrs.len() == 0;
         let stagger = async {
             sleep(DIAL_STAGGER).await;
-            if is_queued.load(Ordering::Relaxed) {
+            if is_repeat || is_queued.load(Ordering::Relaxed) {
                 let wait = QUEUED_STAGGER + shared.handshake_delay();
                 sleep(shared.pause_limit.handshake_wait(wait)).await;
             }
         };
-        tokio::select! {
+        next = tokio::select! {
             biased;
             ended = attempts.next() => match ended {
-                Some(Err(DialError::Unreachable(cause))) => causes.push(cause),
+                Some(Err(DialError::Unreachable(cause))) => {
+                    if !causes.contains(&cause) {
+                        causes.push(cause);
+                    }
+                    addrs.next()
+                }
                 Some(result) => return result,
                 None => return Err(DialError::Unreachable(causes.join(", and "))),
             },
-            () = stagger, if addrs.len() > 0 => {}
-        }
+            () = stagger, if addrs.len() + repeats.len() > 0 => addrs.next().or_else(|| repeats.next()),
+        };
     }
-}
-
-/// Connects to `node` through `addr`. Calls `on_queued` once the TCP connection is established, before the TLS
-/// handshake begins.
-async fn reach_node(
-    shared: &Shared,
-    client: &TcpClient,
-    addr: PeerAddr,
-    node: NodeId,
-    on_queued: impl FnOnce(),
-) -> Result<Connection, DialError> {
-    let until = Instant::now() + DIAL_TIMEOUT;
-    let remotes = resolve(shared, &addr, until).await?;
-    let (socket, remote) = first_of(remotes, until, |remote| async move {
-        Ok((connect(remote, until).await?, remote))
-    })
-    .await?;
-    on_queued();
-    expect_node(
-        shared,
-        handshake(shared, client, socket, remote, dns_name(node)).await?,
-        node,
-    )
-}
-
-/// Connects to whichever node answers at `remote`. `until` is the deadline for the TCP connection, and does not cover
-/// the TLS handshake.
-pub(super) async fn reach_any(
-    shared: &Shared,
-    client: &TcpClient,
-    remote: SocketAddr,
-    until: Instant,
-) -> Result<Connection, DialError> {
-    handshake(
-        shared,
-        client,
-        connect(remote, until).await?,
-        remote,
-        SERVER_NAME.to_owned(),
-    )
-    .await
 }
 
 async fn connect(remote: SocketAddr, until: Instant) -> Result<TcpStream, DialError> {
     let connected = timeout_at(until, TcpStream::connect(remote))
         .await
-        .map_err(std::io::Error::from)
+        .map_err(io::Error::from)
         .flatten();
     connected.map_err(|error| {
         let kind = error.kind();
@@ -148,28 +168,101 @@ async fn connect(remote: SocketAddr, until: Instant) -> Result<TcpStream, DialEr
     })
 }
 
-async fn handshake(
-    shared: &Shared,
-    client: &TcpClient,
-    socket: TcpStream,
+/// Address that a client has dialled, and the node that it wants there; `None` for any.
+struct Target<'a> {
+    addr: &'a PeerAddr,
     remote: SocketAddr,
-    name: String,
-) -> Result<Connection, DialError> {
-    let handshake = async {
-        socket.set_nodelay(true)?;
-        let name = ServerName::try_from(name).map_err(std::io::Error::other)?;
-        let (socket, tls) = client.tls.connect(name, socket).await?.into_inner();
-        shared.tcp.adopt(socket, tls.into(), &shared.streams)
-    };
-    let time_limit = BUSY_HANDSHAKE_TIMEOUT + shared.handshake_delay();
-    match timeout(time_limit, Box::pin(handshake)).await {
-        Ok(Ok(connection)) => Ok(Connection::Tcp(connection)),
-        Ok(Err(error)) => Err(failed(shared, remote, None, &connection_error(&error).into())),
-        Err(_) => {
-            Dialler::Us.handshake_failed("timeout");
-            Err(DialError::Unreachable(format!(
-                "{remote} has taken the TCP connection, but does not answer"
-            )))
+    node: Option<NodeId>,
+}
+
+impl Target<'_> {
+    /// Performs the TLS handshake. Its server name (SNI) is the host name that was dialled, by which an ingress may route.
+    ///
+    /// If that fails, a second connection has the internal name. Nodes before 0.1.5 relay only by this name, and an ingress
+    /// may have been set up for it.
+    async fn handshake(
+        &self,
+        shared: &Shared,
+        client: &TcpClient,
+        socket: TcpStream,
+    ) -> Result<Connection, DialError> {
+        let internal = self.node.map_or_else(|| SERVER_NAME.to_owned(), dns_name);
+        let host = self.addr.host();
+        if !matches!(ServerName::try_from(host), Ok(ServerName::DnsName(_))) {
+            let connection = self.handshake_as(internal, shared, client, socket).await;
+            return self.accept(shared, connection);
         }
+        match self.handshake_as(host.to_owned(), shared, client, socket).await {
+            Some(Ok(connection)) if self.is_wanted(shared, &connection) => return Ok(connection),
+            Some(Ok(connection)) => connection.close(VarInt::from_u32(close::DONE), b"other node"),
+            Some(Err(_)) => {}
+            None => return self.accept(shared, None),
+        }
+        let socket = connect(self.remote, Instant::now() + DIAL_TIMEOUT).await?;
+        let connection = self.handshake_as(internal, shared, client, socket).await;
+        self.accept(shared, connection)
+    }
+
+    /// `None` if the handshake has timed out.
+    async fn handshake_as(
+        &self,
+        name: String,
+        shared: &Shared,
+        client: &TcpClient,
+        socket: TcpStream,
+    ) -> Option<io::Result<Connection>> {
+        let handshake = async {
+            socket.set_nodelay(true)?;
+            let name = ServerName::try_from(name).map_err(io::Error::other)?;
+            // A relay finds the wanted node among the protocols. No node selects that one.
+            let mut protocols = vec![ALPN.to_vec()];
+            protocols.extend(self.node.map(|node| dns_name(node).into_bytes()));
+            let connected = client.tls.with_alpn(protocols).connect(name, socket);
+            let (socket, tls) = connected.await?.into_inner();
+            shared
+                .tcp
+                .adopt(socket, tls.into(), &shared.streams)
+                .map(Connection::Tcp)
+        };
+        let time_limit = BUSY_HANDSHAKE_TIMEOUT + shared.handshake_delay();
+        timeout(time_limit, Box::pin(handshake)).await.ok()
+    }
+
+    fn is_wanted(&self, shared: &Shared, connection: &Connection) -> bool {
+        let certified = Certified::of(connection, Side::Answered, &shared.trust);
+        certified.is_ok_and(|certified| self.node.is_none_or(|node| certified.name.subject.node() == node))
+    }
+
+    /// Returns the connection if it leads to the wanted node, and otherwise reports why not.
+    fn accept(
+        &self,
+        shared: &Shared,
+        handshake: Option<io::Result<Connection>>,
+    ) -> Result<Connection, DialError> {
+        let remote = self.remote;
+        let error = match (handshake, self.node) {
+            (Some(Ok(connection)), Some(node)) => return expect_node(shared, connection, node),
+            (Some(Ok(connection)), None) => return Ok(connection),
+            (Some(Err(error)), _) => error,
+            (None, _) => {
+                Dialler::Us.handshake_failed("timeout");
+                let cause = format!("{remote} has taken the TCP connection, but does not answer");
+                return Err(DialError::Unreachable(cause));
+            }
+        };
+        let is_closed = matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+        );
+        // After any node has answered there, the balancer is set up, and a relay has not reached the wanted node.
+        let is_first = self.node.is_none();
+        Err(
+            match failed(shared, remote, None, &connection_error(&error).into()) {
+                DialError::Unreachable(cause) if is_closed && is_first => DialError::Unreachable(format!(
+                    "{cause} (a load balancer there must reach a node, add no PROXY header, and route the server name that was dialled)"
+                )),
+                error => error,
+            },
+        )
     }
 }

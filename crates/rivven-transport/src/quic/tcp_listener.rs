@@ -1,7 +1,7 @@
 //! Accepts clients over TCP. If a client asks for another node, relays the connection to that node.
 //!
 //! A client behind a load balancer or a tunnel cannot choose which node it reaches. The client therefore names its
-//! target node in the TLS server name (SNI).
+//! target node among its protocols (ALPN), or in the TLS server name (SNI).
 //!
 //! The relaying node only copies bytes. The TLS session runs between the client and the target node, and the target
 //! node applies all checks and limits.
@@ -11,7 +11,7 @@ use std::{io, mem::MaybeUninit, net::SocketAddr, sync::Arc, time::Duration};
 use futures_util::FutureExt as _;
 use rivven_transport_rpc::{FairLimit, FairPermit, FairShare, Source, plain_addr};
 use rivven_types::NodeId;
-use rustls::server::{Accepted, Acceptor};
+use rustls::server::{Accepted, Acceptor, ClientHello};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_rustls::server::StartHandshake;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
 use super::{
     accept::{self, Arrival},
@@ -52,6 +52,15 @@ const RELAYED: u8 = 0;
 
 /// Maximum size of a TLS `ClientHello` in bytes.
 const MAX_HELLO_BYTES: usize = 16 << 10;
+
+/// Beginnings of the headers of the PROXY protocol, in its versions 1 and 2.
+const PROXY_HEADERS: [&[u8]; 2] = [b"PROXY", b"\r\n\r\n\0"];
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the connection begins with a PROXY header; turn that off in the load balancer, as by removing `send-proxy`"
+)]
+struct ProxyHeader;
 
 /// Size of one read of a relay.
 const RELAY_BYTES: usize = 64 << 10;
@@ -124,6 +133,12 @@ impl Listener {
         let start = match routed {
             Ok(Some(start)) => start,
             Ok(None) => return,
+            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ProxyHeader>()) => {
+                if let Some(suppressed) = self.shared.should_log(remote, "proxy-header", 0) {
+                    warn!(%remote, reason = %error, suppressed, "refused connection");
+                }
+                return;
+            }
             // Log only at debug level, because the health checks of load balancers also cause this error.
             Err(error) => return debug!(%remote, %error, "no connection over TCP"),
         };
@@ -157,7 +172,7 @@ impl Listener {
         if has_hung_up(&stream) {
             return Ok(None);
         }
-        let wanted = accepted.client_hello().server_name().and_then(node_named);
+        let wanted = wanted_node(&accepted.client_hello());
         let Some(node) =
             wanted.filter(|node| *node != self.shared.local.node && bytes.first() != Some(&RELAYED))
         else {
@@ -222,6 +237,9 @@ async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<
         if known >= MAX_HELLO_BYTES || stream.read_buf(&mut bytes).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        if PROXY_HEADERS.iter().any(|header| bytes.starts_with(header)) {
+            return Err(io::Error::other(ProxyHeader));
+        }
         let mut new = bytes
             .split_at(known.max(usize::from(bytes.first() == Some(&RELAYED))))
             .1;
@@ -235,6 +253,12 @@ async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<
 fn has_hung_up(stream: &TcpStream) -> bool {
     // Ask the operating system directly, because Tokio may not have received any readiness event for a new socket yet.
     matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(0))
+}
+
+fn wanted_node(hello: &ClientHello<'_>) -> Option<NodeId> {
+    let protocols = hello.alpn().into_iter().flatten();
+    let names = protocols.filter_map(|name| str::from_utf8(name).ok());
+    names.chain(hello.server_name()).find_map(node_named)
 }
 
 /// Returns the id of the node whose [`dns_name`] is `name`.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rivven_transport_rpc::{Outcome, TransferCtx};
+use rivven_types::PeerAddr;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -259,4 +260,65 @@ async fn a_shutdown_answers_the_calls_in_flight_and_frees_the_port() {
     without_tcp.shutdown(Duration::ZERO).await;
     let _again = node(&ca, 1).bind(addr).start().unwrap();
     mirror(&client, 1, 0, 10).await.unwrap();
+}
+
+/// Load balancer that passes a connection to `to` if `passes` its number and its first bytes. It closes the others, or
+/// keeps them open like a frozen node.
+async fn balancer(to: SocketAddr, is_frozen: bool, passes: fn(u32, &[u8]) -> bool) -> PeerAddr {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    TaskGroup::current().spawn(async move {
+        let mut frozen = Vec::new();
+        for number in 0..100 {
+            let (mut client, _) = listener.accept().await.unwrap();
+            let mut first = [0; 4_096];
+            let size = client.peek(&mut first).await.unwrap();
+            if !passes(number, &first[..size]) {
+                frozen.extend(is_frozen.then_some(client));
+                continue;
+            }
+            TaskGroup::current().spawn(async move {
+                let mut node = TcpStream::connect(to).await.unwrap();
+                drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);
+            });
+        }
+    });
+    format!("localhost:{port}").parse().unwrap()
+}
+
+fn has_host_name(hello: &[u8]) -> bool {
+    hello.windows(9).any(|bytes| bytes == b"localhost")
+}
+
+/// Calls two nodes through a balancer in front of the first.
+async fn call_through(is_frozen: bool, passes: fn(u32, &[u8]) -> bool) -> Result<(), CallError> {
+    let ca = authority();
+    let [one, two] = [1, 2].map(|id| node(&ca, id).start().unwrap());
+    introduce(&one, &two);
+    let addr = balancer(one.local_addr().unwrap(), is_frozen, passes).await;
+    let client = quic(identity_of(&ca, &client("app"))).carrier(Carrier::Tcp);
+    let client = client.start().unwrap();
+    client.discover(addr.clone(), ctx(8_000)).await?;
+    client.set_address(2, addr);
+    for to in [1, 2] {
+        client.call::<Mirror>(to, &(0, String::new()), ctx(8_000)).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_frozen_node_behind_a_balancer_costs_a_second_attempt() {
+    call_through(true, |number, _| number % 2 == 1).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_ingress_can_route_by_the_dialled_name_or_by_the_internal_one() {
+    call_through(false, |_, hello| has_host_name(hello))
+        .await
+        .unwrap();
+    call_through(false, |_, hello| !has_host_name(hello))
+        .await
+        .unwrap();
+    let error = call_through(false, |_, _| false).await.unwrap_err();
+    assert!(error.to_string().contains("PROXY header"), "{error}");
 }
