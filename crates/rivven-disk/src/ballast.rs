@@ -88,9 +88,25 @@ impl Ballast {
 
 #[cfg(any(target_os = "linux", target_os = "macos"))]
 fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
+    // A file system that shares blocks, such as btrfs, frees an allocation only as a whole. So a file that was allocated at
+    // once would free nothing when it shrinks.
+    const PIECE_BYTES: u32 = 256 << 10;
+
     let file = File::update(path, 0o600)?;
     let file = file.real().ok_or(io::ErrorKind::Unsupported)?;
-    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from)
+    // macOS allocates from the end of a file, whatever the offset is.
+    let piece = if cfg!(target_os = "linux") {
+        PIECE_BYTES.into()
+    } else {
+        bytes
+    };
+    let mut offset = 0;
+    while offset < bytes {
+        let length = piece.min(bytes - offset);
+        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), offset, length)?;
+        offset += length;
+    }
+    Ok(())
 }
 
 /// A file on Windows is sparse only on request, so setting its length allocates the space.

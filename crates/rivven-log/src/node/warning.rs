@@ -32,9 +32,13 @@ pub(super) struct TopicSize {
     pub(super) limit: Option<u64>,
 }
 
-/// Recent samples of a store's free capacity, oldest first. Each run of the periodic maintenance adds one sample.
 #[derive(Debug, Default)]
-pub(super) struct Forecast(VecDeque<Sample>);
+pub(super) struct Forecast {
+    /// Recent samples of a store's free capacity, oldest first. Each run of the periodic maintenance adds one sample.
+    samples: VecDeque<Sample>,
+    /// Capacity before the deletions that have not yet freed their space.
+    before_deletions: Option<Capacity>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
@@ -47,7 +51,7 @@ impl Forecast {
     /// the last sample, to move a replica or to replace its data. Such growth is temporary, so it must not be
     /// extrapolated.
     pub(super) fn discount_copies(&mut self, bytes: u64) {
-        for sample in &mut self.0 {
+        for sample in &mut self.samples {
             sample.room = sample.room.saturating_sub(bytes);
         }
     }
@@ -64,11 +68,11 @@ impl Forecast {
         capacity: &Capacity,
         mut topics: Vec<TopicSize>,
     ) -> Option<Advice> {
-        if self.0.len() == MAX_SAMPLES {
-            self.0.pop_front();
+        if self.samples.len() == MAX_SAMPLES {
+            self.samples.pop_front();
         }
         let room = capacity.room();
-        self.0.push_back(Sample { at: now, room });
+        self.samples.push_back(Sample { at: now, room });
         topics.retain(|topic| topic.bytes > 0);
         topics.sort_by_key(|topic| std::cmp::Reverse(topic.bytes));
         let largest = topics.first();
@@ -81,25 +85,51 @@ impl Forecast {
             .time_left()
             .filter(|time| counts && !capacity.would_refuse() && *time < HORIZON);
         if time_left.is_none() && !capacity.is_nearly_full() {
+            self.before_deletions = None;
             return None;
         }
-        let mut advice = remedy(capacity, largest.zip(advised));
+        let mut advice = match self.deleted_in_vain(capacity) {
+            None => remedy(capacity, largest.zip(advised)),
+            Some(bytes) => Advice::new(
+                format!(
+                    "Deleting {} of records has freed little on the volume, so delete no more. A snapshot of the file \
+                     system may still hold them: remove such snapshots or other files, or enlarge the volume",
+                    size(bytes)
+                ),
+                [Action::new(ActionKind::FreeSpace)],
+            ),
+        };
         let cause = describe(capacity, time_left);
         advice.message = format!("{cause}{}. {}", name_largest(&topics), advice.message);
         Some(advice)
     }
 
+    /// Bytes by which the store has shrunk, if that is a tenth of it and the volume has not gained half of them.
+    fn deleted_in_vain(&mut self, now: &Capacity) -> Option<u64> {
+        let before = *self.before_deletions.get_or_insert(*now);
+        let deleted = before.used.saturating_sub(now.used);
+        let freed = now.space?.free.saturating_sub(before.space?.free);
+        // A store at its own limit gains room by any deletion.
+        if freed >= deleted / 2 || now.bytes() == now.limit {
+            self.before_deletions = Some(*now);
+            return None;
+        }
+        (deleted >= before.used / 10).then_some(deleted)
+    }
+
     /// Estimated time until the store is full. Computes one growth rate over all samples and another over the most
     /// recent samples, and uses the slower rate.
     fn time_left(&self) -> Option<Duration> {
-        let last = self.0.back()?;
-        let recent = self.0.get(self.0.len().checked_sub(MIN_SAMPLES)? + 1)?;
+        let last = self.samples.back()?;
+        let recent = self
+            .samples
+            .get(self.samples.len().checked_sub(MIN_SAMPLES)? + 1)?;
         let since = |first: &Sample| {
             let growth = first.room.checked_sub(last.room).filter(|growth| *growth > 0)?;
             let seconds = (last.at - first.at).as_secs_f64() * last.room as f64 / growth as f64;
             Duration::try_from_secs_f64(seconds).ok()
         };
-        Some(since(self.0.front()?)?.max(since(recent)?))
+        Some(since(self.samples.front()?)?.max(since(recent)?))
     }
 }
 
@@ -246,6 +276,21 @@ mod tests {
     fn no_deletion_is_advised_if_it_cannot_make_room() {
         let message = warning(20, 500, None).unwrap();
         assert!(message.ends_with("remove other files from it"), "{message}");
+    }
+
+    #[test]
+    fn no_further_deletion_is_advised_while_the_last_one_has_freed_nothing() {
+        let mut forecast = Forecast::default();
+        let mut advises_deletion = |used, free| {
+            let (capacity, topics) = figures(used, free, None, None);
+            let advice = forecast.warn(Instant::now(), &capacity, topics).unwrap();
+            assert_eq!(advice.command.is_none(), advice.message.contains("snapshot"));
+            advice.command.is_some()
+        };
+        assert!(advises_deletion(8_000, 100));
+        assert!(!advises_deletion(7_000, 90));
+        assert!(!advises_deletion(7_000, 90));
+        assert!(advises_deletion(7_000, 1_100));
     }
 
     #[test]
