@@ -59,6 +59,7 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
     visit.field("log", &mut config.log)?;
     visit.field("max_client_connections", &mut config.max_client_connections)?;
     visit.field("tcp_clients", &mut config.tcp_clients)?;
+    visit.field("memory_limit_mib", &mut config.memory_limit_mib)?;
     let raft = &mut config.raft;
     let founding = &mut config.founding;
     visit.section("raft", |visit| {

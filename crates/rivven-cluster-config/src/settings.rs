@@ -102,6 +102,9 @@ pub struct ClusterConfig {
     /// Whether clients and operators can also connect over TLS and TCP, at the port of `bind_address`. Default `false`.
     /// Set it on all nodes.
     pub tcp_clients: Option<bool>,
+    /// Memory that the node plans with, in MiB, unless the system has a lower limit. Set it in a container that hides its
+    /// limit, and in a program that needs memory beside the node. Default: the limit of the process.
+    pub memory_limit_mib: Option<u64>,
     /// Raft consensus.
     pub raft: RaftSection,
     /// Founding of the cluster.
@@ -146,6 +149,7 @@ impl ClusterConfig {
             log: None,
             max_client_connections: None,
             tcp_clients: None,
+            memory_limit_mib: None,
             raft: RaftSection::default(),
             founding: FoundingSection::default(),
             gossip: GossipSection::default(),

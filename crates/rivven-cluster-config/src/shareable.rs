@@ -8,7 +8,7 @@ const SHAREABLE: [(&str, &str); 10] = [
     (
         "cluster",
         "node_id bind_address advertise_address data_dir tls_dir tls_provider zone role weight endpoints profile log \
-         max_client_connections tcp_clients",
+         max_client_connections tcp_clients memory_limit_mib",
     ),
     ("cluster.tls", "name_template renewal expired_grace_days"),
     ("cluster.tls.issuer", "ca_key certificate_life_days"),

@@ -54,7 +54,7 @@ const MAX_ELECTION_MS: u64 = 300_000;
 const MAX_CLIENT_CONNECTIONS: u64 = 8_000;
 
 /// Range of each number.
-const RANGES: [(&str, RangeInclusive<u64>); 21] = [
+const RANGES: [(&str, RangeInclusive<u64>); 22] = [
     ("weight", 0..=MAX_WEIGHT as u64),
     // The maximum is the lifetime that `cert init` uses.
     ("tls.issuer.certificate_life_days", 1..=365),
@@ -80,6 +80,7 @@ const RANGES: [(&str, RangeInclusive<u64>); 21] = [
     ("backup.keep", 1..=10_000),
     ("gossip.protocol_period_ms", 20..=60_000),
     ("max_client_connections", 4..=1_000_000),
+    ("memory_limit_mib", 128..=16_777_216),
     ("gossip.suspect_timeout_ms", 40..=3_600_000),
     ("gossip.key_rotation_hours", 1..=8_760),
     ("partitioning.virtual_nodes", 1..=4_096),
@@ -117,6 +118,8 @@ pub struct CheckedConfig {
     pub max_client_connections: usize,
     /// See [`ClusterConfig::tcp_clients`].
     pub tcp_clients: bool,
+    /// [`ClusterConfig::memory_limit_mib`] in bytes.
+    pub memory_limit: Option<u64>,
     /// Settings of a node that issues certificates.
     pub issuer: Option<IssuerConfig>,
     /// Settings of scheduled backups.
@@ -212,6 +215,7 @@ impl CheckedConfig {
             backup,
             audit,
             tcp_clients: full.tcp_clients == Some(true),
+            memory_limit: full.memory_limit_mib.map(|mib| mib << 20),
             max_client_connections: usize::try_from(full.max_client_connections.unwrap_or_default())
                 .unwrap_or(usize::MAX),
             zone: full.zone,

@@ -77,12 +77,21 @@ pub(crate) fn log_cache_bytes(context: &Context) -> Option<usize> {
     read(context)?.log_cache_bytes()
 }
 
-/// Memory limit of the process, or of its simulated machine.
+/// Memory limit of the process or of its simulated machine, or the configured one if that is lower.
 fn read(context: &Context) -> Option<Memory> {
-    match &context.machine {
-        Some(machine) => Some(Memory::new(machine.memory?, Source::Machine)),
+    let probed = match &context.machine {
+        Some(machine) => machine.memory.map(|bytes| Memory::new(bytes, Source::Machine)),
         None => probe::read_process(),
-    }
+    };
+    // Its use stays 0, because the process may have a program beside the node.
+    let configured = context
+        .config
+        .memory_limit
+        .map(|bytes| Memory::new(bytes, Source::Setting));
+    probed
+        .into_iter()
+        .chain(configured)
+        .min_by_key(|memory| memory.usable())
 }
 
 /// Reads the memory limit, and gives `admission` the part of it that the core leaves.

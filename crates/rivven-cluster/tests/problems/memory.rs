@@ -104,3 +104,15 @@ async fn the_verdict_follows_the_state_at_once() {
         assert_eq!(rig.node(1).health().await.state, HealthState::Healthy);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_lower_of_the_setting_and_the_machine_is_the_limit() {
+    let mut rig = healthy_cluster(1).await;
+    rig.config_mut(1).memory_limit_mib = Some(512);
+    for (machine_mib, state_mib) in [(1_024, 160), (256, 48)] {
+        rig.machine(1).set_memory(machine_mib << 20);
+        rig.restart(1).await;
+        sleep(NOTICED_WITHIN).await;
+        assert_eq!(rig.node(1).measure().state.limit.bytes >> 20, state_mib);
+    }
+}

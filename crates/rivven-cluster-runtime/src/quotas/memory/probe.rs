@@ -27,6 +27,7 @@ pub(super) enum Source {
     Data,
     AddressSpace,
     Machine,
+    Setting,
 }
 
 /// Limit of the process and its use, in bytes.
@@ -45,6 +46,7 @@ impl Source {
             Self::Data => ("RLIMIT_DATA", "VmData:"),
             Self::AddressSpace => ("RLIMIT_AS", "VmSize:"),
             Self::Machine => ("all of its machine", "RssAnon:"),
+            Self::Setting => ("its setting `memory_limit_mib`", "RssAnon:"),
         }
     }
 }
@@ -94,11 +96,11 @@ impl Memory {
         (self.usable() >= MIN_BYTES_FOR_LARGE_LOG_CACHE).then_some(LARGE_LOG_CACHE_BYTES)
     }
 
-    const fn usable(self) -> u64 {
+    pub(super) const fn usable(self) -> u64 {
         match self.source {
             // These count addresses, also those that threads reserve and those whose pages the allocator has returned.
             Source::AddressSpace | Source::Data => self.bytes / 2,
-            Source::Cgroup | Source::Machine => self.bytes,
+            Source::Cgroup | Source::Machine | Source::Setting => self.bytes,
         }
     }
 
