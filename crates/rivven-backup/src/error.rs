@@ -51,7 +51,7 @@ pub enum ArchiveError {
         cause: String,
     },
     /// The directory or stream lacks the requested backup or topic, or was written by a later release.
-    #[error("{} has no {wanted}; name what `rivven-node records save` has written, which `records list` shows", path.display())]
+    #[error("{} has no {wanted}; `rivven-node backup list DIR` shows what a directory has", path.display())]
     NotFound {
         /// Path of the directory, or name of the stream.
         path: PathBuf,

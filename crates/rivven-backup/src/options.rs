@@ -4,9 +4,14 @@ use std::{
     collections::BTreeSet,
     num::NonZeroUsize,
     panic::{RefUnwindSafe, UnwindSafe},
+    path::Path,
 };
 
-use rivven_cluster::{identity::NodeIdentity, lifecycle::BackupNote, raft::DiskReserve};
+use rivven_cluster::{
+    identity::NodeIdentity,
+    lifecycle::{BackupKind, BackupNote},
+    raft::DiskReserve,
+};
 use rivven_log::RESTORING_SETTING;
 
 use crate::manifest::TopicInfo;
@@ -59,6 +64,11 @@ impl SaveOptions {
         let existing: BTreeSet<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
         let is_whole_cluster = self.is_whole_cluster;
         move |name: &str| !is_whole_cluster || existing.contains(name)
+    }
+
+    pub(crate) fn note_for(&self, place: &Path) -> BackupNote {
+        let of_command = || BackupNote::new(BackupKind::Records, None, place, None);
+        self.note.clone().unwrap_or_else(of_command)
     }
 
     pub(crate) fn readable_topics(&self) -> Vec<TopicInfo> {

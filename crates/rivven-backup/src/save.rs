@@ -3,6 +3,7 @@
 mod source;
 
 use std::{
+    collections::BTreeMap,
     io::Write,
     path::Path,
     sync::{Arc, Mutex},
@@ -11,7 +12,7 @@ use std::{
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rivven_cluster::{
     TopicId, WriteError,
-    lifecycle::{BackupKind, BackupNote, BackupRun},
+    lifecycle::{BackupNote, BackupRun},
     unix_ms,
 };
 use rivven_group::GroupError;
@@ -101,6 +102,10 @@ impl Backups {
         };
         let directory = Arc::new(self.blocking(open).await?);
         let (planned, unreadable_offsets) = self.plan(&options.readable_topics(), taken_ms).await?;
+        if options.is_whole_cluster {
+            self.keep_lost_topics(&directory, &options.note_for(dir), options, &planned)
+                .await?;
+        }
         for topic in planned.iter().flatten() {
             for (number, partition) in (0..).zip(&topic.saved.partitions) {
                 let saved_end = directory
@@ -158,6 +163,8 @@ impl Backups {
         };
         let (number, measured) = self.blocking(finish).await?;
         *run = measured;
+        run.taken_s = taken_ms / 1_000;
+        run.has_listed = options.is_whole_cluster;
         let not_noted = self.note(&topics, taken_ms).await.err();
         Ok(Saved {
             number: Some(number),
@@ -167,6 +174,41 @@ impl Backups {
             not_noted,
             unreadable_offsets,
         })
+    }
+
+    /// Sets the previous backup aside if it has a topic that the cluster lacks, and the cluster does not remember that backup.
+    /// Nobody has deleted such a topic: the cluster has started on empty or old disks.
+    async fn keep_lost_topics(
+        &self,
+        directory: &Arc<DirectoryWriter>,
+        note: &BackupNote,
+        options: &SaveOptions,
+        planned: &[Result<PlannedTopic, ArchiveError>],
+    ) -> Result<(), ArchiveError> {
+        let exists = options.carried_topics();
+        let ids = BTreeMap::from_iter(
+            planned
+                .iter()
+                .flatten()
+                .map(|topic| (&topic.saved.info.name, topic.saved.id)),
+        );
+        let is_missing = |topic: &SavedTopic| {
+            let name = &topic.info.name;
+            !exists(name) || ids.get(name).is_some_and(|id| *id != topic.id)
+        };
+        let Some(missing_ms) = directory.newest_previous(|topic| topic.records() > 0 && is_missing(topic))
+        else {
+            return Ok(());
+        };
+        let stored = note.load(&self.kv).await.ok().flatten();
+        let listed_s = stored
+            .filter(|stored| stored.place == note.place)
+            .and_then(|stored| stored.listed_s);
+        if listed_s >= Some(missing_ms / 1_000) {
+            return Ok(());
+        }
+        let directory = Arc::clone(directory);
+        self.blocking(move || directory.keep_previous()).await
     }
 
     /// Writes a full backup to `output`. Error messages refer to the output as `name`.
@@ -248,9 +290,7 @@ impl Backups {
 
     /// A failure is only logged: the backup is good, and the cluster reports it as overdue if that goes on.
     async fn note_run(&self, place: &Path, options: &SaveOptions, run: &BackupRun) {
-        let of_command = || BackupNote::new(BackupKind::Records, None, place, None);
-        let note = options.note.clone().unwrap_or_else(of_command);
-        if let Err(cause) = note.store(&self.kv, Some(run)).await {
+        if let Err(cause) = options.note_for(place).store(&self.kv, Some(run)).await {
             tracing::warn!(cause, "the cluster has not learned of this backup");
         }
     }

@@ -85,7 +85,7 @@ fn a_state_that_has_stopped_in_a_replay_replaces_no_backup() {
         sleep(secs(130)).await;
         assert_eq!(backups(&host), good);
         let keys = incomplete(&host).unwrap();
-        assert!(keys.states.is_empty() && keys.services["rivven-state"].is_none());
+        assert!(keys.states.is_empty() && keys.services["rivven-state-sum"].is_none());
         assert!(
             failure(&host).contains("node 1 may have acknowledged"),
             "{}",

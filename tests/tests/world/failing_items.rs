@@ -1,6 +1,7 @@
 //! Records and effects that always fail, and handles that run through a deploy.
 #![allow(
     clippy::unwrap_used,
+    clippy::expect_used,
     clippy::indexing_slicing,
     clippy::disallowed_methods,
     reason = "written like a program of a user, which fails by panicking"
@@ -27,10 +28,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn message(health: &ClusterHealth, code: &str) -> String {
     let found = health.findings.iter().find(|finding| finding.code == code);
-    found
-        .unwrap_or_else(|| panic!("{}", health.summary))
-        .message
-        .clone()
+    found.expect(&health.summary).message.clone()
 }
 
 /// Provokes and resolves `items-failing`.

@@ -172,6 +172,16 @@ impl DirectoryWriter {
         Ok(writer)
     }
 
+    /// Time of the newest topic in the previous backup that `matches`, in milliseconds since 1970.
+    pub(crate) fn newest_previous(&self, matches: impl Fn(&SavedTopic) -> bool) -> Option<u64> {
+        let state = lock(&self.state);
+        let topics = state.previous.iter().flat_map(|(_, manifest)| &manifest.topics);
+        topics
+            .filter(|topic| matches(topic))
+            .map(|topic| topic.taken_ms)
+            .max()
+    }
+
     /// Returns the offsets and files that earlier backups have saved for a partition.
     pub(crate) fn head(&self, topic: TopicId, partition: u32) -> Option<SavedPartition> {
         lock(&self.state)

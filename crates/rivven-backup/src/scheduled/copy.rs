@@ -5,7 +5,7 @@
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
 use rivven_cluster::{
-    Consistency, Kv,
+    Kv,
     lifecycle::{BackupNote, BackupRun},
 };
 use tokio::{
@@ -76,12 +76,7 @@ impl Copier {
 
     /// Time of the backup that was copied last before this process has started.
     async fn noted_s(&self) -> Option<u64> {
-        let entry = self
-            .kv
-            .get(&self.note.key(), Consistency::Linearizable)
-            .await
-            .ok()??;
-        let note: BackupNote = serde_json::from_slice(&entry.value).ok()?;
+        let note = self.note.load(&self.kv).await.ok()??;
         note.taken_s.filter(|_| note.failure.is_none())
     }
 

@@ -653,7 +653,7 @@ catalogue! {
     /// The last run of a job with `--every` has not saved everything.
     BackupJobFailed("backup-job-failed", Degraded, "a backup job has failed") {
         remedy: "remove the cause that the message names, and run the job again",
-        command: Anywhere("rivven-node backup save DIR"),
+        command: Anywhere("rivven-node status --watch"),
     }
     /// The program in `backup.copy_program` has failed, so the newest backups may exist only on this site.
     BackupCopyFailed("backup-copy-failed", Degraded, "it cannot copy its backups") {

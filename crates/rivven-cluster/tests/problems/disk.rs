@@ -1,6 +1,6 @@
 //! Disks that are full, broken or slow, and replicas that lag or differ.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use cluster_rig::{FAST_DISK, Machine, Rig, link};
 use futures_util::future::join_all;

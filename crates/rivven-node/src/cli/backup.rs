@@ -27,6 +27,9 @@ pub(crate) enum BackupCommand {
     Verify {
         /// Directory of `backup save` or of `backup.dir`.
         dir: PathBuf,
+        /// Id of the cluster whose backups are verified, or its beginning. Default: all.
+        #[arg(long, value_name = "ID")]
+        cluster: Option<String>,
         #[command(flatten)]
         origin: OriginArgs,
     },
@@ -37,7 +40,9 @@ pub(crate) fn run(command: BackupCommand, out: &mut Output) -> Result<(), Failur
     match command {
         BackupCommand::Save(args) => save::run(&args, out),
         BackupCommand::List { dir } => inspect::list(&dir, out),
-        BackupCommand::Verify { dir, origin } => inspect::verify(&dir, &origin, out),
+        BackupCommand::Verify { dir, cluster, origin } => {
+            inspect::verify(&dir, cluster.as_deref(), &origin, out)
+        }
         BackupCommand::Restore(args) => restore::run(*args, out),
     }
 }

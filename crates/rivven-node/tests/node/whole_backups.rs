@@ -6,12 +6,13 @@ use std::{
     process::Command,
 };
 
+use anyhow::ensure;
 use rivven_cluster::ClusterConfig;
 
 use crate::{
     record_backups::Site,
     streams::Shell,
-    support::{LIMIT, fails, logged, prints, said},
+    support::{LIMIT, fails, logged, prints, said, until},
 };
 
 impl Site {
@@ -39,7 +40,7 @@ impl Site {
     }
 
     fn fencing_token(&self) -> u64 {
-        let token = self.run("lock run door -- printenv RIVVEN_FENCING_TOKEN");
+        let token = self.run("lock door -- printenv RIVVEN_FENCING_TOKEN");
         token.trim().parse().unwrap()
     }
 }
@@ -108,7 +109,7 @@ async fn a_mistake_that_was_backed_up_leads_to_the_backup_before() {
             .output()
             .unwrap(),
     );
-    assert_eq!(exit, Some(1), "{text}");
+    assert_eq!(exit, Some(2), "{text}");
     prints(&mut site.with_input("kv import - --expect 1", &export));
     assert_eq!(site.run("kv get shop/open"), "yes");
 
@@ -187,4 +188,61 @@ async fn a_failed_copy_is_reported_with_the_words_of_its_program() {
     site.await_status(|text| !text.contains("backup-copy-failed"))
         .await;
     site.run("backup verify remote/backups --ca tls");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_on_empty_disks_deletes_no_backup_and_a_deleted_topic_ages_out() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.run("topic create scratch --partitions 1 --replication-factor 1");
+    site.produce("scratch", 0..5);
+    site.produce("orders", 0..20);
+    site.run("backup save saved --keep 1");
+    site.run("topic delete scratch");
+    site.run("backup save saved --keep 1");
+    site.run("backup save saved --keep 1");
+    assert!(!site.run("backup list saved").contains("scratch"));
+
+    site.0.0.kill_all().unwrap();
+    site.0.0.wipe(1).unwrap();
+    site.start_nodes(&[1]).await;
+    for _ in 0..3 {
+        site.run("backup save saved --keep 1");
+    }
+    let listed = site.run("backup list saved");
+    assert!(
+        listed.contains("20 records, of which the cluster has lost"),
+        "{listed}"
+    );
+    let (text, exit) = said(site.command("backup restore saved --backup 3").output().unwrap());
+    assert!(exit == Some(0) && text.contains("restores no key"), "{text}");
+    assert_eq!(site.read("orders").len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..10);
+    let config = ClusterConfig::from_yaml_file(&site.0.0.node(1).unwrap().spec().config);
+    let records = config.unwrap().effective().records.dir.unwrap();
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    prints(Command::new("cp").arg("-a").arg(&records).arg(site.path("old")));
+    site.start_nodes(&[1]).await;
+    site.produce("orders", 10..50);
+    site.run("backup save saved");
+
+    site.0.0.kill_all().unwrap();
+    site.restore_keys();
+    fs::rename(site.path("old"), records).unwrap();
+    site.start_nodes(&[1]).await;
+    until("the plans lead to the backup", async || {
+        let (plan, _) = said(site.command("topic elect --all --plan").output()?);
+        ensure!(plan.contains("compare first"), plan);
+        let (plan, _) = said(site.command("backup restore saved --plan").output()?);
+        ensure!(plan.contains("the backup has 40 more"), plan);
+        Ok(())
+    })
+    .await;
+    site.run("topic delete orders");
+    site.run("backup restore saved");
+    assert_eq!(site.read("orders").len(), 50);
 }

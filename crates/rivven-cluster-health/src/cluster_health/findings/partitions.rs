@@ -110,7 +110,7 @@ fn after_restore(survey: &Survey, finding: HealthFinding, first: &ReplicaReport)
 fn saved_records(survey: &Survey) -> Option<&BackupNote> {
     let notes = survey.backups.notes().iter();
     let of_records = notes.filter(|note| note.kind == BackupKind::Records);
-    of_records.max_by_key(|note| note.taken_s)
+    of_records.max_by_key(|note| note.taken_s.unwrap_or(note.since_s))
 }
 
 /// Sentence about how lost records return from a backup.

@@ -84,6 +84,9 @@ pub struct BackupNote {
     pub taken_s: Option<u64>,
     /// Time of the last backup of the keys, and of each state and service.
     pub parts: BTreeMap<String, u64>,
+    /// Time of the last backup of records whose run knew all topics. If a topic of that backup is missing now, it was
+    /// deleted. If one of a later backup is missing, the cluster has lost it together with the note of that backup.
+    pub listed_s: Option<u64>,
     /// Reason why the last run has not saved everything.
     pub failure: Option<String>,
     /// Bytes that the last run has written.
@@ -104,6 +107,8 @@ pub struct BackupRun {
     pub failure: Option<String>,
     /// Names of the parts that it has saved.
     pub parts: Vec<String>,
+    /// Whether it knew all topics, and has added a backup of records.
+    pub has_listed: bool,
     /// Bytes that it has written; `None` if it has ended without a backup.
     pub written_bytes: Option<u64>,
     /// Bytes by which the directory has grown, after old backups were deleted.
@@ -221,6 +226,9 @@ impl BackupNote {
             note.forecast(if is_first { 0 } else { written }, run);
         }
         note.free_bytes = run.free_bytes;
+        if run.has_listed {
+            note.listed_s = Some(run.taken_s);
+        }
         let failure = run.failure.as_ref();
         note.failure = failure.map(|failure| failure.chars().take(MAX_FAILURE_CHARS).collect());
         if failure.is_none() {
@@ -243,6 +251,16 @@ impl BackupNote {
         // The next backup is written before an old one is deleted.
         self.needed_bytes = written.saturating_add(until_kept.max(growth));
         self.written_bytes = written;
+    }
+
+    /// Note with the key of this one, as the cluster has it.
+    ///
+    /// # Errors
+    /// The key cannot be read.
+    pub async fn load(&self, kv: &Kv) -> Result<Option<Self>, String> {
+        let entry = kv.get(&self.key(), Consistency::Linearizable).await;
+        let entry = entry.map_err(|error| error.to_string())?;
+        Ok(entry.and_then(|entry| decode(&entry.value)))
     }
 
     /// Adds `run` to the note in the cluster. Without a run, it only promises the interval.

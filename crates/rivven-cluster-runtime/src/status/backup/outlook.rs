@@ -108,6 +108,9 @@ fn ages(notes: &[&BackupNote], now_s: u64) -> String {
 fn overdue(notes: &[&BackupNote], now_s: u64) -> Option<Problem> {
     let first = notes.first()?;
     let remedy = match (&first.failure, first.node) {
+        (_, Some(node)) if first.kind == BackupKind::Copy => {
+            format!("check that node {node} runs, and that its `backup.copy_program` neither fails nor hangs")
+        }
         (Some(failure), _) => format!("the last run has failed: {}", failure.escape_debug()),
         (None, Some(node)) if first.kind == BackupKind::Keys => {
             format!("check that node {node} runs, and that the volume answers")
@@ -139,7 +142,10 @@ fn old(notes: &[&BackupNote], now_s: u64) -> Option<Problem> {
 
 fn job_failed(note: &BackupNote) -> Problem {
     let failure = note.failure.as_deref().unwrap_or_default().escape_debug();
-    let message = format!("the job for the {note} has failed: {failure}. {}", if_ended(note));
+    let message = format!(
+        "the job for the {note} has failed: {failure}. Its next good run with `--every` ends this finding. {}",
+        if_ended(note)
+    );
     Problem::new(ProblemKind::BackupJobFailed, message)
 }
 

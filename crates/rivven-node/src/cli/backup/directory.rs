@@ -31,8 +31,8 @@ pub(super) struct Versions {
 }
 
 impl Directory {
-    /// Fails if the directory has no backup.
-    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+    /// Reads the series of the cluster whose id begins with `cluster`, or all. Fails if there is none.
+    pub(crate) fn read(path: &Path, cluster: Option<&str>) -> Result<Self, Failure> {
         let unreadable = |cause| ArchiveError::Io {
             path: path.to_owned(),
             cause,
@@ -58,14 +58,16 @@ impl Directory {
             );
             return Err(Failure::runtime("backup-not-found", message));
         }
-        Ok(Self {
+        let mut directory = Self {
             path: path.to_owned(),
             series,
-        })
+        };
+        cluster.map_or(Ok(()), |prefix| directory.keep_cluster(prefix))?;
+        Ok(directory)
     }
 
     /// Leaves out the series of other clusters than the one whose id begins with `prefix`.
-    pub(super) fn keep_cluster(&mut self, prefix: &str) -> Result<(), Failure> {
+    fn keep_cluster(&mut self, prefix: &str) -> Result<(), Failure> {
         self.series
             .retain(|series| series.cluster.as_ref().is_some_and(|id| id.starts_with(prefix)));
         if self.series.is_empty() {

@@ -84,7 +84,7 @@ pub(super) async fn show(
         |free| format!("{} are free for backups", size(free)),
     );
     out.line(format_args!(
-        "{keep} backups need {} in all, and {free}; nothing was saved",
+        "{keep} backups need {} in all, and {free}; the sizes may be a minute old, and nothing was saved",
         size(needed)
     ));
     Ok(())

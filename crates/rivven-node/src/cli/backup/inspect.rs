@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use rivven_backup::SavedTopic;
 use rivven_cluster::{
     identity::date_text,
     lifecycle::{BackupRun, SavedBackup},
@@ -14,7 +15,7 @@ use super::directory::{Directory, Series};
 use crate::cli::{
     args::origin::OriginArgs,
     failure::Failure,
-    output::{Output, counted, or_dash, printable, sizes::size, table},
+    output::{Output, counted, joined, or_dash, printable, sizes::size, table},
     status::text::ago,
     streams::records::common::{remark, verify_dir, with_progress},
 };
@@ -38,7 +39,7 @@ struct Listed<'a> {
 }
 
 pub(super) fn list(dir: &Path, out: &mut Output) -> Result<(), Failure> {
-    let directory = Directory::read(dir)?;
+    let directory = Directory::read(dir, None)?;
     let all = Vec::from_iter(directory.series.iter().map(listed));
     if out.json(&json!({ "series": all })) {
         return Ok(());
@@ -73,8 +74,35 @@ pub(super) fn list(dir: &Path, out: &mut Output) -> Result<(), Failure> {
             ));
         }
         if let Some(dir) = series.records_dir {
-            out.line(format_args!("records  {}", dir.display()));
+            list_records(dir, out)?;
         }
+    }
+    Ok(())
+}
+
+/// Shows the numbers that `--backup` takes.
+fn list_records(dir: &Path, out: &mut Output) -> Result<(), Failure> {
+    out.line(format_args!("records  {}", dir.display()));
+    for listed in rivven_backup::list(dir)? {
+        let content = match listed.topics {
+            Ok(topics) => {
+                let taken_ms = topics.iter().map(|topic| topic.taken_ms).max();
+                let records = topics
+                    .iter()
+                    .map(SavedTopic::records)
+                    .fold(0, u64::saturating_add);
+                let date = taken_ms.map(|taken_ms| date_text(taken_ms / 1_000));
+                let amounts = [counted(topics.len() as u64, "topic"), counted(records, "record")];
+                joined(date.into_iter().chain(amounts), ", ")
+            }
+            Err(error) => format!("DAMAGED: {error}"),
+        };
+        let note = if listed.is_other_history {
+            ", of which the cluster has lost some"
+        } else {
+            ""
+        };
+        out.line(format_args!("         backup {}: {content}{note}", listed.number));
     }
     Ok(())
 }
@@ -117,8 +145,13 @@ fn listed(series: &Series) -> Listed<'_> {
     }
 }
 
-pub(super) fn verify(dir: &Path, origin: &OriginArgs, out: &mut Output) -> Result<(), Failure> {
-    let directory = Directory::read(dir)?;
+pub(super) fn verify(
+    dir: &Path,
+    cluster: Option<&str>,
+    origin: &OriginArgs,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let directory = Directory::read(dir, cluster)?;
     let authorities = origin.authorities()?;
     let mut failures = Vec::new();
     let mut files = 0;

@@ -51,10 +51,7 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure> {
-    let mut directory = Directory::read(&args.records.path)?;
-    if let Some(cluster) = &args.cluster {
-        directory.keep_cluster(cluster)?;
-    }
+    let directory = Directory::read(&args.records.path, args.cluster.as_deref())?;
     if let Some(config) = args.config.take() {
         let target = Target::load(config, None, args.data_dir.take(), args.keep_certificates)?;
         return restore_keys(&directory, &target, &args, out);
@@ -147,7 +144,7 @@ fn restore_keys(
             "once all nodes are ready, restore the records: `rivven-node backup restore {dir}{options}`"
         ));
     }
-    out.line("if the nodes still have their partition data, run `rivven-node topic elect --all --reason restore` instead");
+    out.line("if no node has lost its records, run `rivven-node topic elect --all --reason restore` instead");
     Ok(())
 }
 
@@ -179,6 +176,15 @@ async fn choose_records(
     named: &[String],
 ) -> Result<PathBuf, Failure> {
     let refoundings = session.admin.refoundings().await?.refoundings;
+    if refoundings.is_empty()
+        && named.is_empty()
+        && directory.series.iter().any(|series| !series.keys.is_empty())
+    {
+        remark(
+            "warning: this step restores no key or state, and the cluster was not restored from a backup. If it has lost \
+             those too, stop its nodes, and begin with `backup restore DIR --config FILE` on empty disks",
+        );
+    }
     let mut lineage = BTreeSet::from_iter(refoundings.into_iter().map(|refounding| refounding.cluster_id));
     lineage.insert(session.admin.status().await?.cluster_id);
     let mut series = directory.series;

@@ -21,10 +21,10 @@ use crate::{
         args::ChangeArgs,
         failure::Failure,
         kv::connection::ConnectArgs,
-        output::{Output, sizes::size},
+        output::{Output, counted, sizes::size},
         snapshot::source::SNAPSHOT_TIME,
         streams::records::{
-            common::{Session, TopicRow, remark, show_topics, with_progress},
+            common::{Session, TopicRow, is_standard, remark, show_topics, with_progress},
             save::{self as records, JobArgs},
         },
     },
@@ -60,6 +60,11 @@ struct Results {
 }
 
 pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
+    if is_standard(&args.dir) {
+        let message =
+            "this backup is a directory; `snapshot save -` and `records save -` write to standard output";
+        return Err(Failure::usage("bad-parameter", message));
+    }
     if args.plan {
         return Session::run(&args.connection, async |session| {
             let keys_bytes = open_keys(&args.connection).await?.total_bytes;
@@ -93,19 +98,20 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
     }
     match results.records {
         Some(Ok(saved)) => {
-            records::warn(&saved, &copied);
+            records::warn(&saved, &args.dir, &copied);
             let topics = Vec::from_iter(saved.topics.iter().map(TopicRow::from));
             out.fields(json!({ "backup": saved.number, "topics": topics, "new_bytes": copied.bytes() }));
             if !out.is_json() && !topics.is_empty() {
                 show_topics(&topics, out);
             }
             out.line(format_args!(
-                "saved the records (new ones: {}, {})",
+                "saved {} (copied records: {}, {})",
+                counted(topics.len() as u64, "topic"),
                 copied.records(),
                 size(copied.bytes())
             ));
             let failed = saved.failures.into_iter().map(Failure::from);
-            failures.extend(failed.map(|failure| failure.after("the other topics are saved, but not ")));
+            failures.extend(failed.map(|failure| failure.after("a topic is not saved: ")));
         }
         Some(Err(failure)) => failures.push(failure.after("no topic is saved: ")),
         None => {}

@@ -35,6 +35,9 @@ pub(crate) struct ExportArgs {
     /// as 2h. Default: the newest.
     #[arg(long, value_name = "TIME", value_parser = time_ms, requires = "backup")]
     until: Option<u64>,
+    /// Id of the cluster, or its beginning, if the directory has backups of several.
+    #[arg(long, value_name = "ID", requires = "backup")]
+    cluster: Option<String>,
     #[command(flatten)]
     connection: ConnectArgs,
 }
@@ -81,7 +84,7 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
 fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
     let (content, lacks) = match path.is_dir() {
         true => {
-            let chosen = Directory::read(path)?.choose_keys(args.until)?;
+            let chosen = Directory::read(path, args.cluster.as_deref())?.choose_keys(args.until)?;
             remark(&format!("exporting from {}", chosen.saved.file.display()));
             let lacks = chosen.lacks(Some(&args.prefix));
             (chosen.content, lacks)

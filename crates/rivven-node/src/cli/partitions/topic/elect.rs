@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use clap::Args;
 use rivven_admin::{PartitionBody, PositionBody, internal::endpoints};
-use rivven_cluster::{NodeId, partition::Rule};
+use rivven_cluster::{NodeId, advice::shell_quoted, lifecycle::BackupKind, partition::Rule};
 use serde::Serialize;
 
 use crate::{
@@ -78,6 +78,7 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
     let mut found = 0;
     let mut lacks_stores = false;
     let mut failed = None;
+    let mut backup = None;
     let result = args.change.ask(async |client| {
         let nodes = client.nodes().await?.nodes.into_iter();
         let running = nodes.filter(|node| ["active", "draining"].contains(&node.status.as_str()));
@@ -88,6 +89,16 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
         };
         partitions.retain(|one| args.partition.is_none_or(|number| number == one.partition));
         found = partitions.len();
+        if args.plan {
+            // A node of an earlier release knows no backups.
+            let notes = client
+                .health()
+                .await
+                .map(|health| health.backups)
+                .unwrap_or_default();
+            let of_records = notes.into_iter().filter(|note| note.kind == BackupKind::Records);
+            backup = of_records.max_by_key(|note| note.taken_s.unwrap_or(note.since_s));
+        }
         if args.all && !args.accept_loss && args.node.is_none() {
             lacks_stores = are_all_empty(client, &partitions).await?;
         }
@@ -125,6 +136,13 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
     });
     // Those before a failure have happened.
     show(&elections, args.plan, out);
+    if let Some(note) = backup.filter(|_| !elections.is_empty() && !lacks_stores && !out.is_json()) {
+        out.line(format_args!(
+            "if a disk was lost or is old, the backup may have more records; compare first with `rivven-node backup restore {} \
+             --plan`",
+            shell_quoted(&note.place)
+        ));
+    }
     if let Some((node, partition)) = failed {
         let message = format!(
             "the replica of {partition} on node {node} has failed, and may have the most data; repair it as `rivven-node \

@@ -39,7 +39,7 @@ pub(crate) struct RestoreArgs {
     /// TIME is a date such as 2026-12-24T18:00 (UTC), an age such as 2h, or @MS with milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = time_ms)]
     pub(crate) until: Option<u64>,
-    /// Number of the backup, from `records list`. Default: the newest backup, or with --until the first one taken after
+    /// Number of the backup, from `backup list`. Default: the newest backup, or with --until the first one taken after
     /// that time.
     #[arg(long, value_name = "N")]
     backup: Option<u64>,
@@ -90,7 +90,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     let mut archive = open(&args.path, &selection).map_err(|error| match error {
         ArchiveError::Damaged { .. } if args.path.is_dir() => Failure::runtime(
             error.code(),
-            format!("{error}, or --backup N with another one of `records list`"),
+            format!("{error}, or --backup N with another one of `backup list`"),
         ),
         error => error.into(),
     })?;
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         .iter()
         .for_each(|error| remark(&format!("warning: {error}")));
     name_earlier_records(&archive, args)?;
-    require_records(&archive, args, &selection)?;
+    require_records(&archive, args, caller, &selection)?;
     // Plan the restore before verifying the backup. Verifying a large backup takes long, and the user should not have
     // to wait for it only to have the restore refused.
     let planned = Session::run(&args.connection, async |session| {
@@ -120,7 +120,10 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         archive = open(&args.path, &selection)?;
     }
     if caller == Caller::Backup && !args.plan && !out.is_json() {
-        out.line(format_args!("plan: restore from {}", args.path.display()));
+        let part = args
+            .until
+            .map_or("", |_| " those of these records that are from before --until");
+        out.line(format_args!("plan: restore from {}{part}", args.path.display()));
         show_topics(&rows, out);
     }
     with_progress("verified", |progress| {
@@ -148,7 +151,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         });
     }
     if is_empty {
-        remark("warning: this backup brings back no record; `records list` shows what the others have");
+        remark("warning: this backup brings back no record; `backup list` shows what the others have");
     }
     Ok(())
 }
@@ -179,7 +182,7 @@ fn name_earlier_records(archive: &Archive, args: &RestoreArgs) -> Result<(), Fai
         if args.backup.is_none() && has_records != Some(true) && is_needed {
             let message = format!(
                 "the chosen backup has no records of {name}, but backup {number} has; add --backup {number}, or another number \
-                 of `records list`"
+                 of `backup list`"
             );
             return Err(Failure::runtime("backup-not-found", message));
         }
@@ -204,15 +207,22 @@ fn name_earlier_records(archive: &Archive, args: &RestoreArgs) -> Result<(), Fai
     Ok(())
 }
 
-/// Fails if the backup has no topic, or if `--until` leaves out all its records.
-fn require_records(archive: &Archive, args: &RestoreArgs, selection: &Selection) -> Result<(), Failure> {
+/// Fails if the backup has no topic, or if `--until` leaves out all its records. `records restore` only warns of the
+/// latter, because released scripts create empty topics that way.
+fn require_records(
+    archive: &Archive,
+    args: &RestoreArgs,
+    caller: Caller,
+    selection: &Selection,
+) -> Result<(), Failure> {
     if archive.topics().is_empty() {
-        let message = "the chosen backup has no topic; `records list` shows what the others have";
+        let message = "the chosen backup has no topic; `backup list` shows what the others have";
         return Err(Failure::runtime("nothing-to-restore", message));
     }
     let has_records = archive.topics().iter().any(|topic| topic.records() > 0);
     // A pipe can be read only once. Damage is reported by the verification.
-    let may_check = has_records && args.until.is_some() && !is_standard(&args.path);
+    let may_check =
+        caller == Caller::Backup && has_records && args.until.is_some() && !is_standard(&args.path);
     if may_check && open(&args.path, selection)?.is_empty().unwrap_or(false) {
         let message = "the chosen backup has no record from before --until; choose a later time, or an earlier backup with \
                        --backup N";
@@ -323,6 +333,12 @@ async fn restore(
     let defaults = Defaults::read(session).await?;
     for ((target, restored), row) in targets.iter().zip(restored).zip(rows) {
         target.open_to_clients(session).await?;
+        if row.records > 0 && restored.records == 0 && args.until.is_some() {
+            remark(&format!(
+                "warning: topic {} has no record from before --until",
+                row.name
+            ));
+        }
         row.records = restored.records;
         row.groups = restored.groups;
         if let Some(retention) = restored

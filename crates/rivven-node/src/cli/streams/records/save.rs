@@ -9,7 +9,10 @@ use std::{
 
 use clap::Args;
 use rivven_backup::{Progress, SaveOptions, Saved};
-use rivven_cluster::lifecycle::{BackupKind, BackupNote};
+use rivven_cluster::{
+    advice::shell_quoted,
+    lifecycle::{BackupKind, BackupNote},
+};
 use serde_json::json;
 
 use super::common::{Session, TopicRow, fail_with_any, is_standard, remark, show_topics, with_progress};
@@ -80,7 +83,7 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
         })
     });
     let saved = saved?;
-    warn(&saved, &copied);
+    warn(&saved, &args.dir, &copied);
     let amount = format!("{}, {}", copied.records(), size(copied.bytes()));
     let Some(number) = saved.number else {
         remark(&format!(
@@ -102,14 +105,15 @@ pub(super) fn run(args: &SaveArgs, out: &mut Output) -> Result<(), Failure> {
 }
 
 /// Prints what an operator should know about a backup that has succeeded.
-pub(crate) fn warn(saved: &Saved, copied: &Progress) {
+pub(crate) fn warn(saved: &Saved, dir: &Path, copied: &Progress) {
     if let Some(error) = &saved.not_noted {
         remark(&format!("warning: `status` will not show this backup: {error}"));
     }
     if let Some(number) = saved.other_history {
         remark(&format!(
-            "warning: the cluster has lost records of backup {number}, so that one is kept; `records restore --backup {number}` \
-             brings them back"
+            "warning: the cluster has lost records of backup {number}, so that one is kept until you delete it; \
+             `rivven-node backup restore {} --backup {number}` brings them back",
+            shell_quoted(&dir.to_string_lossy())
         ));
     }
     if copied.lost_records() > 0 {

@@ -198,6 +198,9 @@ impl<'a> Planner<'a> {
             }
             None => 0,
         };
+        if unfinished.is_none() {
+            require_no_remains(session, name, &partitions, saved).await?;
+        }
         let mut elections = BTreeMap::new();
         let mut replicas = usize::MAX;
         for partition in &partitions {
@@ -339,6 +342,52 @@ fn with_later_epochs(partitions: &[PartitionBody], saved: &SavedTopic) -> u32 {
             partition.leader_epoch + u64::from(partition.leader.is_none()) > saved.epoch.0
         });
     later.last().map_or(0, |(partition, _)| partition.partition + 1)
+}
+
+/// Fails if a topic without leaders still has records, as when a disk has survived. Says which of the two reaches further.
+async fn require_no_remains(
+    session: &mut Session,
+    name: &str,
+    partitions: &[PartitionBody],
+    saved: &SavedTopic,
+) -> Result<(), Failure> {
+    if partitions.iter().all(|partition| partition.leader.is_some()) {
+        return Ok(());
+    }
+    let mut has_records = false;
+    let mut only_saved = 0_u64;
+    let mut only_stored = 0_u64;
+    for (partition, saved) in partitions.iter().zip(&saved.partitions) {
+        let positions = positions(session, partition).await?;
+        let end = positions
+            .iter()
+            .map(|position| position.offset)
+            .max()
+            .unwrap_or(0);
+        has_records |= end > 0;
+        only_saved =
+            only_saved.saturating_add(saved.offsets.end.saturating_sub(end.max(saved.offsets.start)));
+        only_stored = only_stored.saturating_add(end.saturating_sub(saved.offsets.end));
+    }
+    if !has_records {
+        return Ok(());
+    }
+    let elect = format!("`rivven-node topic elect {name} --reason restore`");
+    let replace = format!("run `rivven-node topic delete {name}`, and repeat this command");
+    let advice = match (only_saved, only_stored) {
+        (0, _) => format!(
+            "they reach as far as the backup; run {elect}, and add --skip-existing for the other topics"
+        ),
+        (_, 0) => format!("the backup has {only_saved} more; {replace}"),
+        _ => format!(
+            "{only_stored} are newer than the backup, and {only_saved} are only in the backup; to keep both, run {elect}, and \
+             restore it with --as NAME"
+        ),
+    };
+    Err(Failure::runtime(
+        "topic-exists",
+        format!("running nodes still have records of topic {name}, and {advice}"),
+    ))
 }
 
 /// Ends of the replicas of a partition that run.
