@@ -37,6 +37,9 @@ use crate::submit::{
 
 pub use self::kv_watch::KvClientWatch;
 
+/// Lowest id of the methods of programs.
+const FIRST_PROGRAM_METHOD: u16 = 0x8000;
+
 /// Time limit for connecting to a member that takes a call in place of a drained leader.
 const STAND_IN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -305,7 +308,12 @@ impl<S: StateMachine> Client<S> {
                 .inner
                 .transport
                 .call::<M>(node, request, CallCtx::until(deadline));
-            let error = match unless_replaced(call, search.bypassed(node).boxed()).await {
+            // Giving up cuts the handler of a program. Those of the cluster's own methods are safe to cut.
+            let given_up = match M::ID >= FIRST_PROGRAM_METHOD {
+                true => search.bypassed_and_silent(node).boxed(),
+                false => search.bypassed(node).boxed(),
+            };
+            let error = match unless_replaced(call, given_up).await {
                 Some(Ok(answer)) => return Ok(answer),
                 // A node that refuses a call can still be the leader.
                 Some(Err(CallError::Rejected(refusal))) if refusal.code != "shutting-down" => {

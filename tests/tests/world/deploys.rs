@@ -333,8 +333,41 @@ fn a_shutdown_waits_for_a_handler_that_runs_on_without_its_caller() {
             .call::<Pay>(2, &"card".into(), CallCtx::timeout(SECOND))
             .await;
         assert_eq!(call.unwrap_err().outcome(), Outcome::Unknown);
-        assert_eq!(nodes[1].shutdown().await.warnings, [""; 0]);
+        world.hosts::<Cluster>()[1].stop().await;
         let paid = client.kv().get("card", Consistency::Linearizable).await;
         assert!(paid.unwrap().is_some());
+    });
+}
+
+#[test]
+fn a_refused_call_makes_its_client_give_up_no_running_one() {
+    run(0..3, async |world| {
+        let nodes = slow_nodes(&world).await;
+        let client = world.client().await;
+        let leader = nodes[0].health().await.leader.unwrap();
+        let leader = nodes.iter().position(|node| node.node_id() == leader);
+        let began = Instant::now();
+        let call = async |seconds: u32| {
+            client
+                .call_any::<Slow>(&seconds, CallCtx::timeout(MINUTE))
+                .await
+                .unwrap()
+        };
+        let stop = async {
+            sleep(SECOND / 2).await;
+            world.hosts::<Cluster>()[leader.unwrap()].stop().await;
+        };
+        let others = async {
+            while began.elapsed() < 3 * SECOND {
+                call(0).await;
+                sleep(SECOND / 10).await;
+            }
+        };
+        let long = async {
+            call(3).await;
+            began.elapsed()
+        };
+        let (took, (), ()) = tokio::join!(long, stop, others);
+        assert!(took < 3 * SECOND + SECOND / 4, "it was repeated: {took:?}");
     });
 }

@@ -201,6 +201,8 @@ fn a_failed_gain_another_count_and_the_name_of_a_topic_are_reported() {
             host.boot().await;
             world.settle().await;
         }
+        let one = hosts[0].cluster().unwrap();
+        one.partitions().delete_topic("few").await.unwrap();
         sleep(15 * SECOND).await;
         assert_eq!(
             hosts[0].cluster().unwrap().health().await.state,
@@ -294,7 +296,7 @@ fn a_method_has_one_set_and_a_set_without_servers_or_with_a_hung_gain_is_reporte
         let findings = format!("{:?}", nodes[0].health().await.findings);
         assert!(findings.contains("`gain` has not returned"), "{findings}");
 
-        nodes[1].shutdown().await;
+        hosts[1].stop().await;
         sleep(20 * SECOND).await;
         let findings = format!("{:?}", nodes[0].health().await.findings);
         assert!(findings.contains("no node serves the shards hung"), "{findings}");

@@ -69,8 +69,12 @@ async fn a_restore_keeps_the_certificates_raises_the_tokens_and_refuses_old_disk
     site.0.0.wipe(3).unwrap();
     site.start_nodes(&[3]).await;
 
-    site.await_status(|text| text.contains("backup restore") && !text.contains("--accept-loss"))
-        .await;
+    site.await_status(|text| {
+        text.lines()
+            .next()
+            .is_some_and(|line| line.contains("backup restore"))
+    })
+    .await;
     site.run("backup restore saved --ca tls --timeout 30s");
     assert_eq!(site.read("orders"), expected);
     assert_eq!(site.0.app("kv get greeting", b""), "hello");

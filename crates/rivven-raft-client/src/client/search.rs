@@ -14,7 +14,7 @@ use rivven_transport_rpc::{
 use rivven_types::{NodeId, PeerAddr};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use super::{
@@ -258,6 +258,24 @@ impl Search {
             match self.find(Need::Leader, Instant::now() + CHECK_INTERVAL).await {
                 Ok(route) if route.node != node => return,
                 Ok(_) | Err(_) => sleep(MIN_PAUSE).await,
+            }
+        }
+    }
+
+    /// Like [`Self::bypassed`], but gives `node` the time to answer for itself. A node that has only refused another call, or
+    /// that changes its leader, still finishes its running calls.
+    pub(super) async fn bypassed_and_silent(self: &Arc<Self>, node: NodeId) {
+        let mut answers = self.routes.subscribe();
+        loop {
+            self.bypassed(node).await;
+            let recovers = async {
+                while answers.borrow_and_update().failure(node).is_some() {
+                    self.send(|routes, now| routes.ask(node, now, CHECK_INTERVAL / 8));
+                    let _ = timeout(CHECK_INTERVAL / 8, answers.changed()).await;
+                }
+            };
+            if timeout(CHECK_INTERVAL / 2, recovers).await.is_err() {
+                return;
             }
         }
     }

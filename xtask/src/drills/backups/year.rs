@@ -262,7 +262,16 @@ impl Year {
     }
 
     fn outage(&mut self) -> Result<()> {
-        self.site.kill(3)?;
+        let scratch = self.site.json("topic list scratch")?;
+        let partitions = scratch["partitions"].as_array().into_iter().flatten();
+        // Node 1 makes the scheduled backups.
+        let holder = partitions
+            .filter_map(|partition| partition["leader"].as_u64())
+            .max();
+        let holder = holder
+            .filter(|node| *node > 1)
+            .with_context(|| scratch.to_string())?;
+        self.site.kill(holder)?;
         self.is_scratch_down = true;
         for _ in 0..=KEEP {
             self.work()?;
