@@ -52,7 +52,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use hyper::{HeaderMap, StatusCode};
 use rivven_cluster::{
     Cluster,
-    identity::Principal,
+    identity::{Principal, Rights},
     transport::{
         FairLimit,
         admission::{Admission, Cost},
@@ -112,6 +112,8 @@ pub(crate) struct Params<'a> {
     pub(crate) argument: &'a str,
     pub(crate) query: Query,
     pub(crate) headers: &'a HeaderMap,
+    /// Rights of the sender, for keys that only the handler knows.
+    pub(crate) rights: Rights,
     /// Rules of the endpoint, which the handler adapts to the parameters.
     pub(crate) rules: Rules,
 }

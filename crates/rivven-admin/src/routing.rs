@@ -11,6 +11,7 @@ mod tags;
 use std::borrow::Cow;
 
 use hyper::{HeaderMap, Method};
+use rivven_cluster::identity::Rights;
 
 use self::{endpoints::ROUTES, route::Route};
 use crate::{
@@ -30,6 +31,7 @@ pub(crate) fn find(
     path: &str,
     query: Option<&str>,
     headers: &HeaderMap,
+    rights: Rights,
 ) -> Result<(Rules, Run), ApiError> {
     let query = Query::parse(query)?;
     let method = if *method == Method::HEAD {
@@ -43,6 +45,7 @@ pub(crate) fn find(
         argument,
         query,
         headers,
+        rights,
         rules: Rules::new(route.permission, route.cost),
     };
     let run = (route.prepare)(&mut params)?;

@@ -24,7 +24,7 @@ use hyper::{
     header::{CONNECTION, CONTENT_RANGE, HeaderValue, VARY},
     service::Service,
 };
-use rivven_cluster::{AnonymousAccess, Cluster, TraceContext, transport::TlsServer};
+use rivven_cluster::{AnonymousAccess, Cluster, TraceContext, identity::Rights, transport::TlsServer};
 use tokio::{net::TcpListener, sync::Semaphore, time::sleep};
 
 use crate::{
@@ -253,7 +253,11 @@ where
     let is_unknown_host = names_unknown_host(&request, &api.host_names)?;
     let uri = request.uri();
     let headers = request.headers();
-    let (rules, run) = match routing::find(request.method(), uri.path(), uri.query(), headers) {
+    // A request without a credential reaches its handler only where the setting `admin.anonymous` allows it all keys.
+    let principal = sender.as_ref().ok().and_then(|sender| sender.principal.clone());
+    let rights = principal.map_or(Rights::MEMBER, Rights::of);
+    let (rules, run) = match routing::find(request.method(), uri.path(), uri.query(), headers, rights.clone())
+    {
         Ok(found) => found,
         Err(error) => {
             // A missing credential is reported before a wrong parameter, but not to a page of an unknown host.
@@ -296,11 +300,8 @@ where
     let is_charged = reads_keys && sender.principal.is_some() && request.method() != Method::HEAD;
     let varies = rules.varies;
     let needs = rules.needs;
-    let answering = respond(api, request, (rules, run), audited);
-    let mut answer = match sender.principal {
-        Some(principal) => principal.scope(answering).await,
-        None => answering.await,
-    };
+    let answering = respond(api, request, (rules, run), &rights, audited);
+    let mut answer = rights.scope(answering).await;
     // A long poll must not show what was written after its token has ended.
     if let Some(token) = sender
         .token
@@ -381,6 +382,7 @@ async fn respond<B>(
     api: &Arc<Api>,
     request: Request<B>,
     (rules, run): (Rules, Run),
+    rights: &Rights,
     audited: Option<&mut Audited>,
 ) -> Answer
 where
@@ -400,7 +402,7 @@ where
         .take_request(rules.cost, body_len, admitted::deadline())
         .await?;
     if is_read {
-        return admitted::read(api, &head, &rules, run).await;
+        return admitted::read(api, &head, &rules, rights, run).await;
     }
     // The fragment would replace the whole value (RFC 9110, section 14.5).
     if head.headers.contains_key(CONTENT_RANGE) {

@@ -12,7 +12,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, Consistency, LockError, NodeId, Singleton,
-    identity::Principal,
+    identity::Rights,
     transport::{CallCtx, CallError, Rejection},
 };
 use tokio::time::{Instant, sleep};
@@ -48,8 +48,8 @@ pub fn serve(cluster: &Cluster) -> Result<Singleton, LockError> {
     let handler = Arc::clone(&service);
     cluster
         .router()
-        .register::<Heartbeat, _, _>(move |caller, request| {
-            Arc::clone(&handler).handle(request, caller.peer.node, caller.deadline)
+        .register_with_rights::<Heartbeat, _, _>(move |caller, rights, request| {
+            Arc::clone(&handler).handle(request, rights, caller.peer.node, caller.deadline)
         });
     let partitions = cluster.partitions();
     cluster
@@ -64,12 +64,13 @@ impl Service {
     async fn handle(
         self: Arc<Self>,
         mut request: Request,
+        rights: Rights,
         peer: NodeId,
         deadline: Instant,
     ) -> Result<Reply, Rejection> {
         let checked = request.check();
         checked.map_err(|error| Rejection::new(error.code(), error.to_string()))?;
-        if let Some(caller) = Principal::current() {
+        if let Some(caller) = rights.sender() {
             request.client = Some(caller.name.clone());
             request.host = caller.address.map(|address| address.to_string());
         } else if !request.is_relayed {

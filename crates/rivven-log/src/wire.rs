@@ -5,7 +5,7 @@ use rivven_cluster::{
     InstanceId, LeaderEpoch, PartitionEpoch, Position, Start, TopicId,
     transport::{
         admission::{Cost, Declaration},
-        identity::{Principal, Roles},
+        identity::{Rights, Role, Roles},
         methods,
     },
 };
@@ -129,8 +129,10 @@ methods! {
         );
     };
     /// Stores batches of a backup at their offsets. Returns the end of the log once that is committed.
+    ///
+    /// Clients may not call it: a producer could write into a topic that is closed to its appends.
     pub(crate) Restore = 0x0520, "log.restore", Client, ONE_BATCH => 4 << 10,
-        (Target, SavedBatches) => Result<u64, Refusal>, Roles::ANY, {
+        (Target, SavedBatches) => Result<u64, Refusal>, Roles::of(&[Role::Node, Role::Operator]), {
         const HAS_FALLBACK: bool = true;
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::writes(
             |(target, _)| target.keys(),
@@ -169,13 +171,11 @@ impl Target {
         Refusal::NotGranted { topic, is_write }
     }
 
-    /// Checks the grant of the current caller for one item of a call with many.
-    pub(crate) fn check_grant(&self, is_write: bool) -> Result<(), Refusal> {
-        match Principal::current() {
-            Some(caller) if !caller.access.allows_keys(&self.keys(), is_write) => {
-                Err(self.not_granted(is_write))
-            }
-            _ => Ok(()),
+    /// Checks the grant of the sender for one item of a call with many.
+    pub(crate) fn check_grant(&self, rights: &Rights, is_write: bool) -> Result<(), Refusal> {
+        match rights.allows_keys(&self.keys(), is_write) {
+            true => Ok(()),
+            false => Err(self.not_granted(is_write)),
         }
     }
 }

@@ -29,7 +29,7 @@ use rivven_raft_proto::{
     watch::wire::PollWatches,
     wire::{CheckRelay, HeldReply, Members, ProposeMany, Query, RelayProposals, RelayQuery, Stay},
 };
-use rivven_transport_rpc::{Caller, Method, Rejection, Router};
+use rivven_transport_rpc::{Caller, Method, Rejection, Router, identity::Rights};
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
@@ -104,19 +104,19 @@ pub(crate) fn register(router: &Router, node: &Arc<Inner>) {
 }
 
 fn register_for_clients(router: &Router, node: &Arc<Inner>) {
-    route::<ProposeMany, _, _>(router, node, |node, caller, proposals| {
-        client::propose_many(node, caller, proposals, Via::Leader)
+    route_with_rights::<ProposeMany, _, _>(router, node, |node, caller, rights, proposals| {
+        client::propose_many(node, caller, rights, proposals, Via::Leader)
     });
-    route::<RelayProposals, _, _>(router, node, |node, caller, proposals| {
-        client::propose_many(node, caller, proposals, Via::Relay)
+    route_with_rights::<RelayProposals, _, _>(router, node, |node, caller, rights, proposals| {
+        client::propose_many(node, caller, rights, proposals, Via::Relay)
     });
-    route::<Query, _, _>(router, node, |node, caller, query| {
-        client::query(node, caller, query, Via::Leader)
+    route_with_rights::<Query, _, _>(router, node, |node, caller, rights, query| {
+        client::query(node, caller, rights, query, Via::Leader)
     });
-    route::<RelayQuery, _, _>(router, node, |node, caller, query| {
-        client::query(node, caller, query, Via::Relay)
+    route_with_rights::<RelayQuery, _, _>(router, node, |node, caller, rights, query| {
+        client::query(node, caller, rights, query, Via::Relay)
     });
-    route::<PollWatches, _, _>(router, node, watch::poll);
+    route_with_rights::<PollWatches, _, _>(router, node, watch::poll);
     route::<CheckRelay, _, _>(router, node, relay::check);
     route::<Stay, _, _>(router, node, |node, _, time_ms| async move {
         node.departure.stay_for(Duration::from_millis(time_ms.into()));
@@ -132,13 +132,24 @@ where
     F: Fn(Arc<Inner>, Caller, M::Request) -> Fut + Copy + Send + Sync + 'static,
     Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
 {
+    route_with_rights::<M, _, _>(router, node, move |node, caller, _, request| {
+        handler(node, caller, request)
+    });
+}
+
+fn route_with_rights<M, F, Fut>(router: &Router, node: &Arc<Inner>, handler: F)
+where
+    M: Method,
+    F: Fn(Arc<Inner>, Caller, Rights, M::Request) -> Fut + Copy + Send + Sync + 'static,
+    Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
+{
     let node: Weak<Inner> = Arc::downgrade(node);
-    router.register::<M, _, _>(move |caller, request| {
+    router.register_with_rights::<M, _, _>(move |caller, rights, request| {
         let node = running(&node);
         async move {
             let node = node?;
             node.shared.sender_check().check_caller(&caller)?;
-            handler(node, caller, request).await
+            handler(node, caller, rights, request).await
         }
     });
 }

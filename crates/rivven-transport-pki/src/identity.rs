@@ -70,7 +70,7 @@ pub use watch::{IdentityWatch, RELOAD_INTERVAL};
 pub use rivven_transport_rpc::identity::{
     Access, AccessError, AccessRole, CLOCK_TOLERANCE_S, CertificateRecord, Holder, KeyGrant, KeyGrantError,
     KeyGrants, KeyHash, Label, MAX_KEY_GRANTS, MAX_LABEL, ParseAccessRoleError, ParseNameError,
-    PresentedCertificate, Principal, Revocations, RevokedBy, Role, Roles, Subject, date_text,
+    PresentedCertificate, Principal, Revocations, RevokedBy, Rights, Role, Roles, Subject, date_text,
 };
 
 /// Verified certificate and key of a node, with the authorities it trusts. Cheap to clone.

@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod key_grants;
 mod principal;
 mod revocation;
+mod rights;
 mod subject;
 
 pub use access::{Access, AccessError, AccessRole, ParseAccessRoleError};
@@ -16,5 +17,7 @@ pub use revocation::{
     CLOCK_TOLERANCE_S, CertificateRecord, Holder, KeyHash, PresentedCertificate, Revocations, RevokedBy,
     date_text,
 };
+
+pub use rights::Rights;
 
 pub use subject::{Label, MAX_LABEL, ParseNameError, Role, Roles, Subject};

@@ -33,7 +33,7 @@ use crate::{
     TaskGroup, Transfer, TransferPipe,
     call::{check::CallerCheck, encode_answer, failures},
     decode,
-    identity::{Principal, Role, Roles},
+    identity::{Principal, Rights, Role, Roles},
     method::{FIRST_PROGRAM_ID, is_taken},
     metrics::{CallInProgress, CallMetrics, CallSide, refused as count_refusal},
     stream::{Handlers, TransferCheck},
@@ -124,6 +124,16 @@ impl Router {
         F: Fn(Caller, M::Request) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
     {
+        self.register_with_rights::<M, _, _>(move |caller, _rights, request| handler(caller, request));
+    }
+
+    /// Like [`Self::register`], for a handler that checks permissions itself: it also gets the rights of the sender.
+    pub fn register_with_rights<M, F, Fut>(&self, handler: F)
+    where
+        M: Method,
+        F: Fn(Caller, Rights, M::Request) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<M::Response, Rejection>> + Send + 'static,
+    {
         let mut spec = MethodSpec::of::<M>();
         if self.id_offset > 0 {
             (spec.id, spec.roles) = (spec.id.wrapping_add(self.id_offset), Roles::NODE);
@@ -145,14 +155,16 @@ impl Router {
                 // Freed early: the body may share memory with a larger received buffer.
                 drop(body);
                 let encode = move |response| encode_answer(spec.name, "", &response?, spec.max_response);
-                if let Some(refusal) = M::DECLARATION.and_then(|declaration| declaration.refusal(&request)) {
+                let rights = Rights::of_new_request();
+                let refusal = M::DECLARATION.and_then(|declaration| declaration.refusal(&request, &rights));
+                if let Some(refusal) = refusal {
                     return encode(refusal);
                 }
                 let Some(calls) = program_calls else {
-                    return encode(handler(caller, request).await);
+                    return encode(handler(caller, rights, request).await);
                 };
                 let work = calls.admit(spec.name, &caller, M::without_wait(&request).is_some())?;
-                let answer = until_cut(work, handler(caller, request).map(encode).boxed());
+                let answer = until_cut(work, handler(caller, rights, request).map(encode).boxed());
                 match M::RUNS_TO_END {
                     true => calls.run_to_end(answer.boxed()).await,
                     false => answer.await,

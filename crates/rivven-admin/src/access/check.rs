@@ -12,7 +12,7 @@ use hyper::{
 };
 use rivven_cluster::{
     AnonymousAccess, PresentedToken,
-    identity::{Access, ApiSecret, Principal},
+    identity::{Access, ApiSecret, Principal, Rights},
 };
 use tokio::time::{Instant, sleep};
 
@@ -259,16 +259,16 @@ pub(crate) async fn await_new_token(headers: &HeaderMap, find: impl Fn(&ApiSecre
     }
 }
 
-/// Checks that the current caller may read the keys that begin with `prefix`, or change them if `is_write`. For keys
+/// Checks that a sender with `rights` may read the keys that begin with `prefix`, or change them if `is_write`. For keys
 /// that are known only from the body of a request.
-pub(crate) fn check_keys(prefix: &str, is_write: bool) -> Result<(), ApiError> {
+pub(crate) fn check_keys(rights: &Rights, prefix: &str, is_write: bool) -> Result<(), ApiError> {
     let needed = if is_write {
         Permission::ChangeKeys
     } else {
         Permission::ReadKeys
     };
-    match Principal::current() {
-        Some(caller) if !needed.is_in(&caller.access, prefix) => Err(forbidden(needed, &caller, prefix)),
+    match rights.sender() {
+        Some(caller) if !needed.is_in(&caller.access, prefix) => Err(forbidden(needed, caller, prefix)),
         _ => Ok(()),
     }
 }

@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
-use rivven_cluster::{PartitionMap, TopicId};
+use rivven_cluster::{PartitionMap, TopicId, identity::Rights};
 use rivven_group::{Group, GroupError, GroupInfo, Groups, MemberInfo, PartitionId};
 use rivven_log::{LogClient, LogError, PartitionLog};
 use tokio::{
@@ -312,6 +312,7 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
     let topic = query.take("topic");
     let partition = query.take_number("partition")?;
     let is_plan = query.take_flag("plan")?;
+    let rights = params.rights.clone();
     answer(async move |api| {
         let at_time = moment.time_ms()?.map(Target::TimeMs);
         let [target] = Vec::from_iter(targets.into_iter().flatten().chain(at_time))[..] else {
@@ -320,7 +321,7 @@ pub(crate) fn reset(params: &mut Params<'_>) -> Prepared<ResetBody> {
             ));
         };
         let group = Groups::from(&api.cluster).group(name)?;
-        let moves = plan(&api, &group, (topic, partition), target).await?;
+        let moves = plan(&api, &rights, &group, (topic, partition), target).await?;
         if !is_plan {
             if partition.is_some() {
                 begin_topics(&api, &group, &moves).await?;
@@ -359,6 +360,7 @@ async fn begin_topics(
 /// group has offsets.
 async fn plan(
     api: &Api,
+    rights: &Rights,
     group: &Group,
     (topic, partition): (Option<String>, Option<u32>),
     target: Target,
@@ -380,7 +382,7 @@ async fn plan(
     for topic in topics {
         // Check the caller's permission here. A partition leader on another node cannot check it, because that leader
         // sees this node as the caller.
-        check_keys(&format!("rivven/topics/{topic}/"), false)?;
+        check_keys(rights, &format!("rivven/topics/{topic}/"), false)?;
         let logs = match partition {
             Some(partition) => vec![client.partition(&topic, partition).await?],
             None => client.partitions(&topic).await?,

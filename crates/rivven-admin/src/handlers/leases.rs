@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use hyper::StatusCode;
-use rivven_cluster::{Consistency, LeaseId, identity::Principal, raft::RIVVEN_FEATURE};
+use rivven_cluster::{Consistency, LeaseId, identity::Rights, raft::RIVVEN_FEATURE};
 
 use super::{Api, Params, Prepared, answer, keys::WriteOptions};
 use crate::{
@@ -30,9 +30,12 @@ pub(crate) fn grant(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
 
 pub(crate) fn show(params: &mut Params<'_>) -> Prepared<LeaseStateBody> {
     let lease = params.id()?;
+    let rights = params.rights.clone();
     answer(async move |api| {
         let kv = api.cluster.kv();
-        let found = kv.lease(LeaseId(lease), Consistency::Linearizable).await?;
+        let found = rights
+            .scope(kv.lease(LeaseId(lease), Consistency::Linearizable))
+            .await?;
         let found = found.ok_or_else(|| {
             let message = format!("there is no lease {lease}: it has expired or was revoked");
             ApiError::not_found("lease-not-found", message, "grant a new one: POST /v1/leases")
@@ -48,8 +51,10 @@ pub(crate) fn show(params: &mut Params<'_>) -> Prepared<LeaseStateBody> {
 pub(crate) fn renew(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
     let lease = params.id()?;
     let options = WriteOptions::take(&mut params.query)?;
+    let rights = params.rights.clone();
     answer(async move |api| {
-        options.kv(&api.cluster).renew_lease(LeaseId(lease)).await?;
+        let kv = options.kv(&api.cluster);
+        rights.scope(kv.renew_lease(LeaseId(lease))).await?;
         Ok(LeaseIdBody { lease })
     })
 }
@@ -57,16 +62,18 @@ pub(crate) fn renew(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
 pub(crate) fn revoke(params: &mut Params<'_>) -> Prepared<LeaseIdBody> {
     let lease = params.id()?;
     let options = WriteOptions::take(&mut params.query)?;
+    let rights = params.rights.clone();
     answer(async move |api| {
-        check_owner_is_known(&api).await?;
-        options.kv(&api.cluster).revoke_lease(LeaseId(lease)).await?;
+        check_owner_is_known(&api, &rights).await?;
+        let kv = options.kv(&api.cluster);
+        rights.scope(kv.revoke_lease(LeaseId(lease))).await?;
         Ok(LeaseIdBody { lease })
     })
 }
 
 /// Refuses a caller with few keys while the cluster would let it revoke the leases of others, and so delete their keys.
-async fn check_owner_is_known(api: &Api) -> Result<(), ApiError> {
-    let is_restricted = Principal::current().is_some_and(|caller| caller.access.keys().is_some());
+async fn check_owner_is_known(api: &Api, rights: &Rights) -> Result<(), ApiError> {
+    let is_restricted = rights.keys().is_some();
     if !is_restricted || api.checks_lease_owners.load(Ordering::Relaxed) {
         return Ok(());
     }

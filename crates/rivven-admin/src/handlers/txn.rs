@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use data_encoding::BASE64;
 use rivven_cluster::{
-    Cluster, CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, raft::MAX_TXN_OPS,
+    Cluster, CompareTarget, Comparison, KeyRange, KvCompare, KvOp, KvOpResult, KvTxn, identity::Rights,
+    raft::MAX_TXN_OPS,
 };
 
 use super::{
@@ -25,6 +26,7 @@ const EMPTY_PREFIX: &str = "an empty `prefix` would delete all keys, locks inclu
 pub(crate) fn run(params: &mut Params<'_>) -> Prepared<TxnDoneBody, TxnBody> {
     let options = WriteOptions::take(&mut params.query)?;
     let record = params.record();
+    let rights = params.rights.clone();
     answer_to(async move |api, body: TxnBody| {
         check_length(&api.cluster, &body)?;
         let txn = transaction(body)?;
@@ -34,8 +36,9 @@ pub(crate) fn run(params: &mut Params<'_>) -> Prepared<TxnDoneBody, TxnBody> {
         if !(then.is_empty() && otherwise.is_empty()) {
             record.set([&then[..], &otherwise[..]].concat());
         }
-        check_access(&txn)?;
-        let done = options.kv(&api.cluster).txn(txn).await?;
+        check_access(&rights, &txn)?;
+        let kv = options.kv(&api.cluster);
+        let done = rights.scope(kv.txn(txn)).await?;
         record.set(if done.succeeded { then } else { otherwise });
         Ok(TxnDoneBody {
             revision: done.revision,
@@ -84,15 +87,15 @@ fn check_length(cluster: &Cluster, body: &TxnBody) -> Result<(), ApiError> {
 }
 
 /// Checks the keys of both branches. Every range is a key or a prefix, so its start stands for it.
-fn check_access(txn: &KvTxn) -> Result<(), ApiError> {
+fn check_access(rights: &Rights, txn: &KvTxn) -> Result<(), ApiError> {
     for compare in &txn.compare {
-        check_keys(&compare.key, false)?;
+        check_keys(rights, &compare.key, false)?;
     }
     txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
-        KvOp::Put { key, .. } | KvOp::Delete { key } => check_keys(key, true),
-        KvOp::DeleteRange { range } => check_keys(range.start(), true),
-        KvOp::Range { range, .. } => check_keys(range.start(), false),
-        _ => check_keys("", true),
+        KvOp::Put { key, .. } | KvOp::Delete { key } => check_keys(rights, key, true),
+        KvOp::DeleteRange { range } => check_keys(rights, range.start(), true),
+        KvOp::Range { range, .. } => check_keys(rights, range.start(), false),
+        _ => check_keys(rights, "", true),
     })
 }
 

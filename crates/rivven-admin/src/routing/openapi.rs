@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
+use rivven_cluster::identity::Rights;
 use serde::de::{Error as _, value::Error};
 use serde_json::{Map, Value, json};
 
@@ -147,6 +148,7 @@ fn parameters(route: &Route) -> Result<(Rules, Vec<Parameter>), Error> {
             argument: "1",
             query: Query::recording(given),
             headers: &HeaderMap::new(),
+            rights: Rights::MEMBER,
             rules: Rules::new(route.permission, route.cost),
         };
         let prepared = (route.prepare)(&mut params).map(|_| params.rules);

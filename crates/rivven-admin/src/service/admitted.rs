@@ -12,7 +12,7 @@ use hyper::{
     header::RETRY_AFTER,
     http::{request, response},
 };
-use rivven_cluster::transport::admission::Cost;
+use rivven_cluster::{identity::Rights, transport::admission::Cost};
 use tokio::time::Instant;
 
 use crate::{
@@ -35,6 +35,7 @@ pub(super) fn read<'a>(
     api: &'a Arc<Api>,
     head: &'a request::Parts,
     rules: &Rules,
+    rights: &'a Rights,
     run: Run,
 ) -> BoxFuture<'a, Answer> {
     let cost = rules.cost;
@@ -45,7 +46,17 @@ pub(super) fn read<'a>(
         async move {
             let run = match run {
                 Some(run) => run,
-                None => routing::find(&head.method, head.uri.path(), head.uri.query(), &head.headers)?.1,
+                None => {
+                    let uri = &head.uri;
+                    routing::find(
+                        &head.method,
+                        uri.path(),
+                        uri.query(),
+                        &head.headers,
+                        rights.clone(),
+                    )?
+                    .1
+                }
             };
             // Read the version of the partition map before building the response, so that the version is never newer
             // than the response.

@@ -27,11 +27,15 @@ use crate::{
 };
 
 pub(super) fn register(router: &Router, node: &Arc<Node>) {
-    router.serve(AppendMany, node, async |node, requests| {
-        Ok(appends::append_many(&node, requests).await)
+    let appender = Arc::clone(node);
+    router.register_with_rights::<AppendMany, _, _>(move |_, rights, requests| {
+        let node = Arc::clone(&appender);
+        async move { Ok(appends::append_many(&node, &rights, requests).await) }
     });
-    router.serve(ReadMany, node, async |node, request| {
-        Ok(reads::read_many(&node, request).await)
+    let reader = Arc::clone(node);
+    router.register_with_rights::<ReadMany, _, _>(move |_, rights, request| {
+        let node = Arc::clone(&reader);
+        async move { Ok(reads::read_many(&node, &rights, request).await) }
     });
     router.serve(DeleteBefore, node, async |node, (target, offset)| {
         respond(delete_before(&node, target, offset).await)

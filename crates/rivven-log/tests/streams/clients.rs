@@ -8,7 +8,7 @@ use rivven_cluster::{
     identity::{self, KeyGrant, KeyGrants, Label, Roles, SanTemplate},
     transport::{CallCtx, methods},
 };
-use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Reader, Sequence};
+use rivven_log::{LogClient, LogError, MAX_RECORD_BYTES, PartitionLog, Reader, RestoredEpochs, Sequence};
 use tokio::time::{sleep, timeout};
 
 use crate::nodes::{LogNodes, TIMEOUT, append, check, record, until};
@@ -292,6 +292,10 @@ async fn grants_hold_in_calls_for_many_partitions_and_for_deletions() {
             assert_eq!(code(fetched), "topic-not-granted");
         }
     }
+
+    // The right to append does not include the right to restore, which would pass the gate of a topic being restored.
+    let restored = own[0].restore(0, &[], RestoredEpochs::Saved).await;
+    assert_eq!(code(restored), "role-not-allowed");
 
     // The right to append does not include the right to delete.
     assert_eq!(code(own[0].delete_before(1).await), "topic-not-granted");

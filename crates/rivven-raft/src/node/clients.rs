@@ -5,11 +5,15 @@ pub(crate) mod departure;
 pub(crate) mod load;
 pub(crate) mod reply_cache;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use rivven_raft_client::submit::Proposal;
-use rivven_raft_proto::{StateMachine, command::ClientCommand, wire::ProposeResponse};
-use rivven_transport_rpc::identity::Principal;
+use rivven_raft_proto::{
+    StateMachine,
+    command::{ClientCommand, Sender},
+    wire::ProposeResponse,
+};
+use rivven_transport_rpc::identity::{Principal, Rights};
 use tokio::time::Instant;
 
 use self::load::InFlight;
@@ -18,18 +22,34 @@ use crate::{
     node::{Inner, cut_off::without_leader},
 };
 
+/// Rights with which a handle of the node acts: those of a member, unless [`Rights::scope`] names a sender.
+pub(crate) fn rights_of_handle() -> Rights {
+    Principal::current().map_or(Rights::MEMBER, Rights::of)
+}
+
 impl Inner {
-    /// Counts proposals of the client whose request the current task handles, and waits until they have their
+    /// Client that a proposal with `rights` names, once the cluster records the names of clients.
+    pub(crate) fn sender(&self, rights: &Rights) -> Option<Sender> {
+        let level = self.shared.numbers().rivven_level;
+        let principal = rights.sender().filter(|_| level >= ClientCommand::LEVEL)?;
+        Some(Sender {
+            principal: Arc::clone(principal),
+            level,
+        })
+    }
+
+    /// Counts proposals of the client that has `rights`, and waits until they have their
     /// turn at its rate. `None` if the request comes from a member.
     ///
     /// # Errors
     /// Response to each of the proposals: the client exceeds its quota, or they pile up because there is no quorum.
     pub(crate) async fn admit_proposals(
         &self,
+        rights: &Rights,
         proposals: &[Proposal],
         deadline: Instant,
     ) -> Result<Option<InFlight<'_>>, ProposeResponse> {
-        let Some(client) = Principal::current() else {
+        let Some(client) = rights.sender() else {
             return Ok(None);
         };
         let per_second = self.shared.numbers().client_limits.requests_per_second;
@@ -57,13 +77,13 @@ impl Inner {
         Some(format!("node {} {cause}", self.node_id))
     }
 
-    /// Waits until a read of the client whose request the current task handles has its turn at the client's rate. Reads
+    /// Waits until a read of the client that has `rights` has its turn at the client's rate. Reads
     /// of members have it at once.
     ///
     /// # Errors
     /// Its turn comes after `deadline`.
-    pub(crate) async fn admit_read(&self, deadline: Instant) -> Result<(), Refusal> {
-        let Some(client) = Principal::current() else {
+    pub(crate) async fn admit_read(&self, rights: &Rights, deadline: Instant) -> Result<(), Refusal> {
+        let Some(client) = rights.sender() else {
             return Ok(());
         };
         let per_second = self.shared.numbers().client_limits.requests_per_second;
@@ -78,9 +98,9 @@ impl Inner {
         self.client_loads.charge(client, bytes, per_second)
     }
 
-    /// Counts the replies to the client whose request the current task handles. A transaction can read much.
-    pub(crate) fn charge_replies(&self, responses: &[ProposeResponse]) {
-        let Some(client) = Principal::current() else {
+    /// Counts the replies to the client that has `rights`. A transaction can read much.
+    pub(crate) fn charge_replies(&self, rights: &Rights, responses: &[ProposeResponse]) {
+        let Some(client) = rights.sender() else {
             return;
         };
         let bytes = responses.iter().map(|response| match response {

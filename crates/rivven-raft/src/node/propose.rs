@@ -9,19 +9,20 @@ use rivven_raft_client::{
 };
 use rivven_raft_proto::{
     FinalizeError, ProposeError, StateMachine,
-    command::{ClientCommand, LogCommand, Sender},
+    command::{LogCommand, Sender},
     error::leader_replaced,
     limits::ProposalLimits,
     system::{Needs, SystemCommand},
     wire::ProposeResponse,
 };
-use rivven_transport_rpc::{CallError, identity::Principal};
+use rivven_transport_rpc::CallError;
 use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     RaftNode, Refusal,
     core::{CoreHandle, leader_lease::await_renewal},
+    node::clients::rights_of_handle,
     node::{
         Inner,
         features::{MemberLevels, check_members},
@@ -101,9 +102,7 @@ impl Proposer for Inner {
     }
 
     fn client(&self) -> Option<Sender> {
-        let level = self.shared.numbers().rivven_level;
-        let principal = Principal::current().filter(|_| level >= ClientCommand::LEVEL)?;
-        Some(Sender { principal, level })
+        self.sender(&rights_of_handle())
     }
 
     fn attempt<'a>(&'a self, proposals: &'a [Proposal], deadline: Instant) -> Attempting<'a> {
@@ -116,7 +115,10 @@ impl Proposer for Inner {
                 let cause = self.no_quorum().unwrap_or_else(|| "no leader is known".into());
                 return Ok(Attempt::Retry(cause));
             };
-            let load = match self.admit_proposals(proposals, deadline).await {
+            let load = match self
+                .admit_proposals(&rights_of_handle(), proposals, deadline)
+                .await
+            {
                 Ok(load) => load,
                 Err(response) => return Ok(Attempt::answered(leader, count, Ok(vec![response; count]))),
             };

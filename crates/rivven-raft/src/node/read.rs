@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::RETRY_INTERVAL;
 use crate::{
     RaftNode,
-    node::{Inner, outcomes::End, read_index::ReadIndexFailure},
+    node::{Inner, clients::rights_of_handle, outcomes::End, read_index::ReadIndexFailure},
     state::erased::{ErasedMachine, typed},
     wire::Freshness,
 };
@@ -54,7 +54,8 @@ impl<S: StateMachine> RaftNode<S> {
         if consistency != Consistency::Stale {
             self.inner().abandoned.check_read()?;
         }
-        let admitted = self.inner().admit_read(Instant::now() + within).await;
+        let rights = rights_of_handle();
+        let admitted = self.inner().admit_read(&rights, Instant::now() + within).await;
         admitted.map_err(ReadError::Refused)?;
         let read = |machine: &dyn ErasedMachine| read(typed(machine));
         self.inner().read_erased(consistency, within, read).await

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rivven_raft_client::submit::{Proposal, Proposer};
+use rivven_raft_client::submit::Proposal;
 use rivven_raft_proto::{
     Consistency, ReadError,
     command::{ClientCommand, Namespace},
@@ -18,7 +18,7 @@ use rivven_raft_proto::{
 };
 use rivven_transport_rpc::{
     Caller, Rejection,
-    identity::{Principal, Role},
+    identity::{Rights, Role},
 };
 use tokio::time::{Instant, timeout};
 
@@ -51,6 +51,7 @@ pub(super) enum Via {
 pub(super) async fn propose_many(
     node: Arc<Inner>,
     caller: Caller,
+    rights: Rights,
     proposals: Vec<WireProposal>,
     via: Via,
 ) -> Result<Vec<ProposeResponse>, Rejection> {
@@ -78,7 +79,7 @@ pub(super) async fn propose_many(
     {
         return Ok(vec![response; proposals.len()]);
     }
-    let load = match node.admit_proposals(&unchecked, caller.deadline).await {
+    let load = match node.admit_proposals(&rights, &unchecked, caller.deadline).await {
         Ok(load) => load,
         Err(response) => return Ok(vec![response; proposals.len()]),
     };
@@ -88,7 +89,14 @@ pub(super) async fn propose_many(
     let unanswered = observer
         .as_ref()
         .and_then(|observer| observer.remember(&proposals));
-    let (accepted, refused) = check_all(&node, caller.role, proposals, unchecked, observer.as_ref());
+    let (accepted, refused) = check_all(
+        &node,
+        caller.role,
+        &rights,
+        proposals,
+        unchecked,
+        observer.as_ref(),
+    );
     let responses = match via {
         Via::Leader => {
             node.propose_here(caller.peer.node, &accepted, caller.deadline)
@@ -96,11 +104,11 @@ pub(super) async fn propose_many(
         }
         Via::Relay => relay::propose(&node, &accepted, caller.deadline).boxed().await,
     };
-    node.charge_replies(&responses);
+    node.charge_replies(&rights, &responses);
     let mut room = ProposeMany::MAX_REPLY_BYTES;
     let mut responses = responses
         .into_iter()
-        .map(|response| fit(&node, &mut room, response));
+        .map(|response| fit(&node, &rights, &mut room, response));
     // There is a response for each accepted proposal.
     let all = refused
         .into_iter()
@@ -130,15 +138,16 @@ fn unchecked(node: &Inner, proposal: &WireProposal) -> Proposal {
 fn check_all(
     node: &Inner,
     role: Option<Role>,
+    rights: &Rights,
     proposals: Vec<WireProposal>,
     unchecked: Vec<Proposal>,
     observer: Option<&Observer>,
 ) -> (Vec<Proposal>, Vec<Option<ProposeResponse>>) {
     let mut accepted = Vec::with_capacity(proposals.len());
     let mut refused = Vec::with_capacity(proposals.len());
-    let client = node.client();
+    let client = node.sender(rights);
     for (proposal, unchecked) in proposals.into_iter().zip(unchecked) {
-        match check(node.shared.machine_type(), role, &proposal) {
+        match check(node.shared.machine_type(), role, rights, &proposal) {
             Ok(needs) => {
                 refused.push(None);
                 let proposal = Proposal { needs, ..unchecked };
@@ -159,7 +168,7 @@ fn check_all(
 }
 
 /// Caches a reply that does not fit into the message, until the caller fetches it.
-fn fit(node: &Inner, room: &mut usize, response: ProposeResponse) -> ProposeResponse {
+fn fit(node: &Inner, rights: &Rights, room: &mut usize, response: ProposeResponse) -> ProposeResponse {
     let ProposeResponse::Done { reply } = response else {
         return response;
     };
@@ -167,7 +176,7 @@ fn fit(node: &Inner, room: &mut usize, response: ProposeResponse) -> ProposeResp
         *room = left;
         return ProposeResponse::Done { reply };
     }
-    let client = Principal::current().map(|client| client.name.clone());
+    let client = rights.sender().map(|client| client.name.clone());
     ProposeResponse::Held {
         ticket: node.reply_cache().put(client, reply, entropy(), Instant::now()),
     }
@@ -207,7 +216,12 @@ fn is_renewal(machine_type: MachineType, proposal: &WireProposal) -> bool {
 }
 
 /// Validates a proposal like the node that it came from, and returns its requirements.
-fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal) -> Result<Needs, Refusal> {
+fn check(
+    machine_type: MachineType,
+    role: Option<Role>,
+    rights: &Rights,
+    proposal: &WireProposal,
+) -> Result<Needs, Refusal> {
     let malformed = |error: &dyn std::fmt::Display| Refusal::new("malformed-request", error.to_string());
     let body = match Namespace::of(proposal.namespace) {
         // Members name the client that has called them. A client itself is named by its certificate.
@@ -216,7 +230,7 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
             let command = command.ok_or_else(|| malformed(&"the name of the client is missing"))?;
             let namespace = command.namespace;
             let body = command.body;
-            return check(machine_type, role, &WireProposal { namespace, body });
+            return check(machine_type, role, rights, &WireProposal { namespace, body });
         }
         Some(Namespace::System) => {
             let command = SystemCommand::from_proposal(&proposal.body).map_err(|error| malformed(&error))?;
@@ -235,33 +249,29 @@ fn check(machine_type: MachineType, role: Option<Role>, proposal: &WireProposal)
             return Err(Refusal::new("unknown-namespace", message));
         }
     };
-    let caller = Principal::current();
-    (machine_type.check)(
-        role,
-        caller.as_ref().and_then(|caller| caller.access.keys()),
-        &body,
-    )
+    (machine_type.check)(role, rights.keys(), &body)
 }
 
 /// Answers a read of an external client. Only the leader or a relay answers reads that must not be stale.
 pub(super) async fn query(
     node: Arc<Inner>,
     caller: Caller,
+    rights: Rights,
     query: WireQuery,
     via: Via,
 ) -> Result<WireQueryResponse, Rejection> {
     let Some(role) = caller.role else {
         return Ok(WireQueryResponse::Refused(not_allowed(None)));
     };
-    let sender = Principal::current();
-    let keys = sender.as_ref().and_then(|sender| sender.access.keys());
+    let sender = rights.sender();
+    let keys = rights.keys();
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     if let Some(elsewhere) = send_elsewhere(&node, &query, via) {
         return Ok(elsewhere);
     }
     let limits = node.shared.numbers().client_limits;
     let loads = Arc::clone(&node.client_loads);
-    let admitted = match &sender {
+    let admitted = match sender {
         Some(client) => {
             let waits = query.wait.is_some();
             loads.read(&client.name, waits, &limits, caller.deadline).await
@@ -280,9 +290,7 @@ pub(super) async fn query(
     } else {
         left
     };
-    let restricted = sender
-        .as_ref()
-        .filter(|_| keys.is_some() && node.limits_clients());
+    let restricted = sender.filter(|_| keys.is_some() && node.limits_clients());
     let read = node
         .read_erased(query.consistency, within, |machine| {
             let answer = machine.query(role, keys, &query.body)?;
@@ -296,7 +304,7 @@ pub(super) async fn query(
     Ok(match read {
         Ok(read) => match read.value {
             Ok(body) => {
-                if let Some(client) = &sender {
+                if let Some(client) = sender {
                     node.charge_answer(&client.name, body.len());
                 }
                 WireQueryResponse::Answer {

@@ -7,7 +7,7 @@ use rivven_raft_proto::{
     machine::not_allowed,
     watch::wire::{PollPosition, WatchAnswer, WatchPoll, WatchResults},
 };
-use rivven_transport_rpc::{Caller, Rejection, identity::Principal};
+use rivven_transport_rpc::{Caller, Rejection, identity::Rights};
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -31,6 +31,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(2);
 pub(super) async fn poll(
     node: Arc<Inner>,
     caller: Caller,
+    rights: Rights,
     poll: WatchPoll,
 ) -> Result<WatchAnswer, Rejection> {
     if poll.wanted.len().max(poll.ended.len()) > WatchPoll::MAX_WATCHES {
@@ -44,12 +45,11 @@ pub(super) async fn poll(
     }
     let shared = Arc::clone(&node.shared);
     let loads = Arc::clone(&node.client_loads);
-    let client = Principal::current();
     let limits = shared.numbers().client_limits;
-    if let Err(refusal) = node.admit_read(caller.deadline).await {
+    if let Err(refusal) = node.admit_read(&rights, caller.deadline).await {
         return Ok(refuse_all(&poll, &refusal));
     }
-    let (session, number) = match enter(&node, &poll, limits.watches).await {
+    let (session, number) = match enter(&node, &rights, &poll, limits.watches).await {
         Ok(entered) => entered,
         Err(answer) => return Ok(answer),
     };
@@ -59,7 +59,7 @@ pub(super) async fn poll(
         continues: false,
     };
     let wait = Duration::from_millis(poll.wait_ms.into()).min(WatchPoll::MAX_WAIT);
-    let Some(refused) = update(&node, &caller, &session, (number, poll)).await else {
+    let Some(refused) = update(&node, &caller, &rights, &session, (number, poll)).await else {
         return Ok(WatchAnswer::Unsupported);
     };
     let until = Instant::now()
@@ -78,7 +78,7 @@ pub(super) async fn poll(
         results = results(&shared, &session, number, until) => results,
         cause = cut_off.suspect() => return Ok(WatchAnswer::Failed(cause)),
     };
-    if let Some(client) = client {
+    if let Some(client) = rights.sender() {
         loads.charge(&client.name, bytes, limits.requests_per_second);
     }
     answer.results.extend(refused);
@@ -102,9 +102,14 @@ impl Drop for Call<'_> {
 }
 
 /// Finds or opens the session of a call, and waits for the call before it. Returns the number of the call.
-async fn enter(node: &Inner, poll: &WatchPoll, most: usize) -> Result<(Arc<Session>, u64), WatchAnswer> {
+async fn enter(
+    node: &Inner,
+    rights: &Rights,
+    poll: &WatchPoll,
+    most: usize,
+) -> Result<(Arc<Session>, u64), WatchAnswer> {
     let sessions = &node.shared.readers.sessions;
-    let client = Principal::current();
+    let client = rights.sender().cloned();
     let name = client.as_ref().map_or("a member", |client| &client.name);
     let may_redirect = match poll.position {
         PollPosition::Open {
@@ -157,12 +162,13 @@ fn refuse_all(poll: &WatchPoll, refusal: &Refusal) -> WatchAnswer {
 async fn update(
     node: &Inner,
     caller: &Caller,
+    rights: &Rights,
     session: &Session,
     (number, poll): (u64, WatchPoll),
 ) -> Option<Vec<(u64, Result<KvAnswer, Refusal>)>> {
-    let client = Principal::current();
+    let client = rights.sender().cloned();
     let most = node.shared.numbers().client_limits.watches;
-    let keys = client.as_ref().and_then(|client| client.access.keys());
+    let keys = rights.keys();
     let observer = Observer::of(node.driver.observer.get(), caller.role);
     let read = node.shared.read_erased(|machine| {
         let store = machine.queried_store()?;

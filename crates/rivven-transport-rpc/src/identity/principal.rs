@@ -12,7 +12,7 @@ tokio::task_local! {
 
 /// Authenticated sender of a request, as the cluster counts and records it.
 ///
-/// Handlers find it with [`Principal::current`]. Requests of other members have none: members act for their own
+/// Handlers find it in their [`Rights`](super::Rights). Requests of other members have none: members act for their own
 /// callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
@@ -26,7 +26,8 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// Sender of the request that the current task handles. Tasks that it spawns do not inherit it.
+    /// Sender of the request that the current task handles. Tasks that it spawns do not inherit it, so use it
+    /// for names in logs, and check permissions with [`Rights`](super::Rights).
     #[must_use]
     pub fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use crate::{Rejection, identity::Principal};
+use crate::{
+    Rejection,
+    identity::{Principal, Rights},
+};
 
 /// Permission and resources that a client needs to call a method. See
 /// [`Method::DECLARATION`](crate::Method::DECLARATION).
@@ -72,13 +75,11 @@ impl<Request, Response> Declaration<Request, Response> {
 
     /// Returns the refusal for `request` if its sender lacks the declared permission. Members of the cluster need no
     /// permission.
-    pub(crate) fn refusal(&self, request: &Request) -> Option<Result<Response, Rejection>> {
+    pub(crate) fn refusal(&self, request: &Request, rights: &Rights) -> Option<Result<Response, Rejection>> {
         let grant = self.grant.as_ref()?;
-        let sender = Principal::current()?;
-        let is_granted = sender
-            .access
-            .allows_keys(&(grant.prefix)(request), grant.is_write);
-        (!is_granted).then(|| (grant.refuse)(request, &sender))
+        let sender = rights.sender()?;
+        let is_granted = rights.allows_keys(&(grant.prefix)(request), grant.is_write);
+        (!is_granted).then(|| (grant.refuse)(request, sender))
     }
 }
 

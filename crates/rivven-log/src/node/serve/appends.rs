@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::{
     Lapsed, Outcome,
+    identity::Rights,
     transport::{CallError, Rejection},
 };
 use tokio::{
@@ -51,11 +52,15 @@ const MIN_GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs many appends concurrently. If one partition is much slower than the others, its result is reported as unknown,
 /// so that it does not delay the other results.
-pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) -> Vec<Gathered> {
+pub(super) async fn append_many(
+    node: &Arc<Node>,
+    rights: &Rights,
+    requests: Vec<AppendRequest>,
+) -> Vec<Gathered> {
     let began = Instant::now();
     let mut results = vec![Gathered::Unknown; requests.len().min(MAX_PIECES)];
     let appends = results.iter_mut().zip(requests).map(|(slot, request)| {
-        granted_append(node, request).map(|result| {
+        granted_append(node, rights, request).map(|result| {
             *slot = match result {
                 Ok(offset) => Gathered::Final(Ok(offset)),
                 Err(Stop::Refused(Refusal::OutOfSequence { expected: 0 })) => Gathered::NotDone,
@@ -73,8 +78,8 @@ pub(super) async fn append_many(node: &Arc<Node>, requests: Vec<AppendRequest>) 
     results
 }
 
-async fn granted_append(node: &Arc<Node>, request: AppendRequest) -> Result<u64, Stop> {
-    request.target.check_grant(true)?;
+async fn granted_append(node: &Arc<Node>, rights: &Rights, request: AppendRequest) -> Result<u64, Stop> {
+    request.target.check_grant(rights, true)?;
     paced_append(node, request, Call::Shared).await
 }
 

@@ -6,7 +6,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, FuturesUnordered},
 };
-use rivven_cluster::{Lapsed, transport::admission::idle};
+use rivven_cluster::{Lapsed, identity::Rights, transport::admission::idle};
 use tokio::time::timeout;
 
 use super::led::{Led, NEW_LEADER_TIMEOUT, Stop};
@@ -30,12 +30,16 @@ const SHARED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads many partitions in one call. Waits until any of them has new records or another change to report, and answers
 /// only for those partitions.
-pub(super) async fn read_many(node: &Arc<Node>, request: ReadManyRequest) -> ReadManyResponse {
+pub(super) async fn read_many(
+    node: &Arc<Node>,
+    rights: &Rights,
+    request: ReadManyRequest,
+) -> ReadManyResponse {
     let parts = request.parts.into_iter().take(MAX_PIECES);
     // If the caller may not read a partition, list that partition in the answer with no result. The client then reads
     // the partition in a separate call, which returns the reason for the refusal.
     let find = |target: &Target| {
-        target.check_grant(false).ok()?;
+        target.check_grant(rights, false).ok()?;
         Led::find(node, target).ok()
     };
     let mut parts: Vec<_> = parts

@@ -135,6 +135,23 @@ async fn no_handler_runs_without_the_grant() {
     node.call_as_current::<Fetch>("foreign", 1).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn rights_hold_in_a_task_that_the_handler_spawns() {
+    let node = Node::new();
+    node.router
+        .register_with_rights::<Change, _, _>(async |_, rights, _| {
+            let check = tokio::spawn(async move {
+                let name = rights
+                    .scope(async { Principal::current().unwrap().name.clone() })
+                    .await;
+                format!("{name} {}", rights.allows_keys("files/foreign", false))
+            });
+            Ok(check.await.unwrap())
+        });
+    let answer = node.call::<Change>("a", 1).await.unwrap();
+    assert_eq!(postcard::from_bytes::<String>(&answer).unwrap(), "a false");
+}
+
 #[test]
 fn an_undeclared_method_of_this_project_is_served_only_to_members() {
     let node = Node::new();
