@@ -8,6 +8,7 @@ mod stream;
 
 use std::{future::Future, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
+use rivven_cluster::transport::internal::prepare_for_client;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 
 use self::{connection::Incoming, limits::Limits};
@@ -118,8 +119,7 @@ pub(crate) async fn serve(
         while connections.try_join_next().is_some() {}
         match accepted {
             Ok((stream, remote)) => {
-                // Answers are written whole or in large pieces, so Nagle's algorithm would only delay them.
-                let _ = stream.set_nodelay(true);
+                let _ = prepare_for_client(&stream);
                 let Some(entry) = limits.enter(remote) else {
                     continue;
                 };

@@ -76,7 +76,9 @@ mod source_pace;
 mod standby;
 mod tcp;
 mod tcp_dial;
+mod tcp_hold;
 mod tcp_listener;
+pub(crate) mod tcp_options;
 #[cfg(test)]
 mod tests;
 mod tls_client;
@@ -535,6 +537,7 @@ fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
     Ok(TcpClient {
         tls: Arc::new(tls).into(),
         entries: Mutex::default(),
+        held: tcp_hold::Held::default(),
     })
 }
 

@@ -107,6 +107,7 @@ pub(super) struct TcpClient {
     pub(super) tls: TlsConnector,
     /// Addresses at which a node was discovered, the latest first.
     pub(super) entries: Mutex<Addresses>,
+    pub(super) held: super::tcp_hold::Held,
 }
 
 impl Shared {

@@ -38,6 +38,7 @@ use super::{
     route::{DialError, Route},
     shared::{Shared, TcpClient},
     tcp::connection::connection_error,
+    tcp_hold::Hanging,
     trust::Side,
 };
 use crate::identity::dns_name;
@@ -48,8 +49,38 @@ use crate::identity::dns_name;
 /// The node may just be busy with the handshakes of other clients. A second attempt would add to that load.
 const QUEUED_STAGGER: Duration = Duration::from_secs(2);
 
-/// Number of further connections to addresses at which an attempt hangs. All begin within [`BUSY_HANDSHAKE_TIMEOUT`].
+/// Replaces [`QUEUED_STAGGER`] while a client knows only one entry, which is then probably a load balancer.
+///
+/// A client needs 4 s to notice that its connection leads to a frozen node. The rest of a usual time limit of 10 s must
+/// suffice for several attempts, because each may reach that node again.
+const BALANCER_STAGGER: Duration = Duration::from_millis(750);
+
+/// Number of further connections to addresses at which an attempt hangs. The addresses take turns.
 const MAX_REPEATS: usize = 3;
+const MAX_BALANCER_REPEATS: usize = 6;
+
+/// Attempts that follow while others hang.
+struct Repeats<A> {
+    addrs: Vec<A>,
+    /// Time for which an established TCP connection holds back the next attempt.
+    stagger: Duration,
+}
+
+impl<A: Clone> Repeats<A> {
+    fn of_nodes(addrs: Vec<A>) -> Self {
+        Self {
+            addrs: addrs.into_iter().cycle().take(MAX_REPEATS).collect(),
+            stagger: QUEUED_STAGGER,
+        }
+    }
+
+    fn of_balancer(addr: A) -> Self {
+        Self {
+            addrs: vec![addr; MAX_BALANCER_REPEATS],
+            stagger: BALANCER_STAGGER,
+        }
+    }
+}
 
 pub(super) async fn reach_peer(
     shared: &Shared,
@@ -72,6 +103,7 @@ pub(super) async fn reach_peer(
             .partition(|entry| peer.addrs().contains(entry));
         addrs.extend(own.into_iter().chain(others));
     }
+    let hanging = &Hanging::default();
     let attempt = |addr, is_queued: Arc<AtomicBool>| async move {
         let until = Instant::now() + DIAL_TIMEOUT;
         let remotes = resolve(shared, &addr, until).await?;
@@ -85,12 +117,23 @@ pub(super) async fn reach_peer(
             addr: &addr,
             remote,
             node: Some(peer.node),
+            hanging,
         };
         target.handshake(shared, client, socket).await
     };
-    let mut repeatable = addrs.clone();
-    repeatable.retain(|addr| entries.contains(addr));
-    staggered(shared, addrs, repeatable, attempt).await
+    let repeats = match entries.as_slice() {
+        [only] if !peer.addrs().contains(only) => Repeats::of_balancer(only.clone()),
+        _ => Repeats::of_nodes(
+            addrs
+                .iter()
+                .filter(|addr| entries.contains(addr))
+                .cloned()
+                .collect(),
+        ),
+    };
+    let connection = staggered(shared, addrs, repeats, attempt).await?;
+    client.held.hold(hanging, &shared.upkeep);
+    Ok(connection)
 }
 
 /// Connects to whichever node answers at `remote`, to which `addr` resolves.
@@ -100,30 +143,35 @@ pub(super) async fn reach_any(
     addr: &PeerAddr,
     remote: SocketAddr,
 ) -> Result<Connection, DialError> {
+    let hanging = &Hanging::default();
     let attempt = |remote, _| async move {
         let socket = connect(remote, Instant::now() + DIAL_TIMEOUT).await?;
         let target = Target {
             addr,
             remote,
             node: None,
+            hanging,
         };
         target.handshake(shared, client, socket).await
     };
-    staggered(shared, vec![remote], vec![remote], attempt).await
+    let connection = staggered(shared, vec![remote], Repeats::of_nodes(vec![remote]), attempt).await?;
+    client.held.hold(hanging, &shared.upkeep);
+    Ok(connection)
 }
 
 /// Tries `addrs` in their order, until one answers. An attempt sets its flag once its TCP connection is established.
 ///
-/// While an attempt hangs, the `repeatable` addresses are tried again. Each may be a load balancer, which has passed the
+/// While an attempt hangs, the addresses of `repeats` are tried again. Each may be a load balancer, which has passed the
 /// first connection to a frozen node.
 async fn staggered<A: Clone, F: Future<Output = Result<Connection, DialError>>>(
     shared: &Shared,
     addrs: Vec<A>,
-    repeatable: Vec<A>,
+    repeats: Repeats<A>,
     attempt: impl Fn(A, Arc<AtomicBool>) -> F,
 ) -> Result<Connection, DialError> {
     let mut addrs = addrs.into_iter();
-    let mut repeats = Vec::from_iter(repeatable.into_iter().cycle().take(MAX_REPEATS)).into_iter();
+    let queued_stagger = repeats.stagger;
+    let mut repeats = repeats.addrs.into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut causes = Vec::new();
     let mut next = addrs.next();
@@ -134,7 +182,7 @@ async fn staggered<A: Clone, F: Future<Output = Result<Connection, DialError>>>(
         let stagger = async {
             sleep(DIAL_STAGGER).await;
             if is_repeat || is_queued.load(Ordering::Relaxed) {
-                let wait = QUEUED_STAGGER + shared.handshake_delay();
+                let wait = queued_stagger + shared.handshake_delay();
                 sleep(shared.pause_limit.handshake_wait(wait)).await;
             }
         };
@@ -173,6 +221,7 @@ struct Target<'a> {
     addr: &'a PeerAddr,
     remote: SocketAddr,
     node: Option<NodeId>,
+    hanging: &'a Hanging,
 }
 
 impl Target<'_> {
@@ -211,7 +260,7 @@ impl Target<'_> {
         client: &TcpClient,
         socket: TcpStream,
     ) -> Option<io::Result<Connection>> {
-        let handshake = async {
+        let handshake = async |socket: TcpStream| {
             socket.set_nodelay(true)?;
             let name = ServerName::try_from(name).map_err(io::Error::other)?;
             // A relay finds the wanted node among the protocols. No node selects that one.
@@ -225,6 +274,7 @@ impl Target<'_> {
                 .map(Connection::Tcp)
         };
         let time_limit = BUSY_HANDSHAKE_TIMEOUT + shared.handshake_delay();
+        let handshake = self.hanging.during(socket, handshake);
         timeout(time_limit, Box::pin(handshake)).await.ok()
     }
 

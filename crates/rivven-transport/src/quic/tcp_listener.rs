@@ -33,6 +33,7 @@ use super::{
     route::DialError,
     shared::Shared,
     tcp::connection::connection_error,
+    tcp_options::prepare_for_client,
 };
 use crate::identity::dns_name;
 
@@ -165,7 +166,7 @@ impl Listener {
     /// Reads the `ClientHello`, and routes the connection. Returns the connection if it is meant for this node and is
     /// still open. If it is meant for another node, starts a relay to that node and returns `None`.
     async fn route(&self, mut stream: TcpStream) -> io::Result<Option<StartHandshake<TcpStream>>> {
-        stream.set_nodelay(true)?;
+        prepare_for_client(&stream)?;
         let (accepted, bytes) = read_client_hello(&mut stream).await?;
         // Skip a client that has hung up while it waited in the listen queue. A handshake for that client would only
         // delay the clients behind it, until they give up too.
@@ -188,7 +189,7 @@ impl Listener {
             io::Error::other(refusal)
         })?;
         let mut onward = self.connect(node).await.ok_or(io::ErrorKind::HostUnreachable)?;
-        onward.set_nodelay(true)?;
+        prepare_for_client(&onward)?;
         onward.write_all(&[&[RELAYED], bytes.as_slice()].concat()).await?;
         // Wait for the first byte from the target node. Returning earlier would release this node's handshake permit
         // before the target node has counted the connection against its own handshake limit.

@@ -312,6 +312,35 @@ async fn a_frozen_node_behind_a_balancer_costs_a_second_attempt() {
 }
 
 #[tokio::test]
+async fn a_connection_to_a_frozen_node_stays_open_until_that_node_answers() {
+    let ca = authority();
+    let one = node(&ca, 1).start().unwrap();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let to = one.local_addr().unwrap();
+    let balancing = tokio::spawn(async move {
+        let (frozen, _) = listener.accept().await.unwrap();
+        let (mut passed, _) = listener.accept().await.unwrap();
+        let mut node = TcpStream::connect(to).await.unwrap();
+        TaskGroup::current().spawn(async move {
+            drop(tokio::io::copy_bidirectional(&mut passed, &mut node).await);
+        });
+        frozen
+    });
+    let client = quic(identity_of(&ca, &client("app"))).carrier(Carrier::Tcp);
+    let client = client.start().unwrap();
+    client.discover(addr.into(), ctx(8_000)).await.unwrap();
+
+    let mut frozen = balancing.await.unwrap();
+    let mut hello = Vec::new();
+    let closing = tokio::time::timeout(Duration::from_millis(300), frozen.read_to_end(&mut hello));
+    assert!(closing.await.is_err(), "the client has closed it");
+    frozen.write_u8(0).await.unwrap();
+    let closing = tokio::time::timeout(Duration::from_secs(10), frozen.read_to_end(&mut hello));
+    assert!(closing.await.is_ok(), "the client still holds it");
+}
+
+#[tokio::test]
 async fn an_ingress_can_route_by_the_dialled_name_or_by_the_internal_one() {
     call_through(false, |_, hello| has_host_name(hello))
         .await
