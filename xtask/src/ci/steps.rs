@@ -267,6 +267,7 @@ const PEERS: &[Row] = &[
     ("beside-etcd", "xtask cluster-test --require-hosts beside-etcd"),
     ("etcd-under-load", "xtask cluster-test --require-hosts etcd-under-load"),
     ("kafka-clients", "xtask cluster-test --require-hosts kafka-clients"),
+    ("haproxy", "xtask cluster-test --require-hosts haproxy --duration 120"),
     ("monitoring", "xtask cluster-test --require-hosts monitoring"),
     ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),

@@ -8,7 +8,7 @@ use super::{
     cuts, deploy, disks, fail_over, foreign_nodes, fourth_node,
     hosts::{Capability, DISK_MB},
     idle_strangers, kafka, kill_leader, members, monitoring, nemesis,
-    nemesis::Extra,
+    nemesis::{Extra, Spread},
     restart, smoke, upgrade,
 };
 use crate::drills::kubernetes;
@@ -74,6 +74,8 @@ pub(super) enum Scenario {
     States,
     /// the same with records in `rivven-node`: each partition takes some, and none is lost, doubled or skipped by a group
     Records,
+    /// `records`, while the clients over TCP go through HAProxy with the shipped file
+    Haproxy,
     /// the same while the example `sales` counts the records in a state, with consumers that crash: each counts once
     ExactlyOnce,
     /// the same with the example `carts`, whose callers also ask nodes that are not the owner: no two owners act at once
@@ -138,6 +140,7 @@ impl Scenario {
                 Self::Nemesis
                     | Self::States
                     | Self::Records
+                    | Self::Haproxy
                     | Self::ExactlyOnce
                     | Self::Shards
                     | Self::Deploy
@@ -162,6 +165,7 @@ impl Scenario {
                 | Self::MixedNemesis
                 | Self::States
                 | Self::Records
+                | Self::Haproxy
                 | Self::ExactlyOnce
                 | Self::Shards
                 | Self::BesideEtcd
@@ -210,6 +214,7 @@ impl Scenario {
                 | Self::MixedNemesis
                 | Self::States
                 | Self::Records
+                | Self::Haproxy
                 | Self::ExactlyOnce
                 | Self::Shards
                 | Self::Mistakes
@@ -273,6 +278,7 @@ impl Scenario {
             Self::Nemesis => nemesis::random::run(context, Extra::Nothing).await,
             Self::States => nemesis::random::run(context, Extra::States).await,
             Self::Records => nemesis::random::run(context, Extra::Records).await,
+            Self::Haproxy => nemesis::random::run_behind(context, Extra::Records, Spread::ByHaproxy).await,
             Self::ExactlyOnce => nemesis::random::run(context, Extra::CountedRecords).await,
             Self::Shards => nemesis::random::run(context, Extra::Shards).await,
             Self::Deploy => deploy::run(context).await,

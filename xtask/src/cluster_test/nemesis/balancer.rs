@@ -29,6 +29,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
+use super::haproxy::Haproxy;
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
     hosts::Host,
@@ -55,11 +56,22 @@ const READ_BYTES: usize = 16 << 10;
 /// Stream of the seed from which the balancer draws, so that it does not change the other faults of that seed.
 const RANDOM_STREAM: u64 = 1;
 
+/// Program that chooses the node for a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster_test) enum Spread {
+    /// The balancer itself, which is told the sick nodes.
+    InTurn,
+    /// HAProxy, to which the balancer passes all connections. It must find the sick nodes by its own checks.
+    ByHaproxy,
+}
+
 /// Running balancer. It stops when this is dropped.
 #[derive(Debug)]
 pub(super) struct Balancer {
     address: SocketAddr,
+    /// Address at which each node is reached: its own, or that of HAProxy.
     nodes: BTreeMap<NodeId, SocketAddr>,
+    _haproxy: Option<Haproxy>,
     shared: Arc<Shared>,
     _accepting: JoinSet<()>,
 }
@@ -98,7 +110,11 @@ enum Fault {
 
 impl Balancer {
     /// Adds the host, and starts a balancer without faults on it. The nodes must not have started yet.
-    pub(super) fn start(context: &Context<'_>) -> Result<Self> {
+    pub(super) fn start(context: &Context<'_>, spread: Spread) -> Result<Self> {
+        let haproxy = match spread {
+            Spread::InTurn => None,
+            Spread::ByHaproxy => Some(Haproxy::start(context)?),
+        };
         let mut nodes = BTreeMap::new();
         for node in context.harness.ids() {
             context.harness.configure(node, |config| {
@@ -106,7 +122,8 @@ impl Balancer {
                 Ok(())
             })?;
             let host = context.host(node)?;
-            nodes.insert(node, ipv4_address(&host, NODE_PORT)?);
+            let own = ipv4_address(&host, NODE_PORT)?;
+            nodes.insert(node, haproxy.as_ref().map_or(own, |haproxy| haproxy.address));
         }
         let host = context.network()?.add_host("balancer")?;
         let address = ipv4_address(&host, PORT)?;
@@ -119,6 +136,7 @@ impl Balancer {
         Ok(Self {
             address,
             nodes,
+            _haproxy: haproxy,
             shared,
             _accepting: accepting,
         })
@@ -174,7 +192,7 @@ impl Balancer {
     }
 }
 
-fn ipv4_address(host: &Host, port: u16) -> Result<SocketAddr> {
+pub(super) fn ipv4_address(host: &Host, port: u16) -> Result<SocketAddr> {
     let ip = host.addresses().into_iter().find(IpAddr::is_ipv4);
     Ok(SocketAddr::new(ip.context("a host has no IPv4 address")?, port))
 }

@@ -10,6 +10,7 @@ pub(super) mod comparison;
 pub(super) mod etcd;
 mod exactly_once;
 mod fault;
+mod haproxy;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;
 pub(super) mod mistakes;
@@ -28,7 +29,7 @@ use std::time::Duration;
 use rivven_cluster::{HealthState, NodeId};
 use rivven_node::harness::{Harness, until};
 
-pub(super) use self::workload::Extra;
+pub(super) use self::{balancer::Spread, workload::Extra};
 use self::{fault::Injected, probes::Probes};
 use super::{context::Context, hosts};
 

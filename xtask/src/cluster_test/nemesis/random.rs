@@ -9,7 +9,7 @@ use rivven_node::harness::until;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    balancer::Balancer,
+    balancer::{Balancer, Spread},
     checker::Checker,
     exactly_once,
     fault::{Fault, Injected},
@@ -59,6 +59,14 @@ struct Nemesis {
 
 /// With states, the nodes are upgraded at the end.
 pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra) -> anyhow::Result<()> {
+    run_behind(context, extra, Spread::InTurn).await
+}
+
+pub(in crate::cluster_test) async fn run_behind(
+    context: &mut Context<'_>,
+    extra: Extra,
+    spread: Spread,
+) -> anyhow::Result<()> {
     match extra {
         Extra::States => states::install(context)?,
         Extra::Records => records::enable(context)?,
@@ -66,7 +74,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>, extra: Extra
         Extra::Shards => context.install(super::carts::PROGRAM)?,
         Extra::Nothing => {}
     }
-    let balancer = Balancer::start(context)?;
+    let balancer = Balancer::start(context, spread)?;
     let has_records = matches!(extra, Extra::Records | Extra::CountedRecords);
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
