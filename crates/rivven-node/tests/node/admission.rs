@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::ensure;
 use futures_util::future::try_join_all;
+use rivven_cluster::{KeyRange, WatchFrom};
 use rivven_log::{LogClient, NewRecord};
 use rivven_node::harness::Harness;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -33,6 +34,8 @@ struct Route {
     is_open: bool,
     is_service: bool,
     takes_json: bool,
+    /// Whether the answer can be a stream of events.
+    is_stream: bool,
 }
 
 impl Route {
@@ -57,6 +60,7 @@ impl Route {
             is_open: operation["security"] == json!([]),
             is_service: operation["x-rivven-service"] == true,
             takes_json: operation["requestBody"]["content"]["application/json"].is_object(),
+            is_stream: operation["responses"]["200"]["content"]["text/event-stream"].is_object(),
         }
     }
 
@@ -192,6 +196,20 @@ impl Node {
         stream
     }
 
+    /// Asks for a stream of events, on a connection with a small buffer that never blocks.
+    async fn follow(&self, token: &str, route: &Route) -> TcpStream {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(4 << 10).unwrap();
+        let mut stream = socket.connect(self.address).await.unwrap().into_std().unwrap();
+        let head = format!(
+            "{} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\nAuthorization: Bearer {}\r\n\r\n",
+            route.request,
+            token.trim()
+        );
+        stream.write_all(head.as_bytes()).unwrap();
+        stream
+    }
+
     /// Highest resident memory of the node so far, without the program's file.
     fn peak_mib(&self) -> u64 {
         let pid = self.harness.node(1).unwrap().pid().unwrap();
@@ -295,6 +313,61 @@ async fn callers_that_stall_on_any_route_end_neither_the_node_nor_keys_and_locks
         println!("{name}: pause {pause:?}, {peak} MiB");
         assert!(pause < Duration::from_secs(10) && peak < 256, "{name}");
         drop(stalled);
+    }
+}
+
+/// Each wave of readers begins at other values, so readers that kept their values alive would need 288 MB. The readers
+/// are spread over all routes with streams. `RIVVEN_SWEEPS` also gives each route all of them.
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_and_stalled_readers_of_every_stream_stay_within_the_memory_while_a_writer_changes_it() {
+    const WAVES: u8 = 12;
+    const READERS_PER_WAVE: usize = 84;
+    const KEYS: usize = 24;
+    let node = Node::start().await;
+    let mut streams = node.routes();
+    streams.retain(|route| route.is_stream);
+    assert!(streams.iter().any(|route| route.request.contains("/v1/watch")));
+    let reader = node.token("reader", "--role admin");
+    let other = node.token("other", "--role client");
+    let client = connect(&node.harness, "watcher").await;
+    let mut rounds = vec![("all streams", &streams[..])];
+    if std::env::var_os("RIVVEN_SWEEPS").is_some() {
+        rounds.extend(
+            streams
+                .iter()
+                .map(|route| (&*route.request, std::slice::from_ref(route))),
+        );
+    }
+    for (name, routes) in rounds {
+        let mut readers = Vec::new();
+        let mut watches = Vec::new();
+        let mut read_bytes = 0;
+        for wave in 0..WAVES {
+            let value = vec![b'a' + wave; 1_000_000];
+            for key in 0..KEYS {
+                node.ok(&other, &format!("PUT /v1/kv/t{key}"), &value);
+            }
+            node.command(&format!("topic change t --set retention-time={}d", wave + 1));
+            for route in routes.iter().cycle().take(READERS_PER_WAVE) {
+                readers.push(node.follow(&reader, route).await);
+            }
+            // A client over QUIC takes the first part of its snapshot, and then no more.
+            let mut watch = client
+                .kv()
+                .watch(KeyRange::prefix("t"), WatchFrom::Current)
+                .unwrap();
+            let _ = tokio::time::timeout(Duration::from_secs(1), watch.next()).await;
+            watches.push(watch);
+            // Every second reader goes on slowly, so that no timeout ends it.
+            for slow in readers.iter_mut().step_by(2) {
+                read_bytes += slow.read(&mut [0; 4 << 10]).unwrap_or_default();
+            }
+        }
+        let pause = node.longest_pause(&other);
+        let peak = node.peak_mib();
+        println!("{name}: {} readers, pause {pause:?}, {peak} MiB", readers.len());
+        assert!(read_bytes > 0, "{name}");
+        assert!(pause < Duration::from_secs(10) && peak < 256, "{name}");
     }
 }
 
