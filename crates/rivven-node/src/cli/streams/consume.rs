@@ -154,7 +154,7 @@ pub(crate) fn run(args: &ConsumeArgs, out: &mut Output) -> Result<(), Failure> {
 /// example that the consumer has skipped records or has failed to leave its group.
 fn print_warnings() {
     let logger = tracing_subscriber::fmt()
-        .with_env_filter("off,rivven_consumer=warn")
+        .with_env_filter(concat!("off,rivven_consumer=warn,", module_path!(), "=warn"))
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .with_target(false)
@@ -337,6 +337,11 @@ async fn alone(client: &Client, mut sources: Sources, printer: &mut Printer<'_>)
         };
         let (key, records) = match read {
             (key, Ok(fetched)) => (key, fetched.records),
+            // Frozen consumers with the same certificate hold its share of the node's memory until their connections end.
+            (_, Err(error)) if error.code() == "overloaded" && !printer.args.exit => {
+                tracing::warn!(%error, "a consumer tries again");
+                continue;
+            }
             (key, Err(error)) => {
                 failure = failure.or(give_up(&mut sources, key, error));
                 continue;
