@@ -278,7 +278,7 @@ impl Requester {
             Side::Node(node) => node
                 .published
                 .read(|state| Some(state.map().topic(set)?.partition_count())),
-            Side::Client(client) => client.count_partitions(set, ctx.remaining()).await?,
+            Side::Client(client) => client.count_partitions(set, ctx.deadline).await?,
         };
         count.ok_or_else(|| LeaderError::UnknownTopic {
             topic: set.to_owned(),

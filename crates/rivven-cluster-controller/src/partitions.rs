@@ -204,15 +204,16 @@ impl PartitionManager {
     /// Cancel safety: if the future is dropped, the topic may still be created.
     ///
     /// # Errors
-    /// [`WriteError`]: there are too few nodes for a new topic, or no quorum answered.
+    /// [`WriteError`]: there are too few nodes for a new topic, a set of shards has the name, or no quorum answered.
     pub async fn ensure_topic(&self, name: &str, spec: TopicSpec) -> Result<TopicId, WriteError> {
         let refused = match self.create_topic(name, spec).await {
             Err(refused @ WriteError::Partition(PartitionError::TopicExists { .. })) => refused,
             result => return result,
         };
         let state = self.newest(&*self.running()?).await?;
-        // It may have been deleted meanwhile.
-        state.map().topic(name).map(|topic| topic.get().id).ok_or(refused)
+        // It may have been deleted meanwhile, or the name may be that of a set of shards, which stores nothing.
+        let topic = state.map().topic(name).filter(|topic| !topic.is_shard_set());
+        topic.map(|topic| topic.get().id).ok_or(refused)
     }
 
     /// Deletes a topic and its partitions. Returns the generation of the assignments without it.

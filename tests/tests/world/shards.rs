@@ -183,6 +183,8 @@ fn a_failed_gain_another_count_and_the_name_of_a_topic_are_reported() {
         serve(&one, "few", 2).unwrap();
         assert_eq!(serve(&one, "few", 2).unwrap_err().code(), "service-invalid");
         sleep(SECOND).await;
+        let as_topic = two.partitions().ensure_topic("few", TopicSpec::new(2)).await;
+        assert_eq!(as_topic.unwrap_err().code(), "topic-exists");
         serve(&two, "few", 3).unwrap();
         sleep(5 * SECOND).await;
         let health = one.health().await;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection};
-use tokio::time::{sleep, timeout};
+use rivven_transport::{CallCtx, CallError, Method, Outcome, PeerStatus, Rejection};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, LeaderWatch};
 use crate::{LeaderError, PartitionLeader, Retry, retry::is_temporary_for};
@@ -67,7 +67,7 @@ impl Client {
         ctx: CallCtx,
         grace: Duration,
     ) -> Result<M::Response, CallError> {
-        let watch = self.topics.watch(topic, ctx.remaining()).boxed();
+        let watch = self.topics.watch_until(topic, ctx.deadline);
         let mut watch = watch.await.map_err(not_called)?;
         let mut retry = Retry::until(ctx.deadline);
         let mut is_fresh = false;
@@ -122,15 +122,10 @@ impl Client {
     pub(crate) async fn count_partitions(
         &self,
         topic: &str,
-        limit: Duration,
+        deadline: Instant,
     ) -> Result<Option<u32>, LeaderError> {
-        let count = self
-            .topics
-            .watch(topic, limit)
-            .boxed()
-            .await?
-            .current()
-            .partition_count();
+        let watch = self.topics.watch_until(topic, deadline).await?;
+        let count = watch.current().partition_count();
         Ok(u32::try_from(count).ok().filter(|count| *count > 0))
     }
 
@@ -147,10 +142,12 @@ impl Client {
         let known = Ok(leader);
         let cause = || format!("node {node} was replaced as the leader of the partition");
         // A request that waits for a connection to a dead node could not be told from one that was sent.
-        tokio::select! {
-            biased;
-            reached = self.raft.reach(node, ctx) => reached?,
-            () = watch.until_other(partition, &known) => return Err(CallError::NotSent { cause: cause() }),
+        if self.endpoint.0.status(node) != PeerStatus::Up {
+            tokio::select! {
+                biased;
+                reached = self.raft.reach(node, ctx) => reached?,
+                () = watch.until_other(partition, &known) => return Err(CallError::NotSent { cause: cause() }),
+            }
         }
         let replaced = async {
             watch.until_other(partition, &known).await;

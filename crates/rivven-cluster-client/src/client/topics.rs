@@ -24,7 +24,7 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use self::follower::Follower;
 use crate::{LeaderError, PartitionLeader};
@@ -111,12 +111,29 @@ impl Topics {
 
     /// Watch of a topic, which begins with the first call.
     pub(super) async fn watch(&self, topic: &str, within: Duration) -> Result<LeaderWatch, LeaderError> {
-        let known = lock(&self.follower.topics).watch(topic);
-        // A topic that was deleted may exist again.
-        match known.filter(|known| known.borrow().partitions.is_some()) {
-            Some(known) => Ok(LeaderWatch(known)),
+        match self.followed(topic) {
+            Some(known) => Ok(known),
             None => self.ask(topic, within).await,
         }
+    }
+
+    /// Like [`Self::watch`], for the path of every call: a followed topic costs no allocation and no look at the clock.
+    pub(super) async fn watch_until(
+        &self,
+        topic: &str,
+        deadline: Instant,
+    ) -> Result<LeaderWatch, LeaderError> {
+        match self.followed(topic) {
+            Some(known) => Ok(known),
+            None => Box::pin(self.ask(topic, deadline.saturating_duration_since(Instant::now()))).await,
+        }
+    }
+
+    fn followed(&self, topic: &str) -> Option<LeaderWatch> {
+        let known = lock(&self.follower.topics).watch(topic)?;
+        // A topic that was deleted may exist again.
+        let exists = known.borrow().partitions.is_some();
+        exists.then_some(LeaderWatch(known))
     }
 
     /// Watch of a topic, with the answer that a node gives now.

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_cluster_client::Kv;
+use rivven_cluster_client::{Kv, WriteError};
 use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::machine::ClusterState;
-use rivven_partition::{Start, TopicSpec};
+use rivven_partition::{PartitionError, Start, TopicSpec};
 use rivven_raft::{Consistency, RIVVEN_FEATURE};
 use rivven_transport_rpc::internal::lock;
 use tokio::time::sleep;
@@ -77,7 +77,11 @@ async fn step(node: &Arc<DutySource>, kv: &Kv, set: &SetStatus) -> Result<bool, 
                 .replication_factor(1)
                 .setting("shards", "true");
             let partitions = node.manager(RaftHandle::DEFAULT_TIMEOUT);
-            partitions.ensure_topic(name, spec).await.map(drop)
+            match partitions.create_topic(name, spec).await {
+                // Another node was faster. The next step looks at what it has created.
+                Err(WriteError::Partition(PartitionError::TopicExists { .. })) => Ok(()),
+                created => created.map(drop),
+            }
         }
         Step::Declare => {
             let value = serde_json::to_vec(&me).map_err(|error| error.to_string())?;
