@@ -4,6 +4,7 @@
 //! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
+pub mod agreement;
 mod check;
 mod dev;
 mod error;
@@ -24,6 +25,6 @@ pub use settings::{
     api_access::{AnonymousAccess, ApiAccessSection},
     audit::{AuditSection, AuditTarget},
     backup::BackupSection,
-    founding::{Found, FoundingSection},
+    founding::{Admit, Found, FoundingSection},
     records::RecordsSection,
 };

@@ -5,14 +5,21 @@ use super::{
     settings::{AdminSection, ClusterConfig},
 };
 use crate::{
-    AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found, RecordsSection,
+    Admit, AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found, RecordsSection,
+    agreement::Agreement::{self, Advised, Free, Required},
     check::node_id::OwnId,
     yaml::value::{Value, Written},
 };
 
 /// Visitor of the keys, in order.
 pub(super) trait Visit {
-    fn field<T: Value>(&mut self, key: &'static str, value: &mut T) -> Result<(), ConfigError>;
+    /// Visits a setting. `agreement` says whether the nodes of a cluster may differ in it.
+    fn field<T: Value>(
+        &mut self,
+        key: &'static str,
+        agreement: Agreement,
+        value: &mut T,
+    ) -> Result<(), ConfigError>;
 
     /// Visits a mapping of settings; `fields` visits its keys.
     fn section(
@@ -32,69 +39,92 @@ fn cluster<V: Visit>(visit: &mut V, config: &mut ClusterConfig) -> Result<(), Co
         number: config.node_id,
         bad_hostname: config.bad_hostname.take(),
     };
-    visit.field("node_id", &mut own)?;
+    visit.field("node_id", Free, &mut own)?;
     (config.node_id, config.bad_hostname) = (own.number, own.bad_hostname);
-    visit.field("bind_address", &mut config.bind_address)?;
-    visit.field("advertise_address", &mut config.advertise_address)?;
-    visit.field("data_dir", &mut config.data_dir)?;
-    visit.field("tls_dir", &mut config.tls_dir)?;
-    visit.field("tls_provider", &mut config.tls_provider)?;
+    visit.field("bind_address", Free, &mut config.bind_address)?;
+    visit.field("advertise_address", Free, &mut config.advertise_address)?;
+    visit.field("data_dir", Free, &mut config.data_dir)?;
+    visit.field("tls_dir", Free, &mut config.tls_dir)?;
+    visit.field("tls_provider", Free, &mut config.tls_provider)?;
     let tls = &mut config.tls;
     let grace = &mut config.expired_grace_days;
     visit.section("tls", |visit| {
-        visit.field("name_template", &mut tls.name_template)?;
-        visit.field("renewal", &mut tls.renewal)?;
-        visit.field("expired_grace_days", grace)?;
+        visit.field("name_template", Required, &mut tls.name_template)?;
+        visit.field("renewal", Free, &mut tls.renewal)?;
+        visit.field("expired_grace_days", Required, grace)?;
         let issuer = &mut tls.issuer;
         visit.section("issuer", |visit| {
-            visit.field("ca_key", &mut issuer.ca_key)?;
-            visit.field("certificate_life_days", &mut issuer.certificate_life_days)
+            visit.field("ca_key", Free, &mut issuer.ca_key)?;
+            visit.field("certificate_life_days", Free, &mut issuer.certificate_life_days)
         })
     })?;
-    visit.field("zone", &mut config.zone)?;
-    visit.field("role", &mut config.role)?;
-    visit.field("weight", &mut config.weight)?;
-    visit.field("endpoints", &mut config.endpoints)?;
-    visit.field("profile", &mut config.profile)?;
-    visit.field("log", &mut config.log)?;
-    visit.field("max_client_connections", &mut config.max_client_connections)?;
-    visit.field("tcp_clients", &mut config.tcp_clients)?;
-    visit.field("memory_limit_mib", &mut config.memory_limit_mib)?;
+    visit.field("zone", Free, &mut config.zone)?;
+    visit.field("role", Free, &mut config.role)?;
+    visit.field("weight", Free, &mut config.weight)?;
+    visit.field("endpoints", Free, &mut config.endpoints)?;
+    visit.field("profile", Free, &mut config.profile)?;
+    visit.field("log", Free, &mut config.log)?;
+    visit.field("max_client_connections", Free, &mut config.max_client_connections)?;
+    visit.field("tcp_clients", Required, &mut config.tcp_clients)?;
+    visit.field("memory_limit_mib", Free, &mut config.memory_limit_mib)?;
     let raft = &mut config.raft;
     let founding = &mut config.founding;
     visit.section("raft", |visit| {
-        visit.field("peers", &mut raft.peers)?;
-        visit.field("founders", &mut founding.founders)?;
+        visit.field("peers", Free, &mut raft.peers)?;
+        visit.field("founders", Free, &mut founding.founders)?;
         // Not written unless set, because releases without this setting refuse it.
         let mut found = (founding.found != Found::Auto).then_some(founding.found);
-        visit.field("found", &mut found)?;
+        visit.field("found", Free, &mut found)?;
         founding.found = found.unwrap_or_default();
-        visit.field("voter_target", &mut raft.voter_target)?;
-        visit.field("voter_replace_after_ms", &mut raft.voter_replace_after_ms)?;
-        visit.field("priority", &mut raft.priority)?;
-        visit.field("priority_hold_ms", &mut raft.priority_hold_ms)?;
-        visit.field("replace", &mut raft.replace)?;
-        visit.field("election_timeout_min_ms", &mut raft.election_timeout_min_ms)?;
-        visit.field("election_timeout_max_ms", &mut raft.election_timeout_max_ms)?;
-        visit.field("heartbeat_interval_ms", &mut raft.heartbeat_interval_ms)?;
-        visit.field("lease_reads", &mut raft.lease_reads)?;
-        visit.field("auto_finalize_after_ms", &mut raft.auto_finalize_after_ms)?;
-        visit.field("max_snapshot_rate", &mut raft.max_snapshot_rate)
+        let mut admit = (founding.admit != Admit::Any).then_some(founding.admit);
+        visit.field("admit", Required, &mut admit)?;
+        founding.admit = admit.unwrap_or_default();
+        visit.field("voter_target", Required, &mut raft.voter_target)?;
+        visit.field(
+            "voter_replace_after_ms",
+            Advised,
+            &mut raft.voter_replace_after_ms,
+        )?;
+        visit.field("priority", Free, &mut raft.priority)?;
+        visit.field("priority_hold_ms", Free, &mut raft.priority_hold_ms)?;
+        visit.field("replace", Advised, &mut raft.replace)?;
+        visit.field(
+            "election_timeout_min_ms",
+            Advised,
+            &mut raft.election_timeout_min_ms,
+        )?;
+        visit.field(
+            "election_timeout_max_ms",
+            Advised,
+            &mut raft.election_timeout_max_ms,
+        )?;
+        visit.field("heartbeat_interval_ms", Advised, &mut raft.heartbeat_interval_ms)?;
+        visit.field("lease_reads", Advised, &mut raft.lease_reads)?;
+        visit.field(
+            "auto_finalize_after_ms",
+            Advised,
+            &mut raft.auto_finalize_after_ms,
+        )?;
+        visit.field("max_snapshot_rate", Free, &mut raft.max_snapshot_rate)
     })?;
     let gossip = &mut config.gossip;
     visit.section("gossip", |visit| {
-        visit.field("bind_port", &mut gossip.bind_port)?;
-        visit.field("bind_address", &mut gossip.bind_address)?;
-        visit.field("advertise_address", &mut gossip.advertise_address)?;
-        visit.field("known_peers", &mut gossip.known_peers)?;
-        visit.field("protocol_period_ms", &mut gossip.protocol_period_ms)?;
-        visit.field("suspect_timeout_ms", &mut gossip.suspect_timeout_ms)?;
-        visit.field("key_rotation_hours", &mut gossip.key_rotation_hours)
+        visit.field("bind_port", Free, &mut gossip.bind_port)?;
+        visit.field("bind_address", Free, &mut gossip.bind_address)?;
+        visit.field("advertise_address", Free, &mut gossip.advertise_address)?;
+        visit.field("known_peers", Free, &mut gossip.known_peers)?;
+        visit.field("protocol_period_ms", Advised, &mut gossip.protocol_period_ms)?;
+        visit.field("suspect_timeout_ms", Advised, &mut gossip.suspect_timeout_ms)?;
+        visit.field("key_rotation_hours", Advised, &mut gossip.key_rotation_hours)
     })?;
     let partitioning = &mut config.partitioning;
     visit.section("partitioning", |visit| {
-        visit.field("virtual_nodes", &mut partitioning.virtual_nodes)?;
-        visit.field("replication_factor", &mut partitioning.replication_factor)
+        visit.field("virtual_nodes", Advised, &mut partitioning.virtual_nodes)?;
+        visit.field(
+            "replication_factor",
+            Advised,
+            &mut partitioning.replication_factor,
+        )
     })?;
     visit.section("records", |visit| records(visit, &mut config.records))?;
     visit.section("backup", |visit| backup(visit, &mut config.backup))?;
@@ -107,36 +137,36 @@ fn admin<V: Visit>(
     visit: &mut V,
     (admin, access): (&mut AdminSection, &mut ApiAccessSection),
 ) -> Result<(), ConfigError> {
-    visit.field("address", &mut admin.address)?;
-    visit.field("health_address", &mut admin.health_address)?;
-    visit.field("insecure", &mut admin.insecure)?;
+    visit.field("address", Free, &mut admin.address)?;
+    visit.field("health_address", Free, &mut admin.health_address)?;
+    visit.field("insecure", Free, &mut admin.insecure)?;
     // Not written unless set, because releases without this setting refuse it.
     let mut anonymous = (access.anonymous != AnonymousAccess::Read).then_some(access.anonymous);
-    visit.field("anonymous", &mut anonymous)?;
+    visit.field("anonymous", Free, &mut anonymous)?;
     access.anonymous = anonymous.unwrap_or_default();
     Ok(())
 }
 
 fn records<V: Visit>(visit: &mut V, records: &mut RecordsSection) -> Result<(), ConfigError> {
-    visit.field("enabled", &mut records.enabled)?;
-    visit.field("dir", &mut records.dir)?;
-    visit.field("max_size_mib", &mut records.max_size_mib)
+    visit.field("enabled", Advised, &mut records.enabled)?;
+    visit.field("dir", Free, &mut records.dir)?;
+    visit.field("max_size_mib", Free, &mut records.max_size_mib)
 }
 
 fn backup<V: Visit>(visit: &mut V, backup: &mut BackupSection) -> Result<(), ConfigError> {
-    visit.field("dir", &mut backup.dir)?;
-    visit.field("interval_minutes", &mut backup.interval_minutes)?;
-    visit.field("keep", &mut backup.keep)?;
-    visit.field("records", &mut backup.records)?;
-    visit.field("copy_program", &mut backup.copy_program)
+    visit.field("dir", Free, &mut backup.dir)?;
+    visit.field("interval_minutes", Free, &mut backup.interval_minutes)?;
+    visit.field("keep", Free, &mut backup.keep)?;
+    visit.field("records", Free, &mut backup.records)?;
+    visit.field("copy_program", Free, &mut backup.copy_program)
 }
 
 fn audit<V: Visit>(visit: &mut V, audit: &mut AuditSection) -> Result<(), ConfigError> {
-    visit.field("target", &mut audit.target)?;
-    visit.field("keys", &mut audit.keys)?;
-    visit.field("file", &mut audit.file)?;
-    visit.field("max_size_mib", &mut audit.max_size_mib)?;
-    visit.field("keep", &mut audit.keep)
+    visit.field("target", Free, &mut audit.target)?;
+    visit.field("keys", Advised, &mut audit.keys)?;
+    visit.field("file", Free, &mut audit.file)?;
+    visit.field("max_size_mib", Free, &mut audit.max_size_mib)?;
+    visit.field("keep", Free, &mut audit.keep)
 }
 
 /// Keys of the sections that contain a setting, and of the setting itself.
@@ -144,6 +174,19 @@ pub(super) type Path = Vec<&'static str>;
 
 /// Path and value of every setting of `config`, in the order of the schema.
 pub(super) fn settings(config: &ClusterConfig) -> Vec<(Path, Written)> {
+    let settings = described(config).into_iter();
+    settings.map(|setting| (setting.path, setting.value)).collect()
+}
+
+/// Setting of the schema, with its value in one configuration.
+pub(super) struct Setting {
+    pub(super) path: Path,
+    pub(super) agreement: Agreement,
+    pub(super) value: Written,
+}
+
+/// Every setting of `config`, in the order of the schema.
+pub(super) fn described(config: &ClusterConfig) -> Vec<Setting> {
     let mut collect = Collect::default();
     // Collecting cannot fail: neither method below returns an error.
     let _ = root(&mut collect, &mut config.clone());
@@ -153,13 +196,22 @@ pub(super) fn settings(config: &ClusterConfig) -> Vec<(Path, Written)> {
 #[derive(Default)]
 struct Collect {
     sections: Path,
-    settings: Vec<(Path, Written)>,
+    settings: Vec<Setting>,
 }
 
 impl Visit for Collect {
-    fn field<T: Value>(&mut self, key: &'static str, value: &mut T) -> Result<(), ConfigError> {
+    fn field<T: Value>(
+        &mut self,
+        key: &'static str,
+        agreement: Agreement,
+        value: &mut T,
+    ) -> Result<(), ConfigError> {
         let path = self.sections.iter().copied().chain([key]).collect();
-        self.settings.push((path, value.write()));
+        self.settings.push(Setting {
+            path,
+            agreement,
+            value: value.write(),
+        });
         Ok(())
     }
 

@@ -26,7 +26,8 @@ use super::{
     shareable,
 };
 use crate::{
-    Found,
+    Admit, Found,
+    agreement::{self, Compared},
     check::node_id,
     settings::{audit::AuditConfig, founding::Rule},
     yaml::value::Written,
@@ -140,6 +141,8 @@ pub struct CheckedConfig {
     pub peers: Vec<PeerAddr>,
     /// Rule that determines the founders.
     pub founding: Rule,
+    /// Nodes that this node lets join.
+    pub admit: Admit,
     /// Shortest and longest time without a leader before an election.
     pub election_timeout_ms: Range<u64>,
     /// Interval of the leader's heartbeats.
@@ -166,6 +169,8 @@ pub struct CheckedConfig {
     pub replication_factor: u16,
     /// Effective settings that may leave the node, as YAML.
     pub shareable_yaml: String,
+    /// Settings that the nodes compare, by name.
+    pub compared: BTreeMap<String, Compared>,
 }
 
 impl CheckedConfig {
@@ -197,6 +202,7 @@ impl CheckedConfig {
             ));
         }
         let shareable_yaml = shareable::to_yaml(&full);
+        let compared = agreement::compared(&full);
         let data_dir = full.data_dir.unwrap_or_default();
         let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());
         Ok(Self {
@@ -233,6 +239,7 @@ impl CheckedConfig {
             endpoints: full.endpoints,
             peers: full.raft.peers,
             founding: founding_rule(config),
+            admit: full.founding.admit,
             election_timeout_ms,
             heartbeat_interval_ms,
             lease_reads: full.raft.lease_reads,
@@ -253,7 +260,17 @@ impl CheckedConfig {
                 .try_into()
                 .unwrap_or(MAX_REPLICATION_FACTOR),
             shareable_yaml,
+            compared,
         })
+    }
+
+    /// Values of the settings that the nodes compare, by name.
+    #[must_use]
+    pub fn compared_values(&self) -> BTreeMap<String, String> {
+        let settings = self.compared.iter();
+        settings
+            .map(|(name, setting)| (name.clone(), setting.value.clone()))
+            .collect()
     }
 
     /// Longest round trip between the Raft leader and its quorum, in ms. The leader accepts writes only while an answer

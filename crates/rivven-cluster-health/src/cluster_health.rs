@@ -25,7 +25,10 @@ pub use self::types::{
 pub(crate) use self::{
     credentials::Credentials,
     finding::{nodes, remaining},
-    findings::certificate_finding,
+    findings::{
+        certificate_finding,
+        settings::{Difference, differences},
+    },
     report::CertificateReport,
     survey::known,
     users::Users,

@@ -170,7 +170,7 @@ pub mod membership {
 /// Sections and errors of [`ClusterConfig`].
 pub mod configuration {
     pub use rivven_cluster_config::{
-        AdminSection, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
+        AdminSection, Admit, AnonymousAccess, ApiAccessSection, AuditSection, AuditTarget, BackupSection,
         ConfigError, ConfigErrorKind, Found, FoundingSection, GossipSection, IssuerSection, MAX_CONFIG_BYTES,
         PartitioningSection, Profile, RaftSection, RecordsSection, Renewal, TlsSection,
     };

@@ -12,7 +12,7 @@ fn found(target: &str) -> Result<Rules, (u16, String)> {
         None => (target, None),
     };
     let method = method.parse().unwrap();
-    let found = find(&method, path, query, &HeaderMap::new());
+    let found = find(&method, path, query, &HeaderMap::new(), Rights::MEMBER);
     let rules = found.map(|(rules, _)| rules);
     rules.map_err(|error| (error.status.as_u16(), error.body.code))
 }

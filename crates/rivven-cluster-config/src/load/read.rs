@@ -2,6 +2,7 @@
 
 use crate::{
     ClusterConfig, ConfigError, ConfigErrorKind,
+    agreement::Agreement,
     error::origin::{Origin, Origins},
     schema::{self, Visit},
     yaml::{
@@ -81,7 +82,7 @@ impl Reader {
 }
 
 impl Visit for Reader {
-    fn field<T: Value>(&mut self, key: &'static str, value: &mut T) -> Result<(), ConfigError> {
+    fn field<T: Value>(&mut self, key: &'static str, _: Agreement, value: &mut T) -> Result<(), ConfigError> {
         if let Some(node) = self.take(key)? {
             let path = self.path(key);
             *value = T::read(&node).map_err(|mistake| mistaken::<T>(&path, &node, mistake))?;

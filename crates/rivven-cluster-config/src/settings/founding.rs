@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::yaml::value::Choice;
 
-/// Founders of the cluster: `founders` and `found` in the section `raft`.
+/// Founders of the cluster, and the nodes that may join it: `founders`, `found` and `admit` in the section `raft`.
 ///
 /// ```
 /// use rivven_cluster::{ClusterConfig, Found};
@@ -25,6 +25,23 @@ pub struct FoundingSection {
     pub founders: Option<u32>,
     /// `raft.found`: permission of this node to found a cluster. Default [`Found::Auto`].
     pub found: Found,
+    /// `raft.admit`: the nodes that this node lets join. The same on every node. Default [`Admit::Any`].
+    pub admit: Admit,
+}
+
+/// Nodes that may join a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Admit {
+    /// Every node with a certificate of the cluster, unless it was removed.
+    #[default]
+    Any,
+    /// The founders, and the nodes that an operator has named with `rivven-node member add`.
+    Named,
+}
+
+impl Choice for Admit {
+    const ALL: &'static [(&'static str, Self)] = &[("any", Self::Any), ("named", Self::Named)];
 }
 
 /// Permission of a node with an empty data directory to found a cluster.

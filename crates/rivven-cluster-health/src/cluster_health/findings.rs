@@ -24,6 +24,7 @@ mod replication;
 mod reported;
 mod restart;
 mod services;
+pub(crate) mod settings;
 mod speed;
 
 pub(crate) use self::certificates::finding as certificate_finding;
@@ -79,6 +80,7 @@ pub(super) fn of(survey: &Survey, group: Option<&mut Group>, now_s: u64) -> Vec<
     findings.extend(services::of(survey, group));
     findings.extend(drained(survey));
     findings.extend(releases::of(survey));
+    findings.extend(settings::of(survey));
     findings.extend(lone_founders(survey, group));
     speed::add_outcomes(survey, group, &mut findings);
     findings

@@ -75,6 +75,8 @@ pub(super) struct NodeReport {
     pub(super) address: Option<String>,
     pub(super) data_dir: String,
     pub(super) paths: PathReport,
+    /// Values of the settings that the nodes compare.
+    pub(super) settings: BTreeMap<String, String>,
     pub(super) problems: Vec<HealthProblem>,
     /// `None` before Raft has started.
     pub(super) raft: Option<RaftReport>,
@@ -326,6 +328,7 @@ impl Reporter {
             address: context.known_quic_address().map(|addr| addr.to_string()),
             data_dir: absolute(&context.config.data_dir),
             paths: PathReport::of(&context.config),
+            settings: context.config.compared_values(),
             problems: status.problems.into_iter().map(Into::into).collect(),
             raft: raft_status.map(|status| RaftReport {
                 is_elected: raft.is_some_and(|raft| !raft.stored_indexes().is_empty()),

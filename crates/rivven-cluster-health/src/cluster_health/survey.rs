@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use rivven_cluster_config::agreement::Agreement;
 use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
 use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
 use rivven_partition::{NodeProgress, NodeStatus, PlanSizes};
@@ -52,6 +53,8 @@ pub(super) struct Survey {
     /// Nodes that answer the asked one with another data directory than they have registered.
     pub(super) other_directories: BTreeSet<NodeId>,
     pub(super) users: Users,
+    /// Need for equal values of each compared setting, according to the release of the asked node.
+    pub(super) agreements: BTreeMap<String, Agreement>,
     /// Names of the sets in which no shard has an owner.
     pub(super) unserved_sets: Vec<String>,
     pub(super) backups: rivven_cluster_runtime::BackupOutlook,
@@ -159,7 +162,11 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         let unserved = sets.filter(|set| set.partitions().all(|shard| shard.leader().is_none()));
         unserved.map(|set| set.name.to_string()).collect()
     });
+    let compared = context.config.compared.iter();
     Survey {
+        agreements: compared
+            .map(|(name, setting)| (name.clone(), setting.agreement))
+            .collect(),
         backups,
         unserved_sets,
         cluster_id: local.cluster.to_string(),

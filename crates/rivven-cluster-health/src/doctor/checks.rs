@@ -8,7 +8,7 @@ use rivven_types::NodeId;
 use super::measure::Measurements;
 use crate::{
     ClusterHealth, HealthFinding,
-    cluster_health::{Credentials, Users, certificate_finding, nodes, remaining},
+    cluster_health::{Credentials, Difference, Users, certificate_finding, differences, nodes, remaining},
 };
 
 /// Clock difference from which on a clock counts as wrong, in milliseconds.
@@ -356,28 +356,20 @@ impl Measured<'_> {
     }
 
     fn settings(&self) -> Vec<HealthFinding> {
-        let mut values: BTreeMap<&str, BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
-        for (node, measured) in &self.0 {
-            for (name, value) in &measured.settings {
-                let nodes = values.entry(name).or_default().entry(value).or_default();
-                nodes.push(*node);
-            }
-        }
-        let title = format!("settings: {} are equal on all nodes", values.len());
-        let differing = values.into_iter().filter(|(_, values)| values.len() > 1);
-        let faults = differing.map(|(name, values)| {
-            let fewest = values.values().min_by_key(|nodes| nodes.len()).cloned();
-            let fewest = fewest.unwrap_or_default();
-            let values: Vec<String> = values
-                .iter()
-                .map(|(value, on)| format!("{value} on {}", nodes(on)))
-                .collect();
-            let title = format!("`{name}` differs: {}", values.join(", "));
-            fault("settings", HealthState::Degraded, &fewest, title)
-                .message("Configure the same value on all nodes, and restart those that change.")
-                .command("rivven-node config check FILE")
-                .run_on(nodes(&fewest))
-        });
+        let all = self.0.iter().map(|(node, measured)| (*node, &measured.settings));
+        let compared = all.clone().map(|(_, settings)| settings.len()).max();
+        let title = format!(
+            "settings: {} are equal on all nodes",
+            compared.unwrap_or_default()
+        );
+        let faults = differences(all)
+            .into_iter()
+            .map(|Difference { text, fewest, .. }| {
+                fault("settings", HealthState::Degraded, &fewest, text)
+                    .message("Configure the same value on all nodes, and restart those that change.")
+                    .command("rivven-node config check FILE")
+                    .run_on(nodes(&fewest))
+            });
         or_passed(faults.collect(), "settings", title)
     }
 }

@@ -192,7 +192,7 @@ impl Instruments {
             certificate: CertificateReport::of(context),
             authorities: context.identity.current().authority_records(),
             names: names.into_iter().collect(),
-            settings: settings(config),
+            settings: config.compared_values(),
         })
     }
 
@@ -316,50 +316,4 @@ async fn resolve(addr: &PeerAddr) -> (String, Result<Vec<String>, String>) {
         Err(_) => Err(format!("no answer within {LOOKUP_TIMEOUT:?}")),
     };
     (name, found)
-}
-
-/// Settings that work best if all nodes have the same value.
-fn settings(config: &CheckedConfig) -> BTreeMap<String, String> {
-    let members = &config.members;
-    let pairs = [
-        (
-            "gossip.protocol_period_ms",
-            config.protocol_period.as_millis().to_string(),
-        ),
-        (
-            "gossip.suspect_timeout_ms",
-            config.suspect_timeout.as_millis().to_string(),
-        ),
-        (
-            "gossip.key_rotation_hours",
-            (config.key_rotation.as_secs() / 3_600).to_string(),
-        ),
-        (
-            "partitioning.replication_factor",
-            config.replication_factor.to_string(),
-        ),
-        ("partitioning.virtual_nodes", config.virtual_nodes.to_string()),
-        (
-            "raft.election_timeout_min_ms",
-            config.election_timeout_ms.start.to_string(),
-        ),
-        (
-            "raft.election_timeout_max_ms",
-            config.election_timeout_ms.end.to_string(),
-        ),
-        (
-            "raft.heartbeat_interval_ms",
-            config.heartbeat_interval_ms.to_string(),
-        ),
-        ("raft.lease_reads", config.lease_reads.to_string()),
-        (
-            "raft.voter_replace_after_ms",
-            members.voter_replace_after.as_millis().to_string(),
-        ),
-        ("raft.voter_target", members.voter_target.to_string()),
-    ];
-    pairs
-        .into_iter()
-        .map(|(name, value)| (name.to_owned(), value))
-        .collect()
 }

@@ -458,11 +458,13 @@ catalogue! {
         remedy: "start it with a data plane, or set its weight to 0",
         command: Anywhere("rivven-node node weight {node} 0"),
         impairs: Leading,
+        explains: &[SettingsDiffer],
     }
     /// Members have different `partitioning.virtual_nodes` or ring versions, so they route keys differently.
     RingDiffers("ring-differs", Degraded, "its hash ring differs from that of others") {
         remedy: "configure the same value and run the same release on every node",
         command: OnNode(CHECK_CONFIG),
+        explains: &[SettingsDiffer],
     }
     /// A node has refused a client in the last 30 s, because it has as many connections as it allows.
     TooManyClients("too-many-clients", Degraded, "it refuses connections of clients") {
@@ -682,5 +684,13 @@ catalogue! {
     NodeNotReady("node-not-ready", Degraded, "it is not ready") {
         remedy: "remove the cause that the check names; the problem ends when the check passes",
         command: OnNode("rivven-node status --node"),
+    }
+
+    // Settings
+
+    /// The nodes differ in a setting that must be equal. The finding is a note if the settings only should be equal.
+    SettingsDiffer("settings-differ", Degraded, "its settings differ from those of others") {
+        remedy: "configure the same value on all nodes, and restart those that change",
+        command: OnNode(CHECK_CONFIG),
     }
 }

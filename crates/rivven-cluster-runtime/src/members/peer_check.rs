@@ -15,6 +15,7 @@ use std::{
 
 use futures_util::{FutureExt as _, future::join_all};
 use rivven_cluster_client::client::founding::FoundingAnswer;
+use rivven_cluster_config::Admit;
 use rivven_cluster_state::published::Published;
 use rivven_raft::Consistency;
 use rivven_transport::{
@@ -26,6 +27,7 @@ use rivven_types::{BootEpoch, InstanceId, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::admission::{JOIN_METHOD, check_named};
 use crate::{
     ProblemKind,
     context::Context,
@@ -241,7 +243,47 @@ impl PeerCheck {
         }
     }
 
+    /// Checks the cluster of a calling node, and whether the node may ask to join.
     fn caller(
+        self: &Arc<Self>,
+        transport: &Transport,
+        caller: &Caller,
+        method: &str,
+    ) -> PeerVerdict<Rejection> {
+        let founding = self.founding_of_caller(transport, caller, method);
+        let node = caller.peer.node;
+        if method != JOIN_METHOD || !self.needs_name(node) {
+            return founding;
+        }
+        let this = Arc::clone(self);
+        let verdict = async move {
+            if let Some(founding) = founding {
+                founding.await?;
+            }
+            let parts = (
+                this.founders.accepted(),
+                upgrade(&this.raft),
+                upgrade(&this.published),
+            );
+            let (Some(founding), Some(raft), Some(published)) = parts else {
+                return Err(Rejection::new("no-leader", "this node is not a member yet"));
+            };
+            check_named(node, &founding, &raft, &published).await
+        };
+        Some(verdict.boxed())
+    }
+
+    /// Whether this node admits only named nodes, and does not know `node` as a member.
+    fn needs_name(&self, node: NodeId) -> bool {
+        let admits_any = upgrade(&self.context).is_some_and(|context| context.config.admit == Admit::Any);
+        let is_member = || {
+            let status = upgrade(&self.raft)?.get()?.status();
+            Some(status.voters.contains(&node) || status.learners.contains(&node))
+        };
+        !admits_any && is_member() != Some(true)
+    }
+
+    fn founding_of_caller(
         self: &Arc<Self>,
         transport: &Transport,
         caller: &Caller,

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use cluster_rig::{Machine, Rig};
-use rivven_cluster::{Found, MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods};
+use rivven_cluster::{
+    Admit, Found, MemberChange, MemberRefusal, ProblemKind, Refusal, disk, transport::methods,
+};
 use tokio::time::sleep;
 
 use crate::operator::{Operator as _, healthy_cluster, mentions};
@@ -40,6 +42,35 @@ async fn a_lost_disk_and_its_return_are_not_blamed_on_another_process() {
         assert_eq!(rig.finds(asked, ProblemKind::InstanceFenced).await.nodes, [3]);
     }
     rig.restart_on(new).await;
+    rig.healthy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_alone_does_not_join_a_cluster_that_admits_named_nodes() {
+    let mut rig = Rig::simulated(3);
+    rig.configure(|config| config.founding.admit = Admit::Named);
+    for node in 1..=3 {
+        rig.boot(node).await;
+    }
+    rig.healthy().await;
+
+    rig.boot(4).await;
+    let found = rig.finds(1, ProblemKind::NotLetIn).await;
+    assert!(
+        found.message.contains("rivven-node member add 4"),
+        "{}",
+        found.message
+    );
+    // Another leader refuses it too.
+    for node in 1..=3 {
+        rig.restart(node).await;
+    }
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(own_problems(&rig, 4), [ProblemKind::NotLetIn]);
+
+    rig.change_members(MemberChange::Add { node: 4, role: None })
+        .await;
+    rig.node(4).wait_ready(Duration::from_secs(30)).await.unwrap();
     rig.healthy().await;
 }
 

@@ -29,6 +29,29 @@ async fn the_node_with_another_ring_is_named() {
     rig.healthy().await;
 }
 
+/// Provokes and resolves `settings-differ`.
+#[tokio::test(start_paused = true)]
+async fn a_setting_that_differs_degrades_the_cluster_only_if_it_must_agree() {
+    let mut rig = healthy_cluster(3).await;
+    rig.config_mut(3).raft.lease_reads = true;
+    rig.restart(3).await;
+    let note = rig.finds(1, ProblemKind::SettingsDiffer).await;
+    assert_eq!(note.state, HealthState::Healthy);
+
+    rig.config_mut(2).raft.voter_target = Some(3);
+    rig.restart(2).await;
+    let found = rig.finds(2, ProblemKind::SettingsDiffer).await;
+    assert_eq!((found.state, &found.nodes[..]), (HealthState::Degraded, &[2][..]));
+    let expected = "`raft.voter_target` differs: 3 on node 2, 5 on nodes 1, 3";
+    assert!(found.message.contains(expected), "{}", found.message);
+
+    rig.config_mut(2).raft.voter_target = Some(5);
+    rig.config_mut(3).raft.lease_reads = false;
+    rig.restart(2).await;
+    rig.restart(3).await;
+    rig.healthy().await;
+}
+
 /// Provokes and resolves `clock-off`.
 #[tokio::test(start_paused = true)]
 async fn the_node_with_another_time_is_named() {

@@ -109,8 +109,8 @@ async fn enter(
     most: usize,
 ) -> Result<(Arc<Session>, u64), WatchAnswer> {
     let sessions = &node.shared.readers.sessions;
-    let client = rights.sender().cloned();
-    let name = client.as_ref().map_or("a member", |client| &client.name);
+    let client = rights.sender();
+    let name = client.map_or("a member", |client| &client.name);
     let may_redirect = match poll.position {
         PollPosition::Open {
             may_redirect,
@@ -166,7 +166,6 @@ async fn update(
     session: &Session,
     (number, poll): (u64, WatchPoll),
 ) -> Option<Vec<(u64, Result<KvAnswer, Refusal>)>> {
-    let client = rights.sender().cloned();
     let most = node.shared.numbers().client_limits.watches;
     let keys = rights.keys();
     let observer = Observer::of(node.driver.observer.get(), caller.role);

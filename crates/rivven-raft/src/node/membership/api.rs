@@ -13,7 +13,7 @@ use rivven_raft_proto::{
         StepBlocker,
     },
 };
-use rivven_transport_rpc::{CallCtx, Outcome, Transport};
+use rivven_transport_rpc::{CallCtx, CallError, Outcome, Transport};
 use rivven_types::{InstanceId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -28,6 +28,9 @@ use crate::{
 
 /// Time limit for an answer of the leader. A change has to be committed within it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Code with which the check of callers of a member refuses a node that asks to join.
+const NOT_LET_IN: &str = "not-let-in";
 
 /// Interval at which the progress of a change is polled.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -183,7 +186,13 @@ pub(super) async fn ask_to_join_as(
         waited: ASK_TIMEOUT,
         cause,
     };
-    match answer.map_err(|error| no_leader(error.to_string()))? {
+    let answer = answer.map_err(|error| match error {
+        CallError::Rejected(rejection) if rejection.code == NOT_LET_IN => {
+            MemberRefusal::Refused(Refusal::new(NOT_LET_IN, rejection.message)).into()
+        }
+        error => no_leader(error.to_string()),
+    });
+    match answer? {
         WireAnswer::NotLeader { .. } | WireAnswer::NotSettled => {
             Err(no_leader(format!("node {contact} knows no leader")))
         }
