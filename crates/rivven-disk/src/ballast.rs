@@ -5,16 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{File, is_simulated, remove, space};
+use crate::{File, FileSystem, allocation::try_allocate, is_full, is_simulated, remove, space};
 
-/// If a disk has at least this much free space, the ballast file is neither created nor grown.
+/// If a disk reports at least this much free space, the ballast file grows only where a trial can confirm the space.
 const AMPLE_BYTES: u64 = 16 << 30;
 
 /// Placeholder file, named `ballast`, that reserves disk space so that other programs cannot take the space. It
 /// is safe to delete the file at any time.
 ///
-/// The file is created only if the disk has less than 16 GiB free. It also requires Linux, macOS or Windows, and a
-/// file system that can allocate space without writing to it.
+/// The file requires Linux, macOS or Windows, and a file system that can allocate space without writing to it. Where
+/// [`allocatable`](crate::allocatable) is unsupported, it is created only if the disk has less than 16 GiB free.
 #[derive(Clone, Debug)]
 pub struct Ballast {
     dir: PathBuf,
@@ -32,14 +32,15 @@ impl Ballast {
     /// the file.
     ///
     /// # Errors
-    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. After an error, the file has its previous size.
+    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. An error of a [full](is_full) disk means that the disk
+    /// reports enough space but refuses it, as under a quota. After an error, the file has its previous size.
     pub fn hold(&self, bytes: u64) -> io::Result<()> {
         let held = self.held();
         if held >= bytes {
             return Ok(());
         }
         let needed = bytes.saturating_add(bytes - held);
-        if !(needed..AMPLE_BYTES).contains(&space(&self.dir)?.free) {
+        if !self.has_room(needed)? {
             return Ok(());
         }
         // A failed allocation may have allocated some of the space, so shrink the file back.
@@ -74,11 +75,37 @@ impl Ballast {
         }
     }
 
-    fn shrink_to(&self, bytes: u64) -> io::Result<()> {
-        match bytes {
-            0 => remove(&self.path()),
-            _ => File::change(&self.path())?.set_len(bytes),
+    fn has_room(&self, bytes: u64) -> io::Result<bool> {
+        let free = space(&self.dir)?.free;
+        // A released file must not take back the inode that it has freed.
+        if free < bytes || FileSystem::of(&self.dir).lacks_inodes {
+            return Ok(false);
         }
+        // A trial that takes much of the free space would disturb other writers.
+        if free / 4 < bytes {
+            return Ok(true);
+        }
+        match try_allocate(&self.dir, bytes) {
+            Ok(granted) if granted < bytes => Err(io::ErrorKind::QuotaExceeded.into()),
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(free < AMPLE_BYTES),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn shrink_to(&self, bytes: u64) -> io::Result<()> {
+        if bytes == 0 {
+            return remove(&self.path());
+        }
+        let shrunk = File::change(&self.path())?.set_len(bytes);
+        if !shrunk.as_ref().is_err_and(is_full) {
+            return shrunk;
+        }
+        // A file system that copies on write may need space to shrink a file, and still be able to delete it.
+        remove(&self.path())?;
+        // The space is free even if the rest cannot be held again.
+        drop(self.grow_to(bytes));
+        Ok(())
     }
 
     fn path(&self) -> PathBuf {

@@ -4,6 +4,8 @@ use std::{
     fs::{self, OpenOptions, TryLockError},
     io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
     path::Path,
+    thread,
+    time::Duration,
 };
 
 use crate::{
@@ -17,6 +19,10 @@ const CHUNK: usize = 64 << 10;
 /// Bytes of a rewritten file between two syncs. With a single sync at the end, the syncs of other processes on the same
 /// disk would wait for the whole file. Smaller steps delay them no less, and triple the time of the rewrite.
 const REWRITE_STEP: usize = 4 << 20;
+
+/// Pauses between the attempts to create a file on a full disk. Some file systems free a deleted file in the background,
+/// so its inode is missing for a few milliseconds.
+const CREATION_PAUSES_MS: [u64; 3] = [10, 30, 100];
 
 /// Open file. `Read` and `Write` move its position; [`Self::read_at`] and [`Self::write_all_at`] do not
 /// use it. On Windows these two move it, so seek before the next `Read` or `Write`.
@@ -77,6 +83,12 @@ impl File {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
         #[cfg(not(unix))]
         let _ = mode;
+        for pause_ms in CREATION_PAUSES_MS {
+            match options.open(path) {
+                Err(error) if is_full(&error) => thread::sleep(Duration::from_millis(pause_ms)),
+                opened => return opened.map(Self::from),
+            }
+        }
         options.open(path).map(Self::from)
     }
 

@@ -15,9 +15,11 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod allocation;
 mod ballast;
 mod descriptors;
 mod file;
+mod file_system;
 mod names;
 #[cfg(unix)]
 mod owner;
@@ -35,9 +37,11 @@ use std::{
 use self::names::temporary_path;
 pub use self::{
     access::{is_foreign, is_open_for_writing, restrict_dir},
+    allocation::allocatable,
     ballast::Ballast,
     descriptors::{is_out_of_descriptors, max_open_files},
     file::{File, is_full, write_anew},
+    file_system::{FileSystem, read_only_remedy},
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,

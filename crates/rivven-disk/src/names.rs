@@ -126,7 +126,7 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Makes the names in a directory durable.
 ///
 /// Syncing a file does not cover its name. Does nothing on Windows, which cannot open a directory and orders metadata
-/// writes itself.
+/// writes itself. Also succeeds on a file system that has no sync for directories, as some network file systems.
 ///
 /// # Errors
 /// Disk I/O errors. Another sync does not help: see [`renew_names`](crate::renew_names).
@@ -137,7 +137,15 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
     if cfg!(windows) {
         return Ok(());
     }
-    fs::File::open(path)?.sync_all()
+    unless_unsupported(fs::File::open(path)?.sync_all())
+}
+
+/// fsync(2) returns `EINVAL` for a file that does not support it. No write has failed then.
+fn unless_unsupported(synced: io::Result<()>) -> io::Result<()> {
+    match synced {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        other => other,
+    }
 }
 
 /// Path of the temporary file whose content replaces `path`.

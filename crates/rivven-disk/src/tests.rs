@@ -355,3 +355,13 @@ fn only_a_bad_sector_counts_as_lost_bytes() {
     disk.make_unreadable(&path, 0).unwrap();
     assert!(is_lost());
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_directory_that_cannot_be_synced_is_no_error() {
+    let unsyncable = Path::new("/proc");
+    let refusal = std::fs::File::open(unsyncable).unwrap().sync_all().unwrap_err();
+    assert_eq!(refusal.kind(), io::ErrorKind::InvalidInput);
+    sync_dir(unsyncable).unwrap();
+    assert!(sync_dir(&unsyncable.join("missing")).is_err());
+}
