@@ -12,6 +12,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rivven_disk::{Space, space};
+
 use crate::{DiskUsage, node_dir::ballast};
 
 /// Minimum disk space that is reserved for the Raft log and the snapshots together. If half of the volume is less than
@@ -20,6 +22,10 @@ use crate::{DiskUsage, node_dir::ballast};
 /// For comparison, the log and the snapshots of a small, often overwritten state take about 120 MiB. Those of a larger
 /// state take six times the size of that state.
 const BASE_BYTES: u64 = 1 << 30;
+
+/// Number of comparisons of their free space after which two directories count as separate. One comparison can fail if a
+/// file grows and another is deleted meanwhile.
+const COMPARISONS: usize = 8;
 
 /// Space that the Raft log of a data directory needs on its volume. The methods that measure the disk are blocking.
 #[derive(Clone, Debug)]
@@ -52,21 +58,27 @@ impl DiskReserve {
     /// - half of the current size of log and snapshots
     /// - the space that log and snapshots need to grow to 1 GiB in total, or to half of the volume if that is less
     ///
-    /// Returns 0 if `dir` is on a different file system than the data directory, or if the space of the volume is
+    /// Returns 0 if `dir` does not share its free space with the data directory, or if the space of the volume is
     /// unknown.
     #[must_use]
     pub fn bytes_at(&self, dir: &Path) -> u64 {
-        if !is_same_volume(&self.dir, dir) {
+        let Some(shared) = shared_space(&self.dir, dir) else {
             return 0;
-        }
-        DiskUsage::with_log_in(&self.dir, &self.log_dir).map_or(0, reserve_bytes)
+        };
+        let Ok(mut usage) = DiskUsage::with_log_in(&self.dir, &self.log_dir) else {
+            return 0;
+        };
+        // A ZFS dataset reports its own files and the free space as its size, so it shrinks as another one grows.
+        usage.size = usage.size.max(shared.size);
+        reserve_bytes(usage)
     }
 
     /// Creates the [`Ballast`](rivven_disk::Ballast) file, which holds disk space against other programs, if the volume
     /// has room. Also restores a released ballast, so call this method periodically.
     ///
     /// # Errors
-    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`].
+    /// Disk I/O errors, and [`io::ErrorKind::Unsupported`]. An error of a [full](rivven_disk::is_full) disk means that a
+    /// limit which the volume does not report leaves no room for the smallest ballast.
     pub fn hold_ballast(&self) -> io::Result<()> {
         ballast::hold(&self.dir)
     }
@@ -77,30 +89,22 @@ fn reserve_bytes(usage: DiskUsage) -> u64 {
     BASE_BYTES.min(usage.size / 2).saturating_sub(used).max(used / 2)
 }
 
-fn is_same_volume(one: &Path, other: &Path) -> bool {
-    if rivven_disk::is_simulated(one) {
-        // Simulated disks have no device numbers. Compare their total and free space instead: disks on the same volume
-        // report the same figures.
-        let space = |path: &Path| rivven_disk::space(path).ok();
-        return space(one) == space(other);
+/// Space at `other`, if it has the same free space as `one`.
+///
+/// Device numbers cannot tell that: subvolumes and datasets of one pool each have their own. Files may be written during
+/// the comparison, so the figure of `other` need only lie between two figures of `one`.
+fn shared_space(one: &Path, other: &Path) -> Option<Space> {
+    if one == other {
+        return space(one).ok();
     }
-    volume_of(one).is_some_and(|one| Some(one) == volume_of(other))
-}
-
-#[cfg(unix)]
-fn volume_of(path: &Path) -> Option<u64> {
-    use std::os::unix::fs::MetadataExt as _;
-
-    Some(std::fs::metadata(path).ok()?.dev())
-}
-
-/// The standard library has no device numbers on Windows. The drive identifies the volume, and the size tells a volume
-/// that is mounted in a folder from that drive.
-#[cfg(windows)]
-fn volume_of(path: &Path) -> Option<(std::ffi::OsString, u64)> {
-    let resolved = std::fs::canonicalize(path).ok()?;
-    let drive = resolved.components().next()?.as_os_str().to_owned();
-    Some((drive, rivven_disk::space(path).ok()?.size))
+    (0..COMPARISONS).find_map(|_| {
+        let before = space(one).ok()?.free;
+        let found = space(other).ok()?;
+        let after = space(one).ok()?.free;
+        (before.min(after)..=before.max(after))
+            .contains(&found.free)
+            .then_some(found)
+    })
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ pub enum StoreError {
         source: CodecError,
     },
     /// The disk is full. Operations in progress have an unknown outcome. Free some space, then reopen the store.
-    #[error("the disk is full, the log {} cannot grow; make room, the store can then be reopened with nothing lost that was acknowledged", path.display())]
+    #[error("the disk is full, the log {} cannot grow; make room, the store can then be reopened with nothing lost that was acknowledged. If `df -h` shows free space, check `df -i` and quotas", path.display())]
     Full {
         /// Path of the log.
         path: PathBuf,

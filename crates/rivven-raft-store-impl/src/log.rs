@@ -65,7 +65,11 @@ pub use self::{
     reader::RedbLogReader,
     salvage::{is_refillable, salvage},
 };
-pub(crate) use self::{journal::max_journal_bytes, paths::journal_path, progress::progress_path};
+pub(crate) use self::{
+    journal::{SMALL_JOURNAL_BYTES, max_journal_bytes},
+    paths::journal_path,
+    progress::progress_path,
+};
 
 /// Log target, under the name of the crate that users depend on.
 const LOG_TARGET: &str = "rivven_raft_store::log";

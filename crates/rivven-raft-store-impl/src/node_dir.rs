@@ -15,7 +15,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use openraft::RaftTypeConfig;
-use rivven_disk::File;
+use rivven_disk::{File, is_full};
 use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
 
 use self::identity::{Identity, Source};
@@ -89,6 +89,8 @@ pub struct NodeDir {
     boot_epoch: BootEpoch,
     /// True if the log has been created. If so, a missing log is an error.
     has_log: AtomicBool,
+    /// True until the log has been opened for the first time. Only until then may the whole ballast be released.
+    is_starting: AtomicBool,
     _lock: DirLock,
 }
 
@@ -210,7 +212,10 @@ impl NodeDir {
         }
         identity.boot_epoch = identity.boot_epoch.next();
         // Writes the file and syncs its name at every start, so that neither depends on an earlier sync.
-        let written = identity.write(&identity_path);
+        let written = match identity.write(&identity_path) {
+            Err(error) if is_full(&error) && ballast::release_all(&path) => identity.write(&identity_path),
+            written => written,
+        };
         written.map_err(|error| NodeDirError::not_written(&identity_path, error))?;
         Ok(Self::of(path, lock, &identity))
     }
@@ -223,6 +228,7 @@ impl NodeDir {
             instance: identity.instance,
             boot_epoch: identity.boot_epoch,
             has_log: AtomicBool::new(identity.has_log),
+            is_starting: AtomicBool::new(true),
             _lock: lock,
         }
     }
@@ -242,7 +248,14 @@ impl NodeDir {
         let path = self.log_path();
         self.check_log(may_exist(&path))?;
         options.owner = Some(self.owner());
-        let log = RedbLogStore::open(&path, options)?;
+        let is_starting = self.is_starting.swap(false, Ordering::Relaxed);
+        let log = match RedbLogStore::open(&path, options.clone()) {
+            // The replay of a full journal can need the part of the ballast that was kept for a later start.
+            Err(StoreError::Full { .. }) if is_starting && ballast::release_all(&self.path) => {
+                RedbLogStore::open(&path, options)?
+            }
+            opened => opened?,
+        };
         self.remember_log()?;
         Ok(log)
     }
@@ -328,8 +341,7 @@ impl NodeDir {
     /// Size of the log's journal; 0 without one. Opening the log can take as much space again. Blocks.
     #[must_use]
     pub fn journal_bytes(&self) -> u64 {
-        let journal = File::open(&journal_path(&self.log_path()));
-        journal.and_then(|file| file.size()).unwrap_or(0)
+        journal_bytes(&self.path)
     }
 
     /// Owner of the log, as recorded in the log file.
@@ -389,6 +401,11 @@ impl NodeDir {
     pub const fn boot_epoch(&self) -> BootEpoch {
         self.boot_epoch
     }
+}
+
+fn journal_bytes(dir: &Path) -> u64 {
+    let journal = File::open(&journal_path(&dir.join(LOG_FILE)));
+    journal.and_then(|file| file.size()).unwrap_or(0)
 }
 
 /// Creates the directory if necessary, and locks it.

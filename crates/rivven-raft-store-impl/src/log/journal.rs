@@ -28,7 +28,7 @@ const MAX_PART_BLOCKS: u64 = 8_192;
 /// Largest journals on a large volume, and on any other. To open a log after a crash or a full disk, redb needs room for
 /// the entries of the journal. Only the ballast of a large volume has that room for the large journal.
 const LARGE_JOURNAL_BYTES: u64 = 48 << 20;
-const SMALL_JOURNAL_BYTES: u64 = 8 << 20;
+pub(crate) const SMALL_JOURNAL_BYTES: u64 = 8 << 20;
 const LARGE_VOLUME_BYTES: u64 = 4 << 30;
 
 /// Size to which a journal may grow on the volume of `path`.

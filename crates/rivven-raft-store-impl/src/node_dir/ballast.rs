@@ -6,9 +6,10 @@
 
 use std::{io, path::Path};
 
-use rivven_disk::Ballast;
+use rivven_disk::{Ballast, FileSystem, Space, is_full};
 
-use crate::log::max_journal_bytes;
+use super::journal_bytes;
+use crate::log::{SMALL_JOURNAL_BYTES, max_journal_bytes};
 
 /// Log target, under the name of the crate that users depend on.
 const LOG_TARGET: &str = "rivven_raft_store::node_dir::ballast";
@@ -26,26 +27,52 @@ const MAX_BYTES: u64 = 256 << 20;
 /// suffice for a restart, so the node then releases the whole file.
 const MIN_KEPT_BYTES: u64 = 128 << 10;
 
+/// With this much free space, only a limit that the volume does not report can make a write fail soon. The ballast then
+/// has its minimum size, unless the journal needs more.
+const AMPLE_BYTES: u64 = 16 << 30;
+
+/// Grows the ballast to its size. If a quota refuses that size, tries smaller ones down to the minimum.
 pub(crate) fn hold(dir: &Path) -> io::Result<()> {
-    Ballast::of(dir).hold(bytes_on(rivven_disk::space(dir)?.size))
+    let mut bytes = wanted_bytes(rivven_disk::space(dir)?, journal_bytes(dir));
+    loop {
+        match Ballast::of(dir).hold(bytes) {
+            Err(error) if is_full(&error) && bytes > MIN_BYTES => bytes = MIN_BYTES.max(bytes / 2),
+            held => return held,
+        }
+    }
 }
 
 /// Shrinks the ballast file to free disk space, when the running node cannot write its log. Keeps the part of the file
 /// that a restart needs. Returns whether any space was freed.
 pub(super) fn release_for_log(dir: &Path) -> bool {
-    release(dir, 2 * max_journal_bytes(dir))
+    // Only the deletion of the file frees its inode.
+    if FileSystem::of(dir).lacks_inodes {
+        return release_all(dir);
+    }
+    let for_largest_journal = 2 * max_journal_bytes(dir);
+    if Ballast::of(dir).held() >= for_largest_journal {
+        return release(dir, for_largest_journal);
+    }
+    release(dir, 2 * journal_bytes(dir).max(SMALL_JOURNAL_BYTES))
 }
 
-/// Frees disk space for a starting node by releasing most of the ballast file. Does nothing unless the volume's free
-/// space is smaller than that file.
+/// Frees disk space for a starting node by releasing most of the ballast file. Does nothing unless the node can use less
+/// free space than the size of that file.
 ///
 /// A part of the file is kept for a later restart. The reason is that another program may keep filling the volume, and
 /// would take all released space that the node does not use at once.
 pub(super) fn release_for_start(dir: &Path) {
     let held = Ballast::of(dir).held();
-    if held > 0 && rivven_disk::space(dir).is_ok_and(|space| space.free < held) {
+    let is_reported_full = || rivven_disk::space(dir).is_ok_and(|space| space.free < held);
+    let is_refused = || rivven_disk::allocatable(dir, held).is_ok_and(|granted| granted < held);
+    if held > 0 && (is_reported_full() || is_refused()) {
         release(dir, kept_for_next_start(held));
     }
+}
+
+/// Deletes the ballast file, because the node cannot go on otherwise. Returns whether any space was freed.
+pub(super) fn release_all(dir: &Path) -> bool {
+    release(dir, 0)
 }
 
 fn kept_for_next_start(held: u64) -> u64 {
@@ -61,6 +88,13 @@ fn release(dir: &Path, kept: u64) -> bool {
     is_released
 }
 
+fn wanted_bytes(space: Space, journal_bytes: u64) -> u64 {
+    match space.free >= AMPLE_BYTES && journal_bytes <= SMALL_JOURNAL_BYTES {
+        true => MIN_BYTES,
+        false => bytes_on(space.size),
+    }
+}
+
 fn bytes_on(volume_bytes: u64) -> u64 {
     let share = (volume_bytes / 16).clamp(MIN_BYTES, MAX_BYTES);
     share.min(volume_bytes / 8)
@@ -74,5 +108,19 @@ mod tests {
     fn the_ballast_fits_small_and_large_volumes() {
         let ballast_mib = [16, 256, 1_024, 100_000].map(|mib: u64| bytes_on(mib << 20) >> 20);
         assert_eq!(ballast_mib, [2, 32, 64, 256]);
+    }
+
+    #[test]
+    fn with_ample_space_the_ballast_follows_the_journal() {
+        let ballast_mib = |free_gib: u64, journal_mib: u64| {
+            let space = Space {
+                free: free_gib << 30,
+                size: 100 << 30,
+            };
+            wanted_bytes(space, journal_mib << 20) >> 20
+        };
+        assert_eq!(ballast_mib(16, 8), 32);
+        assert_eq!(ballast_mib(16, 9), 256);
+        assert_eq!(ballast_mib(15, 1), 256);
     }
 }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_disk::is_full;
+use rivven_disk::{is_full, read_only_remedy};
 use rivven_types::{ClusterId, NodeId};
 
 use crate::error::REPLACE;
@@ -18,7 +18,7 @@ pub(super) const IDENTITY_VERSION: u32 = 0;
 #[non_exhaustive]
 pub enum NodeDirError {
     /// The directory or a file in it cannot be created or written. Fix the cause, then retry.
-    #[error("cannot write to the data directory {}: {source}; make it writable for this user, or choose another data_dir", path.display())]
+    #[error("cannot write to the data directory {}: {source}; {}", path.display(), read_only_remedy(source).unwrap_or("make it writable for this user, or choose another data_dir"))]
     NotWritable {
         /// File or directory that cannot be written.
         path: PathBuf,
@@ -27,7 +27,7 @@ pub enum NodeDirError {
     },
     /// The disk or this user's quota is full. Free some space, then retry. Do not switch to another directory, because
     /// this one contains the vote of the node.
-    #[error("the disk is full, nothing can be written to {}; make room there, then start the node again", path.display())]
+    #[error("the disk is full, nothing can be written to {}; make room there, then start the node again. If `df -h` shows free space, check `df -i` and quotas", path.display())]
     Full {
         /// File or directory that cannot be written.
         path: PathBuf,

@@ -1,4 +1,4 @@
-//! Tests on a full file system: a small tmpfs, mounted in its own namespace.
+//! Tests on a full file system: a small tmpfs, mounted in its own namespace, or a simulated volume.
 
 use std::{
     fs,
@@ -8,11 +8,13 @@ use std::{
 };
 
 use openraft::storage::RaftLogStorage;
-use rivven_raft_store::verify;
+use rivven_disk::{Ballast, SimulatedFiles, SimulatedVolume};
+use rivven_raft_store::{NodeDir, verify};
+use rivven_types::ClusterId;
 
 use crate::{
     snapshots::{content, meta, open, write},
-    support::{Codec, Store, Types, append, entries, read_all, store_error, threaded, vote},
+    support::{Codec, Store, Types, append, entries, inline, read_all, store_error, threaded, vote},
 };
 
 /// Environment variable with the path of the small file system; set only inside the namespace.
@@ -63,6 +65,36 @@ async fn a_log_on_a_full_file_system_refuses_and_goes_on_once_there_is_room() {
         Some(passed) => assert!(passed, "it failed inside"),
         None => println!("skipped: this system allows no mount of a small file system"),
     }
+}
+
+/// The replay needs more than the seven eighths of the ballast that a start releases at first.
+#[tokio::test]
+async fn the_first_start_after_a_kill_takes_the_whole_ballast_if_it_needs_that() {
+    const COUNT: u64 = 20_000;
+    let mut outcomes = Vec::new();
+    for ballast_bytes in (1..=16).map(|halves: u64| halves << 19) {
+        let disk = SimulatedFiles::mount(1);
+        let volume = SimulatedVolume::of(&[disk.path()]);
+        volume.set_size(64 << 20);
+        let open_dir = || NodeDir::open(disk.path(), ClusterId::from_random([1; 16]), 1, [1; 16]).unwrap();
+        let dir = open_dir();
+        let mut store: Store = dir.open_log(inline()).unwrap();
+        append(&mut store, entries(3, 0..COUNT / 2)).await.unwrap();
+        append(&mut store, entries(3, COUNT / 2..COUNT)).await.unwrap();
+        let ballast = Ballast::of(disk.path());
+        ballast.hold(ballast_bytes).unwrap();
+        disk.kill();
+        drop((store, dir));
+        volume.fill(0);
+
+        let opened: Result<Store, _> = open_dir().open_log(inline());
+        outcomes.push((opened.is_ok(), ballast.held()));
+        match opened {
+            Ok(mut store) => assert_eq!(read_all(&mut store).await.unwrap(), entries(3, 0..COUNT)),
+            Err(error) => assert_eq!((error.code(), ballast.held()), ("disk-full", 0)),
+        }
+    }
+    assert!(outcomes.contains(&(true, 0)), "{outcomes:?}");
 }
 
 async fn fill_the_log(dir: &Path) {
