@@ -45,7 +45,7 @@ pub enum LogError {
     /// The store of a replica has reached its limit or the reserve of its disk, and too few others can go on without
     /// it. Reads, retention and deletions continue.
     #[error(
-        "the store of node {node} is full: it has reached its limit `records.max_size_mib`, or the reserve of its disk; \
+        "the store of node {node} is full: it has reached its limit `records.max_size_mib`, or the reserve of its disk or quota; \
          `rivven-node status` tells which, and the command that makes room"
     )]
     DiskFull {

@@ -3,6 +3,7 @@
 mod dir;
 mod format;
 mod frame;
+mod hidden_limit;
 mod index;
 mod journal;
 mod layout;
@@ -26,7 +27,7 @@ use std::{
 
 use rivven_cluster::{
     TopicId,
-    disk::{self, File},
+    disk::{self, File, Space},
 };
 
 use self::{
@@ -38,6 +39,7 @@ use self::{
 };
 pub(crate) use self::{
     dir::{is_incomplete, set_incomplete},
+    hidden_limit::max_reserve,
     journal::journaled,
     reserve::reserved,
     scan::{extent, scan},
@@ -54,7 +56,8 @@ const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;
 ///   segment, or a read that the disk refuses. It costs only the batches that it touches, which can be patched in place.
 ///   A write that a power cut has interrupted is removed.
 /// - **Space.** Appends fail with [`ErrorKind::StorageFull`] while less than 64 MiB are free, or less than a quarter of
-///   a file system below 256 MiB, or less than [`LogStore::keep_free`] asks for. Only Unix reports free space.
+///   a file system below 256 MiB, or less than [`LogStore::keep_free`] asks for. Only Unix reports free space. On
+///   Linux, the store also [finds quotas](LogStore::find_hidden_limit) that the free space does not show.
 /// - **Descriptors.** At most 386 files stay open, and up to two more for each call in progress.
 /// - **Retention** removes whole segments, and the beginning of one if that is worth copying its rest. A replica exceeds
 ///   its size limit by up to a quarter, or by 64 KiB if that is more, plus one append. A record stays for up to twice
@@ -100,7 +103,10 @@ impl SegmentStore {
             })
         };
         open().map_err(|error: io::Error| {
-            let message = format!("cannot open the log store in {}: {error}", dir.display());
+            let mut message = format!("cannot open the log store in {}: {error}", dir.display());
+            if let Some(remedy) = disk::read_only_remedy(&error) {
+                message = format!("{message}; {remedy}");
+            }
             io::Error::new(error.kind(), message)
         })
     }
@@ -134,7 +140,7 @@ impl LogStore for SegmentStore {
     fn open(&self, replica: (TopicId, u32)) -> io::Result<Box<dyn StoredLog>> {
         let dir = self.dir_of(replica);
         let is_marked = dir.check_mark()?;
-        let layout = recovery::recover(&dir, self.salt)?;
+        let layout = self.root.write_essential(|| recovery::recover(&dir, self.salt))?;
         if layout.is_stored && !is_marked {
             dir::unless_full(dir.mark())?;
         }
@@ -167,6 +173,19 @@ impl LogStore for SegmentStore {
 
     fn has_lost_files(&self, replica: (TopicId, u32)) -> bool {
         self.journal.has_lost_files(replica)
+    }
+
+    fn space(&self) -> Option<Space> {
+        self.root.space()
+    }
+
+    fn find_hidden_limit(&self) -> bool {
+        let limit = &self.root.hidden_limit;
+        // The quota may have been raised, or files may have been deleted.
+        if limit.is_found() {
+            limit.expire();
+        }
+        self.root.space().is_some() && limit.is_found()
     }
 
     fn shares_syncs(&self) -> bool {

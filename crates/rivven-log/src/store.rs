@@ -65,6 +65,14 @@ pub trait LogStore: Send + Sync + 'static {
         disk::space(self.dir()?).ok()
     }
 
+    /// Looks for a limit that the disk does not report, such as a quota. Returns whether the store is close to one, so
+    /// that [`Self::space`] reports the space within that limit. By default `false`.
+    ///
+    /// The node calls this method at each upkeep.
+    fn find_hidden_limit(&self) -> bool {
+        false
+    }
+
     /// Whether one [`StoredLog::sync`] covers what [`StoredLog::append_shared`] has added to any replica, as with a
     /// write-ahead log. By default `false`.
     ///

@@ -7,7 +7,10 @@ use std::sync::{
 
 use rivven_cluster::disk::Space;
 
-use crate::{Batch, segments::reserved};
+use crate::{
+    Batch,
+    segments::{max_reserve, reserved},
+};
 
 /// Upper limit of two safety margins:
 ///
@@ -31,6 +34,17 @@ pub(super) struct Capacity {
     pub(super) space: Option<Space>,
     /// Disk space that appends must leave free.
     pub(super) reserve: u64,
+    /// Why `space` is less than the disk reports, if it is.
+    pub(super) hidden_limit: Option<HiddenLimit>,
+}
+
+/// Limit that the free bytes of a disk do not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HiddenLimit {
+    /// The disk refuses space that it reports as free. A quota is the usual cause.
+    Quota,
+    /// The disk can take no further files.
+    Inodes,
 }
 
 impl Capacity {
@@ -46,6 +60,20 @@ impl Capacity {
             limit: max_bytes.or(share).unwrap_or(u64::MAX),
             space,
             reserve: space.map_or(0, reserve),
+            hidden_limit: None,
+        }
+    }
+
+    /// Capacity of the same store, if its `space` is what a hidden limit leaves.
+    pub(super) fn within(self, hidden_limit: HiddenLimit, max_bytes: Option<u64>) -> Self {
+        Self {
+            // The default limit is a share of the whole volume, so the hidden limit comes first.
+            limit: max_bytes.unwrap_or(u64::MAX),
+            reserve: self
+                .reserve
+                .min(max_reserve(self.space.map_or(0, |space| space.size))),
+            hidden_limit: Some(hidden_limit),
+            ..self
         }
     }
 

@@ -71,7 +71,8 @@ impl Node {
 
 fn describe_full(faults: &Faults) -> Advice {
     let mut advice = faults.warning.clone().unwrap_or_else(|| {
-        let remedy = "free some space on its disk, or lower the retention of its topics";
+        let remedy = "free some space on its disk, or lower the retention of its topics. If `df -h` shows free space, \
+                      check `df -i` and quotas";
         Advice::new(remedy.to_owned(), [Action::new(ActionKind::FreeSpace)])
     });
     advice.message.insert_str(0, "its store is full; ");

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use rivven_cluster::NodeStatus;
+use rivven_cluster::{NodeStatus, disk::FileSystem};
 
 use super::{
-    capacity::Capacity,
+    capacity::{Capacity, HiddenLimit},
     state::{Faults, Node, Replica, lock},
 };
 use crate::store::Key;
@@ -33,8 +33,15 @@ impl Node {
             let store = &replicas.store;
             store.limit_memory(memory_bytes);
             let raft_bytes = store.dir().map_or(0, |dir| raft_reserve.bytes_at(dir));
-            let space = store.space();
-            let empty = Capacity::new(0, max_bytes, space, raft_bytes);
+            let has_hidden_limit = store.find_hidden_limit();
+            let mut empty = Capacity::new(0, max_bytes, store.space(), raft_bytes);
+            if has_hidden_limit {
+                let limit = match store.dir().is_some_and(|dir| FileSystem::of(dir).lacks_inodes) {
+                    true => HiddenLimit::Inodes,
+                    false => HiddenLimit::Quota,
+                };
+                empty = empty.within(limit, max_bytes);
+            }
             store.keep_free(empty.reserve);
             empty
         };
@@ -54,7 +61,7 @@ impl Node {
     ///   refused append.
     ///
     /// A warning that is neither cleared nor renewed expires after some time. That happens if `capacity` does not show
-    /// why the write was refused, for example with a file system quota.
+    /// why the write was refused, for example with a quota that the store cannot find.
     pub(super) fn review_refusals(&self, capacity: &Capacity) {
         let was_full = std::mem::replace(&mut lock(&self.faults).was_full, capacity.is_full());
         if was_full && !capacity.is_full() && !capacity.would_refuse() {

@@ -5,7 +5,10 @@ use std::{collections::VecDeque, time::Duration};
 use rivven_cluster::advice::{Action, ActionKind};
 use tokio::time::Instant;
 
-use super::{capacity::Capacity, service::Advice};
+use super::{
+    capacity::{Capacity, HiddenLimit},
+    service::Advice,
+};
 
 /// The forecast warns if the store will be full within this time.
 const HORIZON: Duration = Duration::from_secs(3_600);
@@ -88,6 +91,10 @@ impl Forecast {
             self.before_deletions = None;
             return None;
         }
+        if capacity.hidden_limit == Some(HiddenLimit::Inodes) {
+            self.before_deletions = None;
+            return Some(lack_of_inodes());
+        }
         let mut advice = match self.deleted_in_vain(capacity) {
             None => remedy(capacity, largest.zip(advised)),
             Some(bytes) => Advice::new(
@@ -109,8 +116,10 @@ impl Forecast {
         let before = *self.before_deletions.get_or_insert(*now);
         let deleted = before.used.saturating_sub(now.used);
         let freed = now.space?.free.saturating_sub(before.space?.free);
+        // The free space within a hidden limit cannot be compared with that of the volume.
+        let is_comparable = before.hidden_limit == now.hidden_limit;
         // A store at its own limit gains room by any deletion.
-        if freed >= deleted / 2 || now.bytes() == now.limit {
+        if freed >= deleted / 2 || now.bytes() == now.limit || !is_comparable {
             self.before_deletions = Some(*now);
             return None;
         }
@@ -148,6 +157,13 @@ fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
 fn describe(capacity: &Capacity, time_left: Option<Duration>) -> String {
     let used = size(capacity.used);
     let figures = match capacity.space.filter(|_| capacity.bytes() < capacity.limit) {
+        Some(space) if capacity.hidden_limit.is_some() => format!(
+            "its records take {used}, and have room for {} more: a quota or another limit that `df` does not show has \
+             {} left, and appends leave {}",
+            size(capacity.room()),
+            size(space.free),
+            size(capacity.reserve)
+        ),
         Some(space) => format!(
             "its records take {used}, and have room for {} more: their volume has {} of {} free, and appends leave {}",
             size(capacity.room()),
@@ -166,6 +182,13 @@ fn describe(capacity: &Capacity, time_left: Option<Duration>) -> String {
     }
 }
 
+/// Advises no deletion of records, because that frees few files.
+fn lack_of_inodes() -> Advice {
+    let message = "the volume of its records has no inodes left, as `df -i` shows. Remove other files from it, or enlarge \
+                   it. Deleting records frees few inodes";
+    Advice::new(message.to_owned(), [Action::new(ActionKind::FreeSpace)])
+}
+
 fn name_largest(topics: &[TopicSize]) -> String {
     let named = topics.iter().take(NAMED_TOPICS);
     let named: Vec<_> = named
@@ -181,6 +204,10 @@ fn name_largest(topics: &[TopicSize]) -> String {
 /// that topic.
 fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
     let mut advice = match capacity.bytes() < capacity.limit {
+        true if capacity.hidden_limit.is_some() => Advice::new(
+            "Raise the quota, or remove other files that count towards it".to_owned(),
+            [Action::new(ActionKind::FreeSpace)],
+        ),
         true => Advice::new(
             "Enlarge the volume, or remove other files from it".to_owned(),
             [Action::new(ActionKind::FreeSpace)],
@@ -291,6 +318,23 @@ mod tests {
         assert!(!advises_deletion(7_000, 90));
         assert!(!advises_deletion(7_000, 90));
         assert!(advises_deletion(7_000, 1_100));
+    }
+
+    #[test]
+    fn the_advice_names_a_hidden_limit_and_deletes_no_records_for_inodes() {
+        let advice = |limit| {
+            let (mut capacity, topics) = figures(8_000, 200, None, None);
+            capacity = capacity.within(limit, None);
+            Forecast::default()
+                .warn(Instant::now(), &capacity, topics)
+                .unwrap()
+        };
+        let quota = advice(HiddenLimit::Quota);
+        let figures = "`df` does not show has 200 MiB left, and appends leave 256 MiB";
+        assert!(quota.message.contains(figures), "{}", quota.message);
+        assert!(quota.message.contains("Raise the quota") && quota.command.is_some());
+        let inodes = advice(HiddenLimit::Inodes);
+        assert!(inodes.message.contains("`df -i`") && inodes.command.is_none());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::{
     fmt,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
 use rivven_cluster::{
@@ -14,6 +14,7 @@ use rivven_cluster::{
 
 use super::{
     frame::Point,
+    hidden_limit::HiddenLimit,
     open_files::{OpenFiles, Pinned},
     reserve::Reserve,
 };
@@ -41,6 +42,7 @@ pub(super) struct Root {
     lock: File,
     files: OpenFiles<(Key, Name)>,
     pub(super) reserve: Reserve,
+    pub(super) hidden_limit: HiddenLimit,
     /// Held while a segment is split on a nearly full disk, so that concurrent splits do not compete for the free
     /// space.
     pub(super) splitting: Mutex<()>,
@@ -53,6 +55,7 @@ impl Root {
             lock,
             files: OpenFiles::new(disk::max_open_files()),
             reserve: Reserve::default(),
+            hidden_limit: HiddenLimit::default(),
             splitting: Mutex::default(),
         }
     }
@@ -61,9 +64,13 @@ impl Root {
         &self.path
     }
 
-    /// Space of the disk, if it is known.
+    /// Space that the store can use on its disk, if it is known.
     pub(super) fn space(&self) -> Option<Space> {
-        disk::space(&self.path).ok()
+        let reported = disk::space(&self.path).ok()?;
+        let reserve = self.reserve.bytes(reported.size);
+        let space = self.hidden_limit.space(&self.path, reported, reserve);
+        (self.reserve.has_hidden_limit).store(self.hidden_limit.is_found(), Relaxed);
+        Some(space)
     }
 
     /// Creates the ballast, or restores it after a release, if the disk has room.
@@ -77,14 +84,19 @@ impl Root {
 
     /// Releases the ballast if the disk has less free space than the ballast's size. Returns whether space was freed.
     pub(super) fn release_ballast(&self) -> bool {
-        self.space().is_some_and(|space| space.free < BALLAST_BYTES) && Ballast::of(&self.path).release(0)
+        self.space().is_some_and(|space| space.free < BALLAST_BYTES) && self.delete_ballast()
+    }
+
+    fn delete_ballast(&self) -> bool {
+        self.hidden_limit.expire();
+        Ballast::of(&self.path).release(0)
     }
 
     /// Runs a write without which the store cannot go on. If the disk is full, releases the ballast and runs the write
     /// again.
-    pub(super) fn write_essential(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    pub(super) fn write_essential<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         match write() {
-            Err(error) if disk::is_full(&error) && self.release_ballast() => write(),
+            Err(error) if disk::is_full(&error) && self.delete_ballast() => write(),
             written => written,
         }
     }

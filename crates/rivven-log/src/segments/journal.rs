@@ -230,7 +230,10 @@ impl Journal {
         if writer.position == 0 {
             self.root.prepare()?;
         }
+        let position_before = writer.position;
         self.root.write_essential(|| writer.commit(&entries))?;
+        let written = writer.position.saturating_sub(position_before);
+        self.root.hidden_limit.count_written(written);
         lock(&self.tails).committed(entries.len());
         if writer.position >= self.file_bytes {
             self.roll(&mut writer);

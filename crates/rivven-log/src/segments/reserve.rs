@@ -2,10 +2,12 @@
 
 use std::{
     io::{self, ErrorKind},
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use rivven_cluster::disk::Space;
+
+use super::hidden_limit::max_reserve;
 
 /// Bytes kept free for checkpoints, for the copies of a segment split, and for file systems that need space to delete
 /// files.
@@ -27,12 +29,17 @@ pub(super) struct Reserve {
     /// Bytes that the journal's batches will need in their segments. The journal's files are removed only after that
     /// copy.
     pub(super) unflushed: AtomicU64,
+    /// Whether the store's space is that within a hidden limit. `wanted` may still refer to the whole volume.
+    pub(super) has_hidden_limit: AtomicBool,
 }
 
 impl Reserve {
     /// Bytes that appends leave free on a disk of `size`.
     pub(super) fn bytes(&self, size: u64) -> u64 {
-        let kept = reserved(size).max(self.wanted.load(Relaxed));
+        let mut kept = reserved(size).max(self.wanted.load(Relaxed));
+        if self.has_hidden_limit.load(Relaxed) {
+            kept = kept.min(max_reserve(size));
+        }
         kept.saturating_add(self.unflushed.load(Relaxed))
     }
 

@@ -74,7 +74,9 @@ impl State {
     /// Durably writes the state, marked as unfinished until the next [`Self::note`].
     pub(super) fn commit(self, dir: &Dir) -> io::Result<()> {
         let file = dir.file(Name::State)?;
-        file.write_all_at(&self.encode(true), 0)?;
+        // Every deletion begins with this write, and a file system that copies on write needs space for it.
+        dir.root()
+            .write_essential(|| file.write_all_at(&self.encode(true), 0))?;
         file.sync_data()
     }
 

@@ -32,6 +32,7 @@ impl Log {
     ) -> io::Result<()> {
         match operation(self) {
             Err(error) if disk::is_full(&error) => {
+                self.note_refusal(&error);
                 let path = self.dir.path().display();
                 let message = format!("no space for {path}: {error}; free some, or lower the retention");
                 Err(io::Error::new(ErrorKind::StorageFull, message))
@@ -96,6 +97,7 @@ impl Log {
             bytes.resize(bytes.len() + padding(&new, since), 0);
         }
         self.write_whole(&file, &bytes)?;
+        self.dir.root().hidden_limit.count_written(bytes.len() as u64);
         self.layout.state = new;
         self.layout.file_bytes = (self.layout.file_bytes).max(old.active_bytes() + bytes.len() as u64);
         self.remember(old.end);
@@ -184,9 +186,18 @@ impl Log {
     pub(super) fn fail(&self, error: io::Error) -> io::Error {
         *lock(&self.durability) = Durability::Failed;
         if disk::is_full(&error) {
+            self.note_refusal(&error);
             return io::Error::other(error);
         }
         error
+    }
+
+    /// Makes the store look for a hidden limit, if the file system has refused a write. The store's own refusals have
+    /// no error number.
+    fn note_refusal(&self, error: &io::Error) {
+        if error.raw_os_error().is_some() {
+            self.dir.root().hidden_limit.expire();
+        }
     }
 }
 
