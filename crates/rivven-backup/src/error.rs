@@ -184,12 +184,13 @@ impl From<GroupError> for ArchiveError {
 }
 
 fn remedy(error: &io::Error) -> &'static str {
+    if let Some(remedy) = disk::read_only_remedy(error) {
+        return remedy;
+    }
     match error.kind() {
         io::ErrorKind::NotFound => "create the directory, or mount its disk",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "name a directory",
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            "give the user of this process access there"
-        }
+        io::ErrorKind::PermissionDenied => "give the user of this process access there",
         io::ErrorKind::BrokenPipe => "discard the part that was written, and save again",
         _ if disk::is_full(error) => "make room there, or keep fewer backups",
         _ => "check the disk",

@@ -105,6 +105,8 @@ pub struct CheckedConfig {
     pub advertise_address: Option<PeerAddr>,
     /// Directory of the log and the snapshots.
     pub data_dir: PathBuf,
+    /// Directory of the records, if this node has records outside its data directory.
+    pub records_dir: Option<PathBuf>,
     /// Directory of the certificates.
     pub tls_dir: PathBuf,
     /// Cryptography for TLS.
@@ -204,6 +206,11 @@ impl CheckedConfig {
         let shareable_yaml = shareable::to_yaml(&full);
         let compared = agreement::compared(&full);
         let data_dir = full.data_dir.unwrap_or_default();
+        let has_records = full.records.enabled == Some(true);
+        let records_dir = full
+            .records
+            .dir
+            .filter(|dir| has_records && !dir.starts_with(&data_dir));
         let millis = |value: Option<u64>| Duration::from_millis(value.unwrap_or_default());
         Ok(Self {
             node_id: full.node_id,
@@ -211,6 +218,7 @@ impl CheckedConfig {
             advertise_address: full.advertise_address,
             tls_dir: full.tls_dir.unwrap_or_else(|| data_dir.join("tls")),
             data_dir,
+            records_dir,
             provider,
             name_template,
             renewal: full.tls.renewal,

@@ -3,6 +3,7 @@
 
 mod backup_dir;
 mod checks;
+mod file_system;
 mod measure;
 #[cfg(test)]
 mod tests;

@@ -65,7 +65,7 @@ pub enum StartError {
     },
     /// The disk is full. Free some space and start again. Another directory is no remedy, since this one holds the
     /// node's votes.
-    #[error("the disk is full, {} cannot be written; make room there, then start the node again", path.display())]
+    #[error("the disk is full, {} cannot be written; make room there, then start the node again. If `df -h` shows free space, check `df -i` and quotas", path.display())]
     DiskFull {
         /// File that could not be written.
         path: PathBuf,

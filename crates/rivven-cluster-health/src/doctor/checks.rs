@@ -29,6 +29,7 @@ pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFind
     let mut checks = unmeasured(answers);
     checks.extend(measured.unreached());
     checks.extend(measured.disks());
+    checks.extend(measured.file_systems());
     checks.extend(measured.backup_dirs());
     checks.extend(measured.round_trips());
     checks.extend(measured.packet_loss());
@@ -125,7 +126,7 @@ impl Measured<'_> {
             }
             if let Some(failure) = &disk.failure {
                 let title = format!("node {node} cannot write to its data directory: {failure}");
-                let message = "Check that the data directory exists, belongs to the user of the node, and has space.";
+                let message = "Check that the data directory exists, belongs to the user of the node, and has space, inodes and quota left.";
                 return Some(fault(title).message(message).command("df -h"));
             }
             let is_slow =
@@ -152,6 +153,20 @@ impl Measured<'_> {
         let timeout = timeouts.into_iter().min().unwrap_or_default();
         let title = format!("disk sync: {}; election timeout {timeout} ms", times.join(", "));
         or_passed(slow.into_iter().flatten().collect(), "disk-sync", title)
+    }
+
+    /// One line for all nodes whose volumes are alike.
+    fn file_systems(&self) -> Vec<HealthFinding> {
+        let mut alike = BTreeMap::<String, Vec<NodeId>>::new();
+        for (node, measured) in &self.0 {
+            for (volume, subject) in measured.volumes.iter().zip(["data directory", "records"]) {
+                let text = format!("{subject} on {}", volume.describe());
+                alike.entry(text).or_default().push(*node);
+            }
+        }
+        let line =
+            |(text, ids): (String, Vec<NodeId>)| passed("file-system", format!("{}: {text}", nodes(&ids)));
+        alike.into_iter().map(line).collect()
     }
 
     fn backup_dirs(&self) -> Vec<HealthFinding> {

@@ -26,7 +26,10 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::backup_dir::{BackupDir, Trial};
+use super::{
+    backup_dir::{BackupDir, Trial},
+    file_system::Volume,
+};
 use crate::{
     cluster_health::{CertificateReport, known},
     monitor::Monitor,
@@ -53,6 +56,9 @@ const CALL_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of nodes that one node calls: those whose ids follow its own.
 const MAX_PEERS: usize = 16;
 
+/// Time limit for examining the volumes.
+const VOLUME_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Time limit of a name lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,6 +76,8 @@ pub(super) const REQUEST: &str = "{}";
 #[serde(default)]
 pub(super) struct Measurements {
     pub(super) disk: DiskSyncs,
+    /// Volumes of the data directory and of `records.dir`. Empty from an earlier release, or if the disk does not answer.
+    pub(super) volumes: Vec<Volume>,
     /// `None` on a node without scheduled backups.
     pub(super) backup_dir: Option<BackupDir>,
     pub(super) peers: BTreeMap<NodeId, PeerPath>,
@@ -125,6 +133,7 @@ pub struct Instruments {
     tasks: TaskGroup,
     in_use: Mutex<()>,
     backup_trial: Trial,
+    volume_permit: Arc<Mutex<()>>,
 }
 
 impl Instruments {
@@ -135,6 +144,7 @@ impl Instruments {
             tasks: tasks.clone(),
             in_use: Mutex::default(),
             backup_trial: Trial::default(),
+            volume_permit: Arc::default(),
         });
         let weak = Arc::downgrade(&instruments);
         router.register::<AskMeasurements, _, _>(move |_caller, _request: String| {
@@ -163,6 +173,8 @@ impl Instruments {
         let local = context.local.node;
         // The disk is measured first, since busy connections would distort the result on a small machine.
         let syncs = self.sync_times(monitor).await;
+        let hangs = matches!(&syncs, Err(error) if error.kind() == io::ErrorKind::TimedOut);
+        let volumes = OptionFuture::from((!hangs).then(|| self.volumes(config)));
         let all: Vec<NodeId> = known(monitor).into_iter().filter(|node| *node != local).collect();
         let (before, after): (Vec<_>, Vec<_>) = all.into_iter().partition(|node| *node < local);
         let peers = after.into_iter().chain(before).take(MAX_PEERS);
@@ -173,8 +185,12 @@ impl Instruments {
             .backup
             .as_ref()
             .map(|backup| self.backup_trial.run(&backup.dir, local, &self.tasks));
-        let (peers, names, backup_dir) =
-            tokio::join!(join_all(peers), join_all(names), OptionFuture::from(trial));
+        let (peers, names, backup_dir, volumes) = tokio::join!(
+            join_all(peers),
+            join_all(names),
+            OptionFuture::from(trial),
+            volumes
+        );
         let buffers = UdpBuffers::measure().map(|sizes| (sizes.wanted, sizes.receive, sizes.send));
         let (wanted, receive, send) = buffers.unwrap_or_default();
         let unreached = monitor
@@ -186,6 +202,7 @@ impl Instruments {
             max_round_trip_ms: Some(config.max_round_trip_ms()),
             unreached: unreached.map(|(addr, cause)| (addr.to_string(), cause)).collect(),
             disk: disk(config, syncs),
+            volumes: volumes.flatten().unwrap_or_default(),
             backup_dir,
             peers: peers.into_iter().collect(),
             buffers: (wanted as u64, receive as u64, send as u64),
@@ -194,6 +211,23 @@ impl Instruments {
             names: names.into_iter().collect(),
             settings: config.compared_values(),
         })
+    }
+
+    /// Examines the volumes. `None` if one of them does not answer.
+    async fn volumes(&self, config: &CheckedConfig) -> Option<Vec<Volume>> {
+        // A volume that hangs keeps the permit, so that it blocks only one thread.
+        let permit = Arc::clone(&self.volume_permit).try_lock_owned().ok()?;
+        let data_dir = config.data_dir.clone();
+        let records_dir = config.records_dir.clone();
+        let work = move || {
+            let _permit = permit;
+            let dirs = [Some(data_dir), records_dir].into_iter().flatten();
+            dirs.map(|dir| Volume::of(&dir)).collect()
+        };
+        timeout(VOLUME_TIMEOUT, self.tasks.blocking(work))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Durations of small synced writes. A disk that is known to hang is left alone: it would block one more thread.

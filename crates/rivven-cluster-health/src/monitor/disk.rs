@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_cluster_runtime::{ProblemKind, context::Context};
-use rivven_disk::File;
+use rivven_disk::{File, FileSystem};
 use rivven_raft::{DiskReserve, DiskUsage};
 use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::lock;
@@ -40,7 +40,23 @@ const SPARE_DESCRIPTORS: usize = 4;
 #[derive(Debug)]
 pub struct DiskMonitor {
     dir: PathBuf,
-    latest: Mutex<Option<(Instant, DiskUsage)>>,
+    latest: Mutex<Option<Measurement>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Measurement {
+    at: Instant,
+    usage: DiskUsage,
+    shortage: Option<Shortage>,
+}
+
+/// Resource that the volume of the data directory is running out of.
+#[derive(Clone, Copy, Debug)]
+enum Shortage {
+    Bytes,
+    Inodes,
+    /// The volume reports free space, but refuses it.
+    Quota,
 }
 
 impl DiskMonitor {
@@ -58,24 +74,15 @@ impl DiskMonitor {
     pub async fn run(self: Arc<Self>, tasks: TaskGroup) {
         loop {
             let dir = self.dir.clone();
-            let measure = move || {
-                if let Err(error) = DiskReserve::of(&dir).hold_ballast() {
-                    tracing::debug!(%error, "the data directory has no ballast");
-                }
-                DiskUsage::of(&dir).ok()
-            };
-            let usage = tasks.blocking(measure).await.ok().flatten();
-            *lock(&self.latest) = usage.map(|usage| (Instant::now(), usage));
-            let is_low = usage.is_some_and(|usage| usage.free < low_bytes(usage));
+            let latest = tasks.blocking(move || measure(&dir)).await.ok().flatten();
+            *lock(&self.latest) = latest;
+            let is_low = latest.is_some_and(|latest| latest.shortage.is_some());
             sleep(if is_low { SHORT_INTERVAL } else { INTERVAL }).await;
         }
     }
 
     pub(crate) fn latest(&self) -> Option<DiskUsage> {
-        let latest = *lock(&self.latest);
-        latest
-            .filter(|(at, _)| at.elapsed() < MAX_AGE)
-            .map(|(_, usage)| usage)
+        self.recent().map(|recent| recent.usage)
     }
 
     /// Raises or clears `disk-nearly-full` and `open-files-exhausted`. Never waits for the disk.
@@ -90,13 +97,27 @@ impl DiskMonitor {
     /// The text names the fixed threshold, not the current free space. The node logs a warning again whenever its text
     /// changes, so a changing figure would repeat the warning in the log.
     fn lack_of_space(&self) -> Option<String> {
-        let usage = self.latest().filter(|usage| usage.free < low_bytes(*usage))?;
-        Some(format!(
-            "the volume of {} has less than {} MiB free, and the node takes no part once its log cannot grow; {}",
-            self.dir.display(),
-            low_bytes(usage) >> 20,
-            ProblemKind::DiskNearlyFull.remedy()
-        ))
+        let recent = self.recent()?;
+        let dir = self.dir.display();
+        Some(match recent.shortage? {
+            Shortage::Bytes => format!(
+                "the volume of {dir} has less than {} MiB free, and the node takes no part once its log cannot grow; {}",
+                low_bytes(recent.usage) >> 20,
+                ProblemKind::DiskNearlyFull.remedy()
+            ),
+            Shortage::Inodes => format!(
+                "the volume of {dir} has few or no inodes left, as `df -i` shows, and the node needs new files for \
+                 snapshots and to start; remove other files, or enlarge the volume"
+            ),
+            Shortage::Quota => format!(
+                "a quota or another limit that `df` does not show leaves {dir} no room for its ballast, and the node \
+                 takes no part once its log cannot grow; raise the quota, or free some space within it"
+            ),
+        })
+    }
+
+    fn recent(&self) -> Option<Measurement> {
+        lock(&self.latest).filter(|latest| latest.at.elapsed() < MAX_AGE)
     }
 
     fn lack_of_descriptors(&self) -> Option<String> {
@@ -114,6 +135,25 @@ impl DiskMonitor {
     }
 }
 
+/// Restores the ballast, and measures the volume. Blocks.
+fn measure(dir: &Path) -> Option<Measurement> {
+    let held = DiskReserve::of(dir).hold_ballast();
+    if let Err(error) = &held {
+        tracing::debug!(%error, "the data directory has no ballast");
+    }
+    let usage = DiskUsage::of(dir).ok()?;
+    let is_refused = held.is_err_and(|error| error.kind() == io::ErrorKind::QuotaExceeded);
+    let shortage = if usage.free < low_bytes(usage) {
+        Some(Shortage::Bytes)
+    } else if FileSystem::of(dir).lacks_inodes {
+        Some(Shortage::Inodes)
+    } else {
+        is_refused.then_some(Shortage::Quota)
+    };
+    let at = Instant::now();
+    Some(Measurement { at, usage, shortage })
+}
+
 /// Free space below which the volume is nearly full.
 fn low_bytes(usage: DiskUsage) -> u64 {
     AMPLE_BYTES.min(usage.size / 8)
@@ -127,7 +167,11 @@ mod tests {
     async fn an_old_measurement_is_not_reported() {
         let monitor = DiskMonitor::new(Path::new("."));
         let usage = DiskUsage::of(Path::new(".")).unwrap();
-        *lock(&monitor.latest) = Some((Instant::now(), usage));
+        *lock(&monitor.latest) = Some(Measurement {
+            at: Instant::now(),
+            usage,
+            shortage: None,
+        });
         tokio::time::advance(INTERVAL).await;
         assert_eq!(monitor.latest(), Some(usage));
         tokio::time::advance(MAX_AGE).await;

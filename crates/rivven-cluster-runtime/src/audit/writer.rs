@@ -148,7 +148,9 @@ impl Writer {
             let remedy = match error.kind() {
                 _ if rivven_disk::is_full(error) => "make room there",
                 std::io::ErrorKind::NotFound => "create its directory",
-                _ => "make it a file that this user can write",
+                _ => {
+                    rivven_disk::read_only_remedy(error).unwrap_or("make it a file that this user can write")
+                }
             };
             format!(
                 "the audit log cannot be written to {}: {error}; {remedy}",

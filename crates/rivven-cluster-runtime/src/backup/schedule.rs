@@ -271,11 +271,9 @@ impl Writer<'_> {
         done.flatten().map_err(|error| {
             let remedy = match error.kind() {
                 io::ErrorKind::NotFound => MISSING_DIRECTORY_REMEDY,
-                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-                    "let the user of this process write there"
-                }
+                io::ErrorKind::PermissionDenied => "let the user of this process write there",
                 _ if rivven_disk::is_full(&error) => "make room there, or keep fewer backups",
-                _ => "check the disk",
+                _ => rivven_disk::read_only_remedy(&error).unwrap_or("check the disk"),
             };
             format!("{}: {error}; {remedy}", self.config.dir.display())
         })

@@ -309,7 +309,7 @@ catalogue! {
 
     /// The disk is full, so the node takes no part in Raft. No acknowledged write is lost.
     DiskFull("disk-full", Degraded, "its disk is full") {
-        remedy: "free some space; the node resumes as soon as it can write 8 MiB, or the size of `log.journal` if that is more",
+        remedy: "free some space; the node resumes as soon as it can write 8 MiB, or the size of `log.journal` if that is more. If `df -h` shows free space, check `df -i` and quotas",
         command: OnNode("df -h {data_dir}"),
         actions: &[FreeSpace],
         impairs: Both,
@@ -349,7 +349,7 @@ catalogue! {
     }
     /// The disk has no space for a snapshot, so the log is not purged and grows.
     SnapshotNotWritten("snapshot-not-written", Degraded, "it cannot write snapshots") {
-        remedy: "free some space; the node tries again at least once a minute",
+        remedy: "free some space; the node tries again at least once a minute. If `df -h` shows free space, check `df -i` and quotas",
         command: OnNode("df -h {data_dir}"),
         actions: &[FreeSpace],
     }
@@ -624,8 +624,9 @@ catalogue! {
 
     // Resources of the process
 
-    /// The free space on the volume of the data directory is below both 256 MiB and an eighth of the volume. The node
-    /// may already have released its ballast, the file in which it reserves space.
+    /// The free space on the volume of the data directory is below both 256 MiB and an eighth of the volume, or inodes
+    /// or a quota are nearly used up. The node may already have released its ballast, the file in which it
+    /// reserves space.
     DiskNearlyFull("disk-nearly-full", Degraded, "its disk is nearly full") {
         remedy: "free some space, or enlarge the volume",
         command: OnNode("df -h {data_dir}"),
