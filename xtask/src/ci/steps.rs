@@ -46,6 +46,7 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("deploys", Plain, None, &[DEPLOYS])),
     (Foreground, ("backups", Plain, None, &[BACKUPS])),
     (Foreground, ("exhaustion", Plain, None, &[&[EXHAUSTION]])),
+    (Foreground, ("file-systems", Plain, None, &[&[FILE_SYSTEMS]])),
     (Foreground, ("sweeps", Sweep, Some("optimised"), &[FIRST_TIER])),
     (Foreground, ("sweeps-of-components", Sweep, Some("optimised"), &[COMPONENT_TESTS])),
     (Foreground, ("sweeps-of-clusters", Sweep, Some("optimised"), &[CLUSTER_TESTS])),
@@ -184,6 +185,7 @@ const HOSTS: &[Row] = &[
     ("nemesis", "xtask cluster-test --require-hosts nemesis --nodes 5 --seed 1"),
     ("states", "xtask cluster-test --require-hosts states --seed 1 --duration 20"),
     ("records", "xtask cluster-test --require-hosts records --seed 1 --duration 20"),
+    ("quota", "test --workspace --test node -- --ignored the_advice_works_under_a_quota a_read_only_mount"),
     ("exactly-once", "xtask cluster-test --require-hosts exactly-once --seed 1 --duration 10"),
 ];
 
@@ -232,6 +234,8 @@ const OPERATOR_SEEDS: Row = ("seeds-operator", "xtask sim --release --seeds 0..1
 const EXHAUSTION_SEEDS: Row = ("seeds-exhaustion", "xtask sim --release --seeds 0..48 --scenario exhaustion");
 #[rustfmt::skip]
 const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts exhaustion");
+#[rustfmt::skip]
+const FILE_SYSTEMS: Row = ("all-file-systems", "test --workspace --test node -- --ignored the_advice_works_on_every_file_system");
 const LONG_CENSUS: Row = ("long-census", "xtask census --rounds 20");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");

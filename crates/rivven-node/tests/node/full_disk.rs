@@ -1,5 +1,6 @@
 //! Nodes with records on small file systems, which they and other programs fill.
 
+mod file_systems;
 mod volume;
 
 use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};

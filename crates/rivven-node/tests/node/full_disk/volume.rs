@@ -9,32 +9,62 @@ use std::{
 
 use rivven_cluster::disk;
 
+use crate::support::prints;
+
 pub(crate) const VOLUME_MIB: u64 = 48;
 
-/// File system in memory. It is mounted in the namespace of a process that ends with its input.
+/// File system in memory or in an image. It is mounted in the namespace of a process that ends with its input.
 pub(crate) struct Volume {
     holder: Child,
     pub(crate) path: PathBuf,
+    /// Path of the volume in the namespace of the holder.
+    mount_point: PathBuf,
 }
 
 impl Volume {
     /// Mounts a volume over `dir`, which other processes still see. `None` if the system forbids that.
     pub(crate) fn mount(dir: &Path) -> Option<Self> {
-        let script = format!("mount -t tmpfs -o size={VOLUME_MIB}m tmpfs \"$0\" && echo && exec cat");
+        let mount = format!("mount -t tmpfs -o size={VOLUME_MIB}m tmpfs \"$0\"");
         let namespaces = [&["--mount"][..], &["--user", "--map-root-user", "--mount"]];
-        namespaces.into_iter().find_map(|namespaces| {
-            let mut command = Command::new("unshare");
-            command.args(namespaces).args(["sh", "-c", &script]).arg(dir);
-            let holder = command
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .spawn()
-                .ok()?;
-            let path = format!("/proc/{}/root{}", holder.id(), dir.display()).into();
-            let mut volume = Self { holder, path };
-            volume.holder.stdout.take()?.read_exact(&mut [0]).ok()?;
-            Some(volume)
-        })
+        namespaces
+            .into_iter()
+            .find_map(|namespaces| Self::hold(dir, namespaces, &mount))
+    }
+
+    /// Makes an image in `dir` with the command `format`, and mounts it over `dir`. Panics if the system forbids that.
+    pub(crate) fn mount_image(dir: &Path, mib: u64, format: &str) -> Self {
+        let image = "\"$0/image\"";
+        let mount = format!(
+            "truncate -s {mib}M {image} && {format} {image} >/dev/null && mount -o loop {image} \"$0\""
+        );
+        let volume = Self::hold(dir, &["--mount"], &mount);
+        volume.unwrap_or_else(|| panic!("this needs root, a loop device, and `{format}`"))
+    }
+
+    fn hold(dir: &Path, namespaces: &[&str], mount: &str) -> Option<Self> {
+        let script = format!("{mount} && echo && exec cat");
+        let mut command = Command::new("unshare");
+        command.args(namespaces).args(["sh", "-c", &script]).arg(dir);
+        let holder = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .ok()?;
+        let mut volume = Self {
+            path: format!("/proc/{}/root{}", holder.id(), dir.display()).into(),
+            holder,
+            mount_point: dir.to_owned(),
+        };
+        volume.holder.stdout.take()?.read_exact(&mut [0]).ok()?;
+        Some(volume)
+    }
+
+    /// Runs a shell script in the root of the volume. Needs root.
+    pub(crate) fn run(&self, script: &str) {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &self.holder.id().to_string()]);
+        command.args(["sh", "-c", &format!("cd \"$0\" && {script}")]);
+        prints(command.arg(&self.mount_point));
     }
 
     pub(crate) fn free_mib(&self) -> u64 {
