@@ -71,7 +71,7 @@ const EXT4: Case = Case {
 };
 const XFS: Case = Case {
     file_system: "XFS",
-    image_mib: 400,
+    image_mib: 600,
     format: "mkfs.xfs -q",
     ..EXT4
 };
@@ -206,12 +206,18 @@ async fn check(case: Case) -> String {
     };
     site.recovers().await;
 
+    // `store trim` deletes only records that a checkpoint names as committed.
+    let checkpoint = site.records_dir.join("1-0/checkpoint");
+    until("a checkpoint is saved", async || Ok(fs::metadata(&checkpoint)?)).await;
+
     // The last resort and the deletion of a topic work although another program has taken what the advice has freed.
     site.shell.0.kill_all().unwrap();
     site.take_all(case.filler);
-    let mut trim = site
-        .shell
-        .command("store trim --keep-mib 1 --yes-data-may-be-lost");
+    // Keeping a part of a segment needs new files.
+    let keep_mib = u8::from(case.filler != Filler::Inodes);
+    let mut trim = site.shell.command(&format!(
+        "store trim --keep-mib {keep_mib} --yes-data-may-be-lost"
+    ));
     let trimmed = prints(trim.arg(&site.records_dir).args(["-o", "json"]));
     let trimmed: Value = serde_json::from_str(&trimmed).unwrap();
     let topics = trimmed["topics"].as_array().unwrap();
