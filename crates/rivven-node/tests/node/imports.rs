@@ -13,6 +13,7 @@ async fn imports_store_everything_once_and_a_blocked_pipe_does_not_keep_a_consum
     resumed_records(&shell);
     noted_progress(&shell);
     copied_keys(&shell);
+    keys_of_consul(&shell);
     #[cfg(unix)]
     blocked_pipe(&shell).await;
     killed_import(&shell);
@@ -132,6 +133,19 @@ fn copied_keys(shell: &Shell) {
         "0 created, 1 equal, 1 overwritten\n"
     );
     assert_eq!(shell.app("kv export x/", b"").replace("x/", ""), exported);
+}
+
+fn keys_of_consul(shell: &Shell) {
+    let exported = br#"[
+        {"key":"a","flags":0,"value":"","namespace":"billing"},
+        {"key":"b","flags":0,"value":"","namespace":"default","partition":"west"},
+        {"key":"c","flags":0,"value":"","namespace":"default","partition":"default"},
+        {"key":"d","flags":0,"value":""}]"#;
+    let shown = shell.app("kv import - --prefix consul/", exported);
+    assert!(
+        shown.contains("namespace or partition is left out: 2;"),
+        "{shown}"
+    );
 }
 
 #[cfg(unix)]

@@ -66,6 +66,18 @@ struct ConsulKey {
     key: String,
     flags: u64,
     value: String,
+    #[serde(default)]
+    namespace: String,
+    #[serde(default)]
+    partition: String,
+}
+
+impl ConsulKey {
+    /// Whether the key is in another namespace or partition than the default one.
+    fn is_scoped(&self) -> bool {
+        let names = [&self.namespace, &self.partition];
+        names.iter().any(|name| !matches!(name.as_str(), "" | "default"))
+    }
 }
 
 /// Place of one key and its value in a [`Dump`].
@@ -90,6 +102,8 @@ pub(super) struct Dump {
     pub(super) leased: u64,
     /// Number of keys that had Consul flags. The import drops those flags.
     pub(super) flagged: u64,
+    /// Number of keys that had a Consul namespace or partition. The import drops both.
+    pub(super) scoped: u64,
 }
 
 impl Dump {
@@ -100,6 +114,7 @@ impl Dump {
             for list in documents::<Vec<ConsulKey>>(text) {
                 for entry in list? {
                     dump.flagged += u64::from(entry.flags != 0);
+                    dump.scoped += u64::from(entry.is_scoped());
                     dump.add(prefix, &entry.key, &base64(&entry.key, &entry.value)?);
                 }
             }

@@ -141,6 +141,12 @@ pub(super) fn run(args: &ImportArgs, out: &mut Output) -> Result<(), Failure> {
     if dump.flagged > 0 {
         out.line(format_args!("keys whose flags are left out: {}", dump.flagged));
     }
+    if dump.scoped > 0 {
+        out.line(format_args!(
+            "keys whose namespace or partition is left out: {}; to keep those apart, import each with its own --prefix",
+            dump.scoped
+        ));
+    }
     Ok(())
 }
 
