@@ -5,6 +5,7 @@ use std::{fmt, io, path::Path, process::ExitCode};
 use rivven_cluster::{Carrier, ClientError as ConnectError, ConfigError, advice::Action};
 use rivven_transport::identity::{IdentityError, clock_says};
 
+use super::output::{printable, printable_lines};
 use crate::client::ClientError;
 
 /// Remedy for a request without a valid token.
@@ -29,6 +30,8 @@ pub(crate) enum FailureKind {
 pub(crate) struct Failure {
     code: String,
     cause: String,
+    /// Whether the line breaks of the cause are its layout. Otherwise they come from a user's text, and are escaped.
+    has_lines: bool,
     help: Option<String>,
     actions: Vec<Action>,
     kind: FailureKind,
@@ -50,6 +53,7 @@ impl Failure {
         Self {
             code,
             cause,
+            has_lines: false,
             help,
             actions: Vec::new(),
             kind,
@@ -75,6 +79,7 @@ impl Failure {
         Self {
             code: "failed".into(),
             cause: format!("{error:#}"),
+            has_lines: true,
             help: None,
             actions: Vec::new(),
             kind: FailureKind::Runtime,
@@ -86,6 +91,7 @@ impl Failure {
         Self {
             code: String::new(),
             cause: String::new(),
+            has_lines: false,
             help: None,
             actions: Vec::new(),
             kind: FailureKind::Command(exit_code),
@@ -95,6 +101,12 @@ impl Failure {
     /// Adds the steps of the remedy, for the JSON.
     pub(crate) fn with_actions(mut self, actions: Vec<Action>) -> Self {
         self.actions = actions;
+        self
+    }
+
+    /// Keeps the line breaks of the cause, for an excerpt of a file.
+    pub(crate) const fn with_lines(mut self) -> Self {
+        self.has_lines = true;
         self
     }
 
@@ -140,9 +152,14 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error[{}]: {}", self.code, self.cause)?;
+        let escape = if self.has_lines {
+            printable_lines
+        } else {
+            printable
+        };
+        write!(f, "error[{}]: {}", printable(&self.code), escape(&self.cause))?;
         match &self.help {
-            Some(help) => write!(f, "\n  help: {help}"),
+            Some(help) => write!(f, "\n  help: {}", escape(help)),
             None => Ok(()),
         }
     }
@@ -159,6 +176,7 @@ impl From<&clap::Error> for Failure {
         Self {
             code: "wrong-usage".into(),
             cause: Vec::from_iter(lines.map(str::trim)).join(" "),
+            has_lines: false,
             help: Some("add --help to see the arguments of the command".into()),
             actions: Vec::new(),
             kind: FailureKind::Usage,
@@ -174,6 +192,7 @@ impl From<ConfigError> for Failure {
         Self {
             code: code.to_owned(),
             cause,
+            has_lines: true,
             help: None,
             actions: Vec::new(),
             kind: FailureKind::Usage,

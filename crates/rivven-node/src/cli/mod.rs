@@ -251,6 +251,10 @@ pub fn main() -> ExitCode {
                 // Standard error and the exit code report the failure even if this is lost.
                 let _ = out.finish();
             }
+            // The parser quotes a wrong argument unescaped.
+            if std::env::args_os().any(|word| word.to_string_lossy().contains(output::is_unprintable)) {
+                return end(Err(Failure::from(&error)), Ok(()));
+            }
             error.exit()
         }
         // Help and version are printed to standard output, like any result.
@@ -322,7 +326,7 @@ fn end(result: Result<(), Failure>, written: io::Result<()>) -> ExitCode {
     };
     if !failure.is_silent() {
         // The exit code reports the failure even if standard error is lost.
-        let _ = writeln!(io::stderr(), "{}", output::printable_lines(&failure.to_string()));
+        let _ = writeln!(io::stderr(), "{failure}");
     }
     failure.exit_code()
 }

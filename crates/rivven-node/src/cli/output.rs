@@ -155,11 +155,8 @@ impl Output {
     pub(crate) fn line(&mut self, text: impl fmt::Display) {
         if self.is_json() {
             self.messages.push(text.to_string());
-        } else if self.terminal {
-            // Messages of nodes may quote the texts of users.
-            let text = printable_styled(&text.to_string());
-            self.write(|stdout| writeln!(stdout, "{text}"));
         } else {
+            let text = self.escaped(&text.to_string());
             self.write(|stdout| writeln!(stdout, "{text}"));
         }
     }
@@ -244,6 +241,15 @@ impl Output {
         self.write(|stdout| write!(stdout, "\x1b[H{text}\x1b[K\n\x1b[J"));
     }
 
+    /// Escapes a message, which may quote the texts of users. A pipe needs that too, because it often ends on a terminal.
+    fn escaped(&self, text: &str) -> String {
+        if self.terminal {
+            printable_styled(text)
+        } else {
+            printable_lines(text)
+        }
+    }
+
     fn write(&mut self, write: impl FnOnce(&mut io::StdoutLock<'_>) -> io::Result<()>) {
         if self.lost.is_none() {
             let mut stdout = io::stdout().lock();
@@ -294,6 +300,12 @@ fn as_json(result: &impl Serialize, messages: &[String], for_people: bool) -> se
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_has_no_escape_sequence_in_a_pipe() {
+        let text = Output::for_file().escaped("a\x1b[2J\x1b[0m\nb");
+        assert_eq!(text, "a\\u{1b}[2J\\u{1b}[0m\nb");
+    }
 
     #[test]
     fn json_has_the_fields_of_the_result_and_a_version() {

@@ -33,7 +33,7 @@ use self::{
 use super::{
     args::origin::OriginArgs,
     failure::{Failure, not_written},
-    output::{Output, progress::Progress},
+    output::{Output, printable, progress::Progress},
     runtime::block_on,
 };
 
@@ -274,7 +274,7 @@ fn show(file: &Path, report: &BackupReport, out: &mut Output) {
     if out.json(&body) {
         return;
     }
-    out.line(format_args!("backup    {}", file.display()));
+    out.line(format_args!("backup    {}", printable(&file.to_string_lossy())));
     out.line(format_args!(
         "bytes     {}, CRC32C {:08x}, all checked",
         report.bytes, report.crc32c

@@ -8,7 +8,10 @@ use std::{
 
 use rivven_node::harness::{Harness, NodeProcess, NodeSpec, STOP_GRACE};
 
-use crate::support::{options, program, ready};
+use crate::{
+    streams::Shell,
+    support::{options, program, ready, said},
+};
 
 const PROMISED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/promises/config.yaml");
 
@@ -89,4 +92,49 @@ async fn a_node_goes_on_without_its_log() {
     node.client().put("k", "v".into()).await.unwrap();
     let status = node.terminate(STOP_GRACE).await.unwrap();
     assert!(status.success(), "{status}");
+}
+
+/// Text that would add a line to the output, and clear the screen. It has no space, at which the commands are split.
+const HOSTILE: &str = "a\nforged\x1b[2J";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_of_users_adds_no_line_and_no_escape_sequence() {
+    let mut shell = Shell::start(1).await;
+    let dump = serde_json::json!({ "key": HOSTILE, "value": "other" }).to_string();
+    let as_client = [
+        "kv get TEXT",
+        "kv put TEXT 1",
+        "kv put TEXT 2 --if-revision 1",
+        "kv list",
+        "kv import -",
+        "kv import - --plan",
+        "kv delete TEXT",
+        "kv import TEXT",
+        "consume TEXT --exit",
+    ];
+    let as_admin = [
+        "topic describe TEXT",
+        "group describe TEXT",
+        "settings set TEXT 1",
+        "cert revoke --client eyes --reason TEXT",
+        "cert list",
+        "token revoke TEXT",
+        "snapshot save TEXT",
+    ];
+    let mut faults = Vec::new();
+    let mut check = |mut command: std::process::Command| {
+        let (text, _) = said(command.output().unwrap());
+        let has_line = text.lines().any(|line| line.trim_start().starts_with("forged"));
+        if has_line || text.contains('\x1b') {
+            faults.push(text);
+        }
+    };
+    for line in as_client {
+        check(shell.client("app", &line.replace("TEXT", HOSTILE), dump.as_bytes()));
+    }
+    for line in as_admin {
+        check(shell.admin(&line.replace("TEXT", HOSTILE)));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+    shell.0.stop_all().await.unwrap();
 }

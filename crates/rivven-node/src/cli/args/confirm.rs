@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use crate::cli::output::printable_lines;
+
 /// Whether the user has confirmed an action by giving `word`.
 ///
 /// `flag` is the value of `--confirm`. If the flag is present, it must equal `word`. If it is absent and standard input
@@ -10,7 +12,7 @@ pub(crate) fn is_confirmed(word: &str, flag: Option<&str>, question: &str) -> io
     if flag.is_some() || !io::stdin().is_terminal() {
         return Ok(flag == Some(word));
     }
-    write!(io::stderr(), "{question}")?;
+    write!(io::stderr(), "{}", printable_lines(question))?;
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\n', '\r']) == word)

@@ -190,7 +190,7 @@ fn unusable(path: &Path, error: &dyn fmt::Display) -> Failure {
         "cannot use the contexts in {}: {error}; correct the file, or delete it and save the contexts again",
         path.display()
     );
-    Failure::usage("bad-contexts", message)
+    Failure::usage("bad-contexts", message).with_lines()
 }
 
 #[cfg(test)]

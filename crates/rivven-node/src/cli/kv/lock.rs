@@ -11,7 +11,12 @@ use serde::Serialize;
 use self::child::Child;
 use super::{ConnectArgs, shown, with_kv};
 use crate::{
-    cli::{args::duration, failure::Failure, output::Output, runtime::block_on},
+    cli::{
+        args::duration,
+        failure::Failure,
+        output::{Output, printable},
+        runtime::block_on,
+    },
     signal::Stop,
 };
 
@@ -178,7 +183,8 @@ fn run(
             let ended = hold(args, &held, &mut stop, out).await;
             // If the release fails, the lock is free after its time to live.
             if let Err(error) = held.release().await {
-                let _ = writeln!(std::io::stderr(), "the release was not confirmed: {error}");
+                let cause = printable(&error.to_string());
+                let _ = writeln!(std::io::stderr(), "the release was not confirmed: {cause}");
             }
             ended
         })

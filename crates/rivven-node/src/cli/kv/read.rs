@@ -117,7 +117,8 @@ pub(super) async fn watch(args: WatchArgs, out: &mut Output) -> Result<(), Failu
                 // A lost standard error does not end the watch.
                 let _ = writeln!(
                     std::io::stderr(),
-                    "the watch receives no changes: {cause}; retrying"
+                    "the watch receives no changes: {}; retrying",
+                    printable(&cause.to_string())
                 );
             }
             Err(error) => return Err(Failure::runtime(error.code(), &error)),

@@ -103,7 +103,7 @@ pub(super) fn put(args: PutArgs, out: &mut Output) -> Result<(), Failure> {
         swapped(&key, swap.await?)
     }))?;
     if !out.json(&ChangedKey { key: &key, revision }) {
-        out.line(format_args!("{key} is at revision {revision}"));
+        out.line(format_args!("{} is at revision {revision}", printable(&key)));
     }
     Ok(())
 }
@@ -125,7 +125,10 @@ pub(super) fn delete(args: DeleteArgs, out: &mut Output) -> Result<(), Failure> 
         None => Ok(kv.delete(&*key).await?),
     }))?;
     if !out.json(&ChangedKey { key: &key, revision }) {
-        out.line(format_args!("{key} is deleted as of revision {revision}"));
+        out.line(format_args!(
+            "{} is deleted as of revision {revision}",
+            printable(&key)
+        ));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use super::text::wrapped;
 use crate::cli::{
     args::ChangeArgs,
     failure::Failure,
-    output::{Output, joined},
+    output::{Output, joined, printable},
 };
 
 /// Width of the longest lines of running text.
@@ -46,12 +46,17 @@ fn line(check: &HealthFinding) -> String {
         command,
         ..
     } = check;
+    let title = printable(title);
+    let command = printable(command);
     let result = match (check.state, command.is_empty()) {
         (HealthState::Healthy, true) => return format!("ok    {title}"),
         (HealthState::Healthy, false) => "note",
         (HealthState::Degraded | HealthState::Unhealthy, _) => "FAIL",
     };
-    let machine = check.run_on.iter().map(|machine| format!("on {machine}: "));
+    let machine = check
+        .run_on
+        .iter()
+        .map(|machine| format!("on {}: ", printable(machine)));
     let machine: String = machine.collect();
     format!(
         "{result}  {title} [{code}]\n{}\n        {machine}{command}",

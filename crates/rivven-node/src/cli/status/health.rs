@@ -21,10 +21,10 @@ const WIDTH: usize = 100;
 
 /// Whole output: the state in a line, the findings, and a row per node.
 pub(super) fn text(health: &HealthBody, out: &Output) -> String {
-    let mut text = out.style().state(&health.summary, health.state);
+    let mut text = out.style().state(&printable(&health.summary), health.state);
     if health.state > HealthState::Healthy {
         text.push('\n');
-        text.push_str(&health.facts);
+        text.push_str(&printable(&health.facts));
     }
     for found in &health.findings {
         text.push_str("\n\n");
@@ -122,9 +122,10 @@ fn finding(finding: &HealthFinding) -> String {
         HealthState::Degraded => "degraded",
         HealthState::Unhealthy => "unhealthy",
     };
+    let command = printable(&finding.command);
     let command = match &finding.run_on {
-        Some(machine) => format!("    on {machine}:\n      {}", finding.command),
-        None => format!("      {}", finding.command),
+        Some(machine) => format!("    on {}:\n      {command}", printable(machine)),
+        None => format!("      {command}"),
     };
     let effects = finding.effects.iter().map(|effect| {
         // An outage can have a remedy of its own, for a cause that cannot be resolved.
@@ -138,8 +139,8 @@ fn finding(finding: &HealthFinding) -> String {
     let effects: String = effects.collect();
     format!(
         "  {} [{}, {weight}]\n{}\n{effects}{command}",
-        finding.title,
-        finding.code,
+        printable(&finding.title),
+        printable(&finding.code),
         wrapped(&finding.message, 4, WIDTH)
     )
 }
@@ -259,7 +260,7 @@ fn wide_columns(node: &NodeHealth) -> [String; 3] {
     let levels = node.feature_levels.iter();
     let levels = joined(levels.map(|(name, level)| format!("{name} {level}")), ", ");
     let problems = node.problems.iter().map(|problem| problem.code.clone());
-    let problems = joined(problems.chain(node.cause.clone()), ", ");
+    let problems = printable(&joined(problems.chain(node.cause.clone()), ", "));
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
     [
         node.address.clone().unwrap_or_else(|| "-".to_owned()),

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use comfy_table::Table;
 use rivven_admin::{MembersBody, StatusBody};
 
-use crate::cli::output::{Output, table};
+use crate::cli::output::{Output, printable, table};
 
 /// Prints the state of the asked node, and the members that it knows.
 pub(super) fn show(status: &StatusBody, members: &MembersBody, out: &mut Output) {
@@ -17,7 +17,7 @@ pub(super) fn show(status: &StatusBody, members: &MembersBody, out: &mut Output)
 fn node_table(status: &StatusBody) -> Table {
     let mut table = table([]);
     let mut row = |name: &str, value: &dyn Display| {
-        table.add_row([name, &value.to_string()]);
+        table.add_row([name, &printable(&value.to_string())]);
     };
     row("cluster", &status.cluster_id);
     row("node", &status.node_id);

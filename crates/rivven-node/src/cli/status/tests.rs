@@ -1,10 +1,12 @@
-//! Checks that the commands which findings name exist.
+//! Checks that the commands which findings name exist, and that findings stay text.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
 use clap::Parser as _;
+use serde_json::json;
 
-use crate::cli::Cli;
+use super::{doctor, health};
+use crate::cli::{Cli, output::Output};
 
 /// Commands in the string literals of all sources under `dir`, with `1` for each value that is filled in.
 fn commands(dir: &Path, found: &mut BTreeSet<String>) {
@@ -72,5 +74,22 @@ fn the_command_of_every_action_is_accepted() {
             let parsed = Cli::try_parse_from(command.split(' '));
             assert!(parsed.is_ok(), "{command}: {}", parsed.unwrap_err());
         }
+    }
+}
+
+#[test]
+fn a_finding_that_quotes_a_key_adds_no_line_and_no_escape_sequence() {
+    let quoted = "key a\nforged\x1b[2J";
+    let finding = json!({
+        "code": "backup-failed", "state": "degraded", "title": quoted, "message": quoted, "command": quoted, "run_on": quoted,
+    });
+    let status = json!({ "state": "degraded", "summary": quoted, "facts": quoted, "findings": [finding] });
+    let diagnosis = json!({ "checks": [finding] });
+    for text in [
+        health::text(&serde_json::from_value(status).unwrap(), &Output::for_file()),
+        doctor::text(&serde_json::from_value(diagnosis).unwrap()),
+    ] {
+        assert!(text.contains("forged"), "{text}");
+        assert!(!text.contains("\nforged") && !text.contains('\x1b'), "{text:?}");
     }
 }

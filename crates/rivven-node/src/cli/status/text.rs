@@ -1,13 +1,15 @@
 //! Text for people: wrapped lines, durations.
 
+use crate::cli::output::printable;
+
 /// Wraps `text` into lines of at most `width` characters, each after `indent` spaces. Longer words stay whole.
 pub(crate) fn wrapped(text: &str, indent: usize, width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
+    for word in text.split_whitespace().map(printable) {
         match lines.last_mut() {
             Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
                 line.push(' ');
-                line.push_str(word);
+                line.push_str(&word);
             }
             _ => lines.push(format!("{:indent$}{word}", "")),
         }
