@@ -2,6 +2,7 @@
 
 pub(crate) mod holder;
 mod join;
+mod renew;
 mod revoke;
 mod rotate;
 
@@ -20,6 +21,7 @@ use rivven_transport::{
 use self::{
     holder::{HolderArgs, key_prefix},
     join::JoinTokenArgs,
+    renew::RenewArgs,
     revoke::RevokeArgs,
     rotate::RotateArgs,
 };
@@ -80,6 +82,11 @@ pub(crate) enum CertCommand {
         #[arg(long, value_name = "URI", default_value_t)]
         name_template: SanTemplate,
     },
+    /// Create or renew a node's certificate in its TLS directory, in place of the node.
+    ///
+    /// Run it in a container that has the authority's key, so that the node needs no access to that key. A running node
+    /// reads the new certificate by itself.
+    Renew(RenewArgs),
     /// Replace the certificate authority of a running cluster without an interruption. Each run does one of three
     /// steps.
     #[command(name = "rotate-ca")]
@@ -150,6 +157,7 @@ pub(crate) fn run(command: CertCommand, out: &mut Output) -> Result<(), Failure>
             let access = access(holder.as_ref(), role, (read, write))?;
             issue(&ca, holder, (access, &name_template), out)
         }
+        CertCommand::Renew(args) => renew::run(args, out),
         CertCommand::RotateCa(args) => rotate::run(&args, out),
         CertCommand::List(args) => revoke::list(&args, out),
         CertCommand::Revoke(args) => revoke::revoke(args, out),

@@ -107,6 +107,10 @@ pub(crate) const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "cert renew",
+        &["cert renew --config node1.yaml --ca-key certs/ca.key --watch"],
+    ),
+    (
         "cert rotate-ca",
         &["cert rotate-ca --ca certs --plan", "cert rotate-ca --ca certs"],
     ),

@@ -39,6 +39,7 @@ mod quotas;
 mod record_backups;
 mod records;
 mod remote;
+mod renewal;
 mod rotation;
 mod security;
 mod services;
