@@ -129,6 +129,9 @@ impl AdminService {
     /// Serves on `listener` until `stop` resolves, then completes pending requests. Accepts plain HTTP, and TLS from
     /// clients that begin with it.
     pub async fn serve(self, listener: TcpListener, stop: impl Future<Output = ()>) {
+        if self.0.access.allows_anonymous_reads() {
+            self.0.cluster.note_anonymous_reads();
+        }
         server::serve(listener, Arc::new(self), ConnectionPolicy::ADMIN, stop).await;
     }
 

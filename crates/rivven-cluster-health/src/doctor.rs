@@ -3,6 +3,7 @@
 
 mod backup_dir;
 mod checks;
+mod exposure;
 mod file_system;
 mod measure;
 #[cfg(test)]

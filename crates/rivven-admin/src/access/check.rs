@@ -111,6 +111,11 @@ impl AccessCheck {
         let _ = self.anonymous.set(access);
     }
 
+    /// Whether the setting lets requests without a credential read keys and records.
+    pub(crate) fn allows_anonymous_reads(&self) -> bool {
+        self.anonymous.get().copied().unwrap_or_default() == AnonymousAccess::Read
+    }
+
     /// Checks that the identified sender of `request` has the permission. `keys` is the prefix of the keys that the
     /// request uses.
     ///

@@ -36,6 +36,8 @@ pub(super) fn of(answers: &Answers, users: &Users, now_s: u64) -> Vec<HealthFind
     checks.extend(measured.clocks());
     checks.extend(measured.buffers());
     checks.extend(measured.certificates(users, now_s));
+    let exposures = measured.each(|node, measured| (node, measured.exposure.clone()));
+    checks.extend(super::exposure::notes(&exposures));
     checks.extend(measured.names());
     checks.extend(measured.settings());
     checks

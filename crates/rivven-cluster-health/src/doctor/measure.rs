@@ -28,6 +28,7 @@ use tokio::{
 
 use super::{
     backup_dir::{BackupDir, Trial},
+    exposure::{Exposure, ExposureProbe},
     file_system::Volume,
 };
 use crate::{
@@ -89,6 +90,7 @@ pub(super) struct Measurements {
     /// Wanted size of the socket buffers, and the granted sizes for receiving and sending.
     pub(super) buffers: (u64, u64, u64),
     pub(super) certificate: CertificateReport,
+    pub(super) exposure: Exposure,
     /// Empty from an earlier release.
     pub(super) authorities: Vec<AuthorityRecord>,
     /// Names in the configuration, and their addresses or the reason why there are none.
@@ -134,6 +136,7 @@ pub struct Instruments {
     in_use: Mutex<()>,
     backup_trial: Trial,
     volume_permit: Arc<Mutex<()>>,
+    exposure: ExposureProbe,
 }
 
 impl Instruments {
@@ -145,6 +148,7 @@ impl Instruments {
             in_use: Mutex::default(),
             backup_trial: Trial::default(),
             volume_permit: Arc::default(),
+            exposure: ExposureProbe::default(),
         });
         let weak = Arc::downgrade(&instruments);
         router.register::<AskMeasurements, _, _>(move |_caller, _request: String| {
@@ -159,6 +163,11 @@ impl Instruments {
             }
         });
         instruments
+    }
+
+    /// Records that this node serves keys and records without a credential.
+    pub fn note_anonymous_reads(&self) {
+        self.exposure.note_anonymous_reads();
     }
 
     /// Measures this node, for about a second.
@@ -207,6 +216,7 @@ impl Instruments {
             peers: peers.into_iter().collect(),
             buffers: (wanted as u64, receive as u64, send as u64),
             certificate: CertificateReport::of(context),
+            exposure: self.exposure.run(config, &self.tasks).await,
             authorities: context.identity.current().authority_records(),
             names: names.into_iter().collect(),
             settings: config.compared_values(),

@@ -38,6 +38,7 @@ fn healthy(node: NodeId) -> Measurements {
         backup_dir: None,
         buffers: (4 << 20, 8 << 20, 8 << 20),
         authorities: Vec::new(),
+        exposure: Default::default(),
         certificate: CertificateReport {
             from_s: NOW_S - 65 * 86_400,
             until_s: NOW_S + 300 * 86_400,

@@ -18,6 +18,7 @@ mod debug;
 mod dev;
 mod drain;
 mod drills;
+mod exposure;
 mod finalize;
 #[cfg(target_os = "linux")]
 mod full_disk;
