@@ -12,13 +12,14 @@ data:
       tls_dir: /run/rivven
       tcp_clients: true # for `kubectl port-forward` and load balancers
       tls:
-        issuer: { ca_key: /etc/rivven/tls.key } # each pod holds the key of the authority, and makes its own certificate
+        renewal: manual # the container `renewal` does it, so the node needs no key of the authority
       raft:
         founders: 3 # pods 0 to 2 found the cluster, all others join
         peers: ["rivven:9093"]
         replace: auto # a pod with a new volume takes its place again
       admin:
         health_address: "0.0.0.0:9641"
+        anonymous: metrics # other containers of the pod need a token to read keys and records
 ---
 apiVersion: v1
 kind: Service
@@ -57,7 +58,10 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: rivven }
-      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9641" }
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9641"
+        kubectl.kubernetes.io/default-container: rivven
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -78,6 +82,22 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # Do not set shareProcessNamespace: the node could then read the files of the container `renewal`.
+      initContainers:
+        - name: certificate # creates the certificate before the node starts
+          image: rivven-node:0.1.5
+          args: [cert, renew, --config, /etc/rivven/rivven.yaml, --ca-key, /etc/rivven-ca/tls.key]
+          resources:
+            requests: { cpu: 10m, memory: 64Mi }
+            limits: { memory: 64Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: authority, mountPath: /etc/rivven-ca, readOnly: true }
+            - { name: own-certificate, mountPath: /run/rivven }
+            - { name: config, mountPath: /etc/rivven, readOnly: true }
       containers:
         - name: rivven
           image: rivven-node:0.1.5
@@ -103,14 +123,26 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/rivven }
+            - { name: own-certificate, mountPath: /run/rivven, readOnly: true } # the node cannot choose what is signed
+            - { name: config, mountPath: /etc/rivven, readOnly: true }
+        - name: renewal # renews the certificate; listens on no port
+          image: rivven-node:0.1.5
+          args: [cert, renew, --config, /etc/rivven/rivven.yaml, --ca-key, /etc/rivven-ca/tls.key, --watch]
+          resources:
+            requests: { cpu: 10m, memory: 64Mi }
+            limits: { memory: 64Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: authority, mountPath: /etc/rivven-ca, readOnly: true }
             - { name: own-certificate, mountPath: /run/rivven }
             - { name: config, mountPath: /etc/rivven, readOnly: true }
       volumes:
         - { name: own-certificate, emptyDir: { medium: Memory, sizeLimit: 1Mi } }
-        - name: config
-          projected:
-            defaultMode: 0440
-            sources: [{ configMap: { name: rivven } }, { secret: { name: rivven-ca } }]
+        - { name: config, configMap: { name: rivven } }
+        - { name: authority, secret: { secretName: rivven-ca, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -35,7 +35,7 @@ pub(crate) fn main(root: &Path, args: Args) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use rivven_cluster::ClusterConfig;
+    use rivven_cluster::{AnonymousAccess, ClusterConfig};
     use rivven_types::ClusterId;
     use serde_json::Value;
 
@@ -115,6 +115,24 @@ mod tests {
         let set = object("StatefulSet");
         let container = &set["spec"]["template"]["spec"]["containers"][0];
         check(&container["ports"], "containerPort");
+    }
+
+    #[test]
+    fn the_node_has_no_key_of_the_authority_and_serves_no_keys_without_a_token() {
+        let config = ClusterConfig::from_yaml_str(&configuration(), "rivven.yaml").unwrap();
+        assert_eq!(config.api_access.anonymous, AnonymousAccess::Metrics);
+        assert_eq!(config.tls.issuer.ca_key, None);
+        let set = object("StatefulSet");
+        let pod = &set["spec"]["template"]["spec"];
+        assert!(pod["shareProcessNamespace"].is_null());
+        let volumes = pod["volumes"].as_array().unwrap();
+        for mount in pod["containers"][0]["volumeMounts"].as_array().unwrap() {
+            let mut mounted = volumes.iter().filter(|volume| volume["name"] == mount["name"]);
+            assert!(
+                !mounted.any(|volume| volume.to_string().contains("secret")),
+                "{mount}"
+            );
+        }
     }
 
     #[test]

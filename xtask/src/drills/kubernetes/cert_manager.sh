@@ -33,14 +33,14 @@ watch_pods() {
     last='.object.status.containerStatuses[*]'
     fields="{.type} {.object.metadata.name} {$last.restartCount} {$last.state.terminated.exitCode}{\"\\n\"}"
     kubectl get pods --watch --output-watch-events --output "jsonpath=$fields" |
-        while read -r event pod restarts status; do
+        while read -r event pod numbers; do
             case $event in
             ADDED)
                 patch=$(jq --null-input --arg zone "zone-$((${pod#rivven-} % 3))" '
                     { metadata: { labels: { "topology.kubernetes.io/zone": $zone } }, spec: { schedulingGates: null } }')
                 kubectl patch pod "$pod" --type merge --patch "$patch"
                 ;;
-            DELETED) echo "$pod: restarts $restarts, exit status $status" >>logs/exits ;;
+            DELETED) echo "$pod, restarts and exit statuses of its containers: $numbers" >>logs/exits ;;
             esac
         done
 }

@@ -24,6 +24,10 @@ const PAGE: &str = "docs/kubernetes.md";
 /// Commands of the page for other clusters: with an image registry, and with cert-manager.
 const ELSEWHERE: [&str; 2] = ["docker build", "kubectl apply -k"];
 
+/// Writes the manifest of release 0.1.4, with the image of this test. Argument: the root of the repository.
+const RELEASED: &str = r#"
+git -C "$1" show 44cb7210:docs/kubernetes/rivven.yaml >released.yaml
+sed -i "s|^ *image: .*|$(grep --max-count 1 '^ *image: ' docs/kubernetes/rivven.yaml)|" released.yaml"#;
 /// Waits until the cluster can run pods.
 const READY: &str = "
 timeout 90 sh -c 'until [ -s logs/disks ] && kubectl get serviceaccount/default; do sleep 0.2; done'
@@ -45,6 +49,47 @@ for pod in rivven-0 rivven-1 rivven-2; do
     wait "$forward" || true
 done
 ip rule delete $direct"#;
+/// Checks that no pod serves keys without a token, and that no node's container has the authority's key.
+const CLOSED: &str = r#"
+for pod in rivven-0 rivven-1 rivven-2; do
+    choose "$pod"
+    [ "$(anonymous 9640/v1/kv/place)" = 401 ]
+    [ "$(anonymous 9640/v1/status)" = 401 ]
+    [ "$(anonymous 9641/metrics)" = 200 ]
+    [ -z "$(key_files "$process")" ]
+    [ -n "$(key_files "$(process_of "$pod" renewal)")" ]
+    grep '^[^ ]* /run/rivven [^ ]* ro' "/proc/$process/mounts"
+done
+[ "$(open_access)" = 'measured [1,2,3]' ]"#;
+/// Gives a running node a certificate with one day left. The node must then use a later one than it started with.
+const RENEWAL: &str = r#"
+choose rivven-1
+expiry() {
+    [ "$(anonymous 9641/metrics)" = 200 ]
+    awk '/^rivven_certificate_expiry_timestamp_seconds/ { print $NF }' logs/answer
+}
+before=$(expiry)
+own=/proc/$(process_of rivven-1 renewal)/root/run/rivven
+install -D -m 600 "$own/node.key" short/node.key
+echo 'cluster: { node_id: 2, tls_dir: short }' >short.yaml
+rivven-node cert renew --config short.yaml --ca-key authority/ca.key --days 1
+install -o 1000 -m 644 short/node.pem "$own/short.pem"
+mv "$own/short.pem" "$own/node.pem"
+is_renewed() { [ "$(expiry)" -gt "$before" ]; }
+retry is_renewed
+[ "$(process_of rivven-1 rivven)" = "$process" ]
+healthy"#;
+/// Founds a cluster with the released manifest, which leaves open what [`CLOSED`] checks.
+const INSTALL_RELEASED: &str = r#"
+kubectl delete statefulset,pvc,configmap --all --cascade=foreground
+kubectl apply -f released.yaml
+kubectl rollout status statefulset/rivven --timeout 90s
+kv put place kept
+healthy
+choose rivven-0
+[ "$(anonymous 9640/v1/kv/place)" = 200 ]
+[ -n "$(key_files "$process")" ]
+[ "$(open_access)" = 'measured [1,2,3] anonymous-reads [1,2,3] authority-key [1,2,3]' ]"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -101,16 +146,19 @@ stop
 all_recorded() { [ "$(wc -l <logs/exits)" -ge 13 ]; }
 retry all_recorded
 cat logs/exits
-[ "$(grep --count --invert-match 'restarts 0, exit status 0$' logs/exits)" = 0 ]"#;
+[ "$(grep --count --invert-match ': 0 0 0 0$' logs/exits)" = 0 ]"#;
 /// Steps after the start of the machine.
 const STEPS: &[Step] = &[
     Page("install", &[]),
     Page("first status", &["HEALTHY"]),
     Page("certificates of clients", &[]),
+    Page("log of the renewal", &["the certificate is valid"]),
     Script(
         "write a key",
         "ln -s authority/client-billing client; kv put place kept",
     ),
+    Script("the pods are closed", CLOSED),
+    Script("a certificate is renewed", RENEWAL),
     Script("forward a port", PORT_FORWARD),
     Script("rollout while a pod is down", ROLLOUT),
     Page("back up", &["origin    proven"]),
@@ -135,6 +183,12 @@ const STEPS: &[Step] = &[
     Script("five pods are healthy", "healthy"),
     Inline("kubectl delete pvc data-rivven-2 --wait=false`, `kubectl delete pod rivven-2"),
     Script("the volume is replaced", "healthy"),
+    Script("install the released manifest", INSTALL_RELEASED),
+    Script(
+        "upgrade the manifest",
+        "kubectl apply -f docs/kubernetes/rivven.yaml; healthy",
+    ),
+    Script("the upgraded pods are closed", CLOSED),
     // The next cluster has zones, and lacks the ConfigMap `rivven-founded`. Its empty pods must join nevertheless.
     Script(
         "delete the cluster",
@@ -164,7 +218,7 @@ const STEPS: &[Step] = &[
 const REPORT: &str = "
 kubectl get events
 kubectl get pods --output wide
-kubectl logs --prefix --selector app.kubernetes.io/name=rivven
+kubectl logs --prefix --all-containers --selector app.kubernetes.io/name=rivven
 tail -n 15 logs/*";
 
 /// Settings of the test.
@@ -219,6 +273,7 @@ fn run(machine: &Machine, root: &Path, program: &Path) -> Result<()> {
     timed("image", || machine.run(include_str!("image.sh"), &arguments))?;
     timed("machine", || machine.run(READY, &[]))?;
     machine.run("ln -s \"$1\" docs", &[&docs])?;
+    machine.run(RELEASED, &[root])?;
     let page = fs::read_to_string(root.join(PAGE))?;
     let runs_here = |block: &&str| !ELSEWHERE.iter().any(|command| block.contains(command));
     let blocks = steps::blocks(&page, "text").filter(runs_here);
