@@ -41,6 +41,21 @@ ssh node1 'process=/proc/$(systemctl show --value -p MainPID rivven-node)
     grep "Seccomp:.2" $process/status && grep "^[^ ]* /etc [^ ]* ro" $process/mounts'
 ssh node1 'systemctl kill --signal KILL rivven-node; systemctl restart rivven-node'
 timeout 60 sh -c 'until ssh node1 rivven-node status; do sleep 0.2; done'"#;
+/// Checks that a local process gets only probes and metrics. The unit alone closes node 2.
+const CLOSED: &str = r#"
+ssh node2 'sed -i /anonymous/d /etc/rivven/node.yaml; systemctl restart rivven-node'
+timeout 60 sh -c 'until ssh node2 rivven-node status; do sleep 0.2; done'
+for host in node1 node2 node3; do
+    anonymous() { ssh $host "curl --silent --output /dev/null --write-out '%{http_code}' http://127.0.0.1:$1"; }
+    [ "$(anonymous 9640/v1/kv/place)" = 401 ]
+    [ "$(anonymous 9640/v1/status)" = 401 ]
+    [ "$(anonymous 9641/metrics)" = 200 ]
+done
+ssh node1 'setpriv --reuid nobody --regid nogroup --clear-groups rivven-node status' 2>&1 | grep token-missing
+ssh node1 'setpriv --reuid rivven --regid rivven --clear-groups rivven-node status'
+ssh node1 rivven-node doctor >logs/doctor || true
+grep 'measured nodes: 1, 2, 3' logs/doctor
+if grep -e anonymous-reads -e authority-key logs/doctor; then exit 1; fi"#;
 const INSTALL: &[Step] = &[
     Script("boot", BOOTED),
     Page("certificates and configuration", &[]),
@@ -50,6 +65,7 @@ const INSTALL: &[Step] = &[
         "write a key",
         "rivven-node cert issue --ca certs --client test; ln -s certs/client-test client; kv put place kept",
     ),
+    Script("reads need a token", CLOSED),
 ];
 /// Steps of the drills, which run twice.
 const DRILLS: &[Step] = &[
@@ -76,6 +92,15 @@ const DRILLS: &[Step] = &[
     ),
     Page("the others join", &["survives 1 more", "the key is back"]),
     Script("the key is kept", "intact node1 node2 node3"),
+];
+/// Last steps, because the drills are for a cluster without records.
+const OTHER_VOLUME: &[Step] = &[
+    Page("records on another volume", &[]),
+    Script(
+        "the nodes write there",
+        "timeout 60 sh -c 'until ssh node1 rivven-node status; do sleep 0.2; done'
+        for host in node1 node2 node3; do ssh $host test -s /var/lib/rivven-records/owner.json; done",
+    ),
 ];
 /// State of the hosts, for failure reports.
 const REPORT: &str = "
@@ -109,16 +134,17 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     let install = read("install.md")?;
     let drills = read("drills.md")?;
     let blocks = blocks(&install, "sh")
-        .chain(blocks(&install, "text"))
+        .chain(blocks(&install, "text").take(1))
         .chain(blocks(&drills, "text"))
-        .chain(blocks(&drills, "text"));
+        .chain(blocks(&drills, "text"))
+        .chain(blocks(&install, "text").skip(1));
     let machine = Machine::start(HOSTS, Path::new("/usr"), &program)?;
     machine.run("ln -s \"$1\" docs", &[&docs])?;
     let result = steps::run(
         &machine,
         (&drills, blocks),
         PRELUDE,
-        &[INSTALL, DRILLS, DRILLS].concat(),
+        &[INSTALL, DRILLS, DRILLS, OTHER_VOLUME].concat(),
     );
     if result.is_err() {
         let report = machine.run(REPORT, &[]);
