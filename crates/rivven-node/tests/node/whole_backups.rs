@@ -64,7 +64,9 @@ async fn a_restore_keeps_the_certificates_raises_the_tokens_and_refuses_old_disk
     let old = site.0.0.node_mut(3).unwrap();
     old.start().unwrap();
     logged(old, "founding").await;
-    assert!(!site.run("member list").contains("3 "));
+    let members = site.run("member list");
+    let has_old = members.lines().any(|row| row.trim_start().starts_with("3 "));
+    assert!(!has_old, "{members}");
     site.0.0.node_mut(3).unwrap().kill().unwrap();
     site.0.0.wipe(3).unwrap();
     site.start_nodes(&[3]).await;
