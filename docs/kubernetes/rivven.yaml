@@ -16,6 +16,7 @@ data:
       raft:
         founders: 3 # pods 0 to 2 found the cluster, all others join
         peers: ["rivven:9093"]
+        admit: named # a further pod joins only after `member add`
         replace: auto # a pod with a new volume takes its place again
       admin:
         health_address: "0.0.0.0:9641"

@@ -89,7 +89,7 @@ healthy
 choose rivven-0
 [ "$(anonymous 9640/v1/kv/place)" = 200 ]
 [ -n "$(key_files "$process")" ]
-[ "$(open_access)" = 'measured [1,2,3] anonymous-reads [1,2,3] authority-key [1,2,3]' ]"#;
+[ "$(open_access)" = 'measured [1,2,3] anonymous-reads [1,2,3] open-admission [1,2,3] authority-key [1,2,3]' ]"#;
 /// Starts a rollout while the first pod cannot be scheduled. No other pod may be stopped until it runs again.
 const ROLLOUT: &str = r#"
 others() { kubectl get pods rivven-1 rivven-2 -o jsonpath='{..metadata.uid} {..deletionTimestamp}'; }
@@ -122,6 +122,15 @@ kubectl delete pvc data-rivven-0 data-rivven-1 --wait=false
 kubectl delete pod rivven-0 rivven-1
 healthy
 [ "$(kv get side)" = recovered ]"#;
+/// Starts a fourth pod without `member add`.
+const UNNAMED: &str = r#"
+kubectl scale statefulset rivven --replicas 4
+timeout 60 sh -c "until kubectl exec rivven-3 -- rivven-node status | grep 'member add 4'; do sleep 0.2; done"
+kubectl wait --for=condition=Ready=false pod/rivven-3 --timeout 0s"#;
+/// Commands of the page that add two nodes.
+const ADD_NODES: &str = "kubectl exec rivven-0 -- rivven-node member add 4`, `\
+                         kubectl exec rivven-0 -- rivven-node member add 5`, `\
+                         kubectl scale statefulset rivven --replicas 5";
 /// Replaces the volume of a founder. Waits for the new pod itself, because the status of the StatefulSet may lag.
 const LOSE_VOLUME: &str = "
 kubectl delete pvc data-rivven-1 --wait=false
@@ -179,7 +188,8 @@ const STEPS: &[Step] = &[
     Page("recover", &["node 3 is the only voter"]),
     Script("the key is recovered", "healthy"),
     Script("an old majority returns", OLD_MAJORITY),
-    Inline("kubectl scale statefulset rivven --replicas 5"),
+    Script("a pod that nobody has named stays out", UNNAMED),
+    Inline(ADD_NODES),
     Script("five pods are healthy", "healthy"),
     Inline("kubectl delete pvc data-rivven-2 --wait=false`, `kubectl delete pod rivven-2"),
     Script("the volume is replaced", "healthy"),
@@ -196,7 +206,7 @@ const STEPS: &[Step] = &[
     ),
     Script("install as with cert-manager", include_str!("cert_manager.sh")),
     Script("three pods found a cluster", "write_with 3 founded"),
-    Inline("kubectl scale statefulset rivven --replicas 5"),
+    Inline(ADD_NODES),
     Script("two pods join", "write_with 5 grown"),
     Inline("kubectl scale statefulset rivven --replicas 3"),
     Script(
