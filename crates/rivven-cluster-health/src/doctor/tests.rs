@@ -36,6 +36,7 @@ fn healthy(node: NodeId) -> Measurements {
         max_round_trip_ms: Some(90),
         unreached: BTreeMap::new(),
         backup_dir: None,
+        volumes: Default::default(),
         buffers: (4 << 20, 8 << 20, 8 << 20),
         authorities: Vec::new(),
         exposure: Default::default(),
