@@ -29,15 +29,15 @@ pub(super) async fn run(harness: &mut Harness, screen: &mut Screen<'_>) -> anyho
     create_topic(harness, leader, screen).await?;
     let load = write(harness, screen).await?;
     let arrivals = Arrivals::start(harness, "demo-paced")?;
-    let killed = kill(harness, leader, &arrivals, screen).await?;
+    kill(harness, leader, &arrivals, screen).await?;
     for _ in 0..WRITES_AFTER / WRITES_PER_STEP {
         load.wait_acknowledged(WRITES_PER_STEP, STEP_TIMEOUT).await?;
     }
     restart(harness, leader, screen).await?;
     screen.begin("letting the writers finish");
     let mut history = load.stop().await?;
-    report_writes(&history, killed, screen);
     history.extend(arrivals.stop().await?.acknowledged_only());
+    report_writes(&history, screen);
     verify(harness, &history, screen).await
 }
 
@@ -99,8 +99,7 @@ async fn write(harness: &Harness, screen: &mut Screen<'_>) -> anyhow::Result<Loa
     let rate = load.acknowledged() as f64 / began.elapsed().as_secs_f64();
     let median = load.history().median_latency().unwrap_or_default();
     screen.print(format_args!(
-        "{} writes acknowledged, each on the disks of a majority: {rate:.0}/s, median {:.1} ms",
-        load.acknowledged(),
+        "{rate:.0} writes per second, each on the disks of a majority, median {:.1} ms",
         median.as_secs_f64() * 1000.0
     ));
     Ok(load)
@@ -111,7 +110,7 @@ async fn kill(
     leader: NodeId,
     arrivals: &Arrivals,
     screen: &mut Screen<'_>,
-) -> anyhow::Result<Instant> {
+) -> anyhow::Result<()> {
     let killed = harness.node_mut(leader)?.kill()?;
     screen.print(format_args!(
         "node {leader}, the leader, killed with SIGKILL while writes go on"
@@ -139,7 +138,7 @@ async fn kill(
         ms(killed.elapsed())
     ));
     screen.leaders(&assignments);
-    Ok(killed)
+    Ok(())
 }
 
 async fn restart(harness: &mut Harness, id: NodeId, screen: &mut Screen<'_>) -> anyhow::Result<()> {
@@ -160,14 +159,10 @@ async fn restart(harness: &mut Harness, id: NodeId, screen: &mut Screen<'_>) -> 
     Ok(())
 }
 
-fn report_writes(history: &History, killed: Instant, screen: &mut Screen<'_>) {
-    let before = history
-        .writes
-        .iter()
-        .filter(|write| write.finished < killed)
-        .count();
+/// Prints the totals. `history` must be the one that [`verify`] reads back, so that both show the same count.
+fn report_writes(history: &History, screen: &mut Screen<'_>) {
     screen.print(format_args!(
-        "{} writes: {} acknowledged ({before} before the kill), {} of unknown outcome, {} failed, {} retried",
+        "{} writes: {} acknowledged, {} of unknown outcome, {} failed, {} retried",
         history.writes.len(),
         history.count(Outcome::Acknowledged),
         history.count(Outcome::Unknown),
