@@ -1,4 +1,4 @@
-//! Programs, promised snippets and the configuration shown in the README and in `docs/embedding.md` equal their
+//! Programs, promised snippets and the configuration shown in the README and in the manual equal their
 //! compiled sources, and the limits, settings and defaults that the manual names are those of the code.
 #![allow(
     clippy::unwrap_used,
@@ -54,16 +54,21 @@ fn the_programs_shown_are_the_compiled_ones() {
             "docs/deploys.md",
             &["tests/tests/world/billing.rs", "tests/tests/world/payments.rs"],
         ),
+        ("docs/embedding.md", &["crates/rivven-admin/tests/embedded/serve.rs"]),
+        ("docs/traces.md", &["tests/telemetry/examples/telemetry/bridge.rs"]),
         (
-            "docs/embedding.md",
+            "docs/calls.md",
             &[
-                "crates/rivven-admin/tests/embedded/serve.rs",
-                "tests/telemetry/examples/telemetry/bridge.rs",
-                "crates/rivven-admin/tests/embedded/calls.rs",
-                "crates/rivven-admin/tests/embedded/pictures.rs",
-                "crates/rivven-node/tests/node/services/outbox.rs",
-                "crates/rivven-cluster/examples/embed.rs",
                 "tests/tests/world/stock.rs",
+                "crates/rivven-admin/tests/embedded/pictures.rs",
+                "crates/rivven-admin/tests/embedded/calls.rs",
+            ],
+        ),
+        ("docs/services.md", &["crates/rivven-node/tests/node/services/outbox.rs"]),
+        ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
+        (
+            "docs/single-crates.md",
+            &[
                 "tests/promises/raft.rs",
                 "tests/promises/swim.rs",
                 "tests/promises/hashring.rs",

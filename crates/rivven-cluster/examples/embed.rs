@@ -1,4 +1,4 @@
-//! Program of `docs/embedding.md`: nodes that lead partitions, and a program that asks who leads.
+//! Program of `docs/partitions.md`: nodes that lead partitions, and a program that asks who leads.
 #![allow(clippy::print_stdout, reason = "an example shows what happens")]
 #![allow(clippy::disallowed_methods, reason = "a program spawns its own tasks")]
 use std::{error::Error, time::Duration};

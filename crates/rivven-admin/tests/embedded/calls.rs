@@ -1,4 +1,4 @@
-//! Second release of a program whose call has gained a field, as `docs/embedding.md` shows it.
+//! Second release of a program whose call has gained a field, as `docs/calls.md` shows it.
 
 use rivven_cluster::transport::{CallCtx, CallError, methods};
 use rivven_cluster::{Cluster, NodeId};

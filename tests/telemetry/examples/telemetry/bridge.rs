@@ -1,4 +1,4 @@
-//! Bridge to OpenTelemetry, as `docs/embedding.md` shows it.
+//! Bridge to OpenTelemetry, as `docs/traces.md` shows it.
 
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
 use opentelemetry::{Context, ContextGuard};

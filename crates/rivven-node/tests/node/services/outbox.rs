@@ -1,4 +1,4 @@
-//! Service of another program, as `docs/embedding.md` shows it.
+//! Service of another program, as `docs/services.md` shows it.
 
 use std::sync::Mutex;
 
