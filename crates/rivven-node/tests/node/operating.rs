@@ -74,9 +74,10 @@ fn the_commands_of_the_pages_by_task_work_in_order() {
 }
 
 #[test]
-fn the_commands_of_the_page_on_credentials_work_in_order() {
-    let commands = ["cert join -", "token revoke", "gossip-keys rotate", "openssl"];
-    let shown = run("secure.md", &commands);
+fn the_commands_of_the_pages_on_credentials_work_in_order() {
+    run("certificates.md", &["cert join -", "cert renew", "openssl"]);
+    run("revoke.md", &["gossip-keys rotate"]);
+    let shown = run("secure.md", &["token revoke"]);
     assert!(
         shown.contains("key-not-granted") && shown.contains("wrong-token"),
         "{shown}"
@@ -85,18 +86,14 @@ fn the_commands_of_the_page_on_credentials_work_in_order() {
 
 #[test]
 fn the_commands_of_the_pages_on_backups_work_in_order() {
-    let shown = run(
-        "back-up.md",
-        &["backup save", "backup restore", "rivven-node check"],
-    );
-    for text in [
-        "the node can be started",
-        "origin    proven",
-        "billing reads: soup",
-        "greeting: hello",
-    ] {
+    let shown = run("back-up.md", &["backup save", "backup restore"]);
+    for text in ["billing reads: soup", "greeting: hello"] {
         assert!(shown.contains(text), "{text}: {shown}");
     }
+    let shown = run("back-up-keys.md", &["snapshot save", "snapshot verify"]);
+    assert!(shown.contains("origin    proven"), "{shown}");
+    let shown = run("data-directory.md", &["rivven-node check"]);
+    assert!(shown.contains("the node can be started"), "{shown}");
     let shown = run("back-up-records.md", &["records save", "records restore"]);
     assert!(shown.contains("restored: pizza soup"), "{shown}");
     let shown = run("recover.md", &["snapshot restore"]);

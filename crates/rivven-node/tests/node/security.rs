@@ -1,4 +1,4 @@
-//! Tests of the tables in `docs/operating/secure.md`: each credential and each remedy on five real processes.
+//! Tests of the tables in `secure.md` and `revoke.md`: each credential and each remedy on five real processes.
 
 pub(crate) mod guide;
 mod remedies;

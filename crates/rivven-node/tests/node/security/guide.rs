@@ -1,6 +1,9 @@
-//! Tables of `docs/operating/secure.md`, which the tests execute.
+//! Tables of `docs/operating/secure.md` and `revoke.md`, which the tests execute.
 
-const GUIDE: &str = include_str!("../../../../../docs/operating/secure.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../../../docs/operating/secure.md"),
+    include_str!("../../../../../docs/operating/revoke.md"),
+);
 
 /// Cells of the table whose first column has this title, by row.
 pub(crate) fn table(title: &str) -> Vec<Vec<&'static str>> {
