@@ -31,6 +31,7 @@ mod python;
 mod released_api;
 #[cfg(unix)]
 mod sim;
+mod site;
 mod tidy;
 #[cfg(unix)]
 mod unix;
@@ -59,6 +60,8 @@ enum Command {
     FixPackages,
     /// Check the conventions of this repository: dependencies between crates, file lengths, links, error codes.
     Tidy,
+    /// Build the manual as a site with search, into target/site/html, and check its links. Needs micromamba.
+    Site,
     /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
     /// has.
     Cross,
@@ -106,6 +109,7 @@ fn main() -> ExitCode {
         Command::Fix => ci::fix(root).map(|()| true),
         Command::FixPackages => publishing::fix(root).map(|()| true),
         Command::Tidy => tidy::report(root),
+        Command::Site => site::main(root).map(|()| true),
         Command::Cross => cross::main(root).map(|()| true),
         Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
         Command::Resolutions => openraft::resolutions::main(root).map(|()| true),

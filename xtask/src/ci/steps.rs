@@ -83,6 +83,7 @@ const PACKAGES: &[Row] = &[
     ("manifests", "xtask manifests --require"),
     ("cross", "xtask cross"),
     ("licences", "xtask licences"),
+    ("site", "xtask site"),
     // The excluded crates are never published, and depend on one another.
     ("package", "package --workspace --exclude rivven-tests --exclude xtask --no-verify --allow-dirty --quiet"),
 ];
