@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 
-use super::{files_below, resolve};
+use super::paths::{files_below, resolve};
 
 /// Describes each link of the site in `folder` that leads nowhere. Links to other sites are not followed.
 pub(super) fn broken_links(folder: &Path) -> Result<Vec<String>> {

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fmt::Write as _, fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{files_below, resolve};
+use super::paths::{files_below, resolve};
 use crate::files::links;
 
 const DOCS: &str = "docs/";
