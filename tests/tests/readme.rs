@@ -54,8 +54,14 @@ fn the_programs_shown_are_the_compiled_ones() {
             "docs/deploys.md",
             &["tests/tests/world/billing.rs", "tests/tests/world/payments.rs"],
         ),
-        ("docs/embedding.md", &["crates/rivven-admin/tests/embedded/serve.rs"]),
-        ("docs/traces.md", &["tests/telemetry/examples/telemetry/bridge.rs"]),
+        (
+            "docs/embedding.md",
+            &["crates/rivven-admin/tests/embedded/serve.rs"],
+        ),
+        (
+            "docs/traces.md",
+            &["tests/telemetry/examples/telemetry/bridge.rs"],
+        ),
         (
             "docs/calls.md",
             &[
@@ -64,7 +70,10 @@ fn the_programs_shown_are_the_compiled_ones() {
                 "crates/rivven-admin/tests/embedded/calls.rs",
             ],
         ),
-        ("docs/services.md", &["crates/rivven-node/tests/node/services/outbox.rs"]),
+        (
+            "docs/services.md",
+            &["crates/rivven-node/tests/node/services/outbox.rs"],
+        ),
         ("docs/partitions.md", &["crates/rivven-cluster/examples/embed.rs"]),
         (
             "docs/single-crates.md",
@@ -105,10 +114,21 @@ fn the_state_of_the_readme_is_an_excerpt_of_a_compiled_program() {
 }
 
 #[test]
-fn the_configuration_of_the_readme_is_the_promised_one_and_is_accepted() {
+fn the_configuration_of_the_settings_page_is_the_promised_one_and_is_accepted() {
     let promised = read("tests/promises/config.yaml");
-    assert_eq!(blocks("README.md", "yaml"), std::slice::from_ref(&promised));
+    assert!(blocks("docs/operating/settings.md", "yaml").contains(&promised));
     rivven_cluster::ClusterConfig::from_yaml_str(&promised, "config.yaml").unwrap();
+}
+
+#[test]
+fn the_configuration_of_the_readme_is_the_one_that_the_drills_install() {
+    let shown = blocks("README.md", "yaml").concat();
+    rivven_cluster::ClusterConfig::from_yaml_str(&shown, "node1.yaml").unwrap();
+    // The page passes the certificates with a flag, and writes the files in a loop.
+    let installed = shown
+        .replace("  tls_dir: certs/node-1\n", "")
+        .replace("node_id: 1", "node_id: $id");
+    assert!(read("docs/operating/install.md").contains(&format!("<<END\n{installed}END\n")));
 }
 
 #[test]
