@@ -1,7 +1,7 @@
 //! An operator makes a [`Mistake`] on a cluster under load, and then does what the cluster advises.
 //!
 //! A [`Trial`] has the mistakes, the operator, the clients and the rules. A [`Site`] has the machines: the simulator and
-//! the nemesis each implement one. `docs/design/operator.md` describes the scenarios.
+//! the nemesis each implement one. `tests/operator/README.md` describes the scenarios.
 #![allow(
     clippy::missing_errors_doc,
     reason = "an error is a broken rule or a failure of the machines, and fails the run"

@@ -1,4 +1,4 @@
-//! `cargo xtask census`: ages real nodes, removes everything, and counts what is left. See `docs/design/census.md`.
+//! `cargo xtask census`: ages real nodes, removes everything, and counts what is left. See `xtask/src/census/README.md`.
 
 mod churn;
 mod clients;

@@ -36,7 +36,7 @@ pub(in crate::cluster_test) async fn some(context: &mut Context<'_>) -> Result<(
         let named = Mistake::named(&pattern);
         ensure!(
             !named.is_empty(),
-            "no mistake has `{pattern}` in its name; see docs/design/operator.md"
+            "no mistake has `{pattern}` in its name; see tests/operator/README.md"
         );
         chosen.extend(named);
     }
@@ -63,7 +63,7 @@ pub(in crate::cluster_test) async fn exhaustion(context: &mut Context<'_>) -> Re
         .retain(|fault| patterns.is_empty() || patterns.iter().any(|text| fault.to_string().contains(text)));
     ensure!(
         !chosen.is_empty(),
-        "no exhaustion has such a name; see docs/design/operator.md"
+        "no exhaustion has such a name; see tests/operator/README.md"
     );
     run(context, &chosen).await
 }
