@@ -53,6 +53,9 @@ const USUAL_MEMORY: Duration = Duration::from_secs(10);
 /// for this long.
 const MEMORY: Duration = Duration::from_secs(60);
 
+// Otherwise a slow link would return to normal between two of its measurements.
+const _: () = assert!(MEMORY.as_millis() > WATCH_PAUSE.as_millis());
+
 /// Tracks the measurements of this node's link, and decides whether the link is slow.
 ///
 /// # Terms

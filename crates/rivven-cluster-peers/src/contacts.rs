@@ -24,6 +24,9 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(750);
 /// Interval at which a call without an answer is sent again.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
+// Otherwise a call would time out before it is sent again.
+const _: () = assert!(REPEAT_INTERVAL.as_millis() < ASK_TIMEOUT.as_millis());
+
 /// Maximum number of times that one call is sent. Its time limit follows a measured round trip, which may be long.
 const MAX_REPEATS: u32 = 64;
 
@@ -50,6 +53,9 @@ const RECENT_ANSWER: Duration = Duration::from_millis(400);
 
 /// Longest time between two calls of a round to one member. Other answers show that it lives, but not its clock.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
+
+// Otherwise the reading of a member's clock would expire before the next one arrives.
+const _: () = assert!(CLOCK_INTERVAL.as_millis() < clocks::MAX_AGE.as_millis());
 
 /// Request of [`PaddedClock`]: as many bytes as the smallest packet that QUIC needs to pass.
 static PADDING: [u8; 1_200] = [0; 1_200];

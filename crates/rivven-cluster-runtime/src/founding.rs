@@ -19,7 +19,7 @@ pub(super) mod accept;
 pub(super) mod discovery;
 pub(crate) mod file;
 mod founders;
-mod other_side;
+pub(crate) mod other_side;
 pub(super) mod plan;
 mod resolver;
 pub(crate) mod rival;

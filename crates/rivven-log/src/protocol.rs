@@ -19,7 +19,7 @@ pub(crate) mod truncation;
 pub(crate) use self::{
     leader::{Leader, Order, View, Watermark},
     piece::{Answer, Content, Piece},
-    producers::{Expiry, PRODUCER_EXPIRY},
+    producers::{CLOCK_MARGIN_MS, Expiry, PRODUCER_EXPIRY},
     storage::{
         Accepted, Proposal, Storage, Summary,
         restore::{Restored, SavedBatches},

@@ -10,7 +10,7 @@ use rivven_types::NodeId;
 
 pub use self::watch::{RaftWatch, StatusChange, StatusUpdate};
 pub(crate) use self::{
-    quorum::tolerance,
+    quorum::{TOLERANCE, tolerance},
     source::{Metrics, StatusSource},
 };
 

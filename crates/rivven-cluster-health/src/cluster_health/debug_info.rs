@@ -12,13 +12,16 @@ use tokio::time::timeout;
 
 use super::{
     report::{AskReport, REQUEST, Reporter},
-    survey::known,
+    survey::{ASK_TIMEOUT, known},
 };
 use crate::monitor::Monitor;
 
 /// Timeout for collecting the debug information of one node. It is longer than the timeout of a normal health check,
 /// because the report of a slow node is the most useful for debugging.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+// The debug archive must include a node that is too slow for `status`.
+const _: () = assert!(COLLECT_TIMEOUT.as_millis() > ASK_TIMEOUT.as_millis());
 
 methods! {
     /// Call that returns the shareable settings of a node as YAML.

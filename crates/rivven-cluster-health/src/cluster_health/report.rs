@@ -48,10 +48,10 @@ const SHORT_MESSAGE_CHARS: usize = 200;
 pub(super) const REQUEST: &str = "{}";
 
 /// Time limit for reading the replicated state, which a blocked state machine keeps locked.
-const STATE_TIMEOUT: Duration = Duration::from_millis(100);
+pub(super) const STATE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Time after which a report for another node omits the partitions.
-const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,13 +18,16 @@ use tokio::time::sleep;
 
 use super::{
     partitions::PartitionReport,
-    report::{AskReport, NodeReport, REQUEST, Reporter},
+    report::{AskReport, NodeReport, REQUEST, Reporter, SCAN_TIMEOUT, STATE_TIMEOUT},
     users::Users,
 };
 use crate::monitor::Monitor;
 
 /// Time limit of a call. Allows for several lost packets on a slow link.
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+// Otherwise a node with a slow scan or a blocked state machine would look as if it did not answer.
+const _: () = assert!(ASK_TIMEOUT.as_millis() > SCAN_TIMEOUT.as_millis() + STATE_TIMEOUT.as_millis());
 
 /// Time limit of a call to a node that has stopped answering this one.
 const GONE_TIMEOUT: Duration = Duration::from_millis(750);

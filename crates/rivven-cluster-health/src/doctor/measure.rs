@@ -44,6 +44,9 @@ const SYNC_TIME: Duration = Duration::from_secs(1);
 /// Time limit for all of these writes.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
+// Otherwise a disk that is only slow would be reported as hung.
+const _: () = assert!(SYNC_TIMEOUT.as_millis() > SYNC_TIME.as_millis());
+
 /// File for these writes. It is deleted afterwards.
 const SYNC_FILE: &str = "doctor.tmp";
 

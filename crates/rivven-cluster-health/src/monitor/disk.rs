@@ -24,6 +24,9 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Age at which a measurement is ignored, because the disk may have stopped answering.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
+// Otherwise the free space of a healthy disk would be unknown between two measurements.
+const _: () = assert!(MAX_AGE.as_millis() > INTERVAL.as_millis());
+
 /// A volume with this much free space never counts as nearly full.
 ///
 /// The threshold equals the maximum size of the ballast file. That file reserves disk space, and the node releases the

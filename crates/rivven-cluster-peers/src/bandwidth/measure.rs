@@ -15,11 +15,14 @@ use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
 use tokio::time::Instant;
 
-use super::{LinkWatch, bursts::Bursts, stalls};
+use super::{CONFIRM_PAUSE, LinkWatch, bursts::Bursts, stalls};
 use crate::{condition::MeasuredLink, distance, peers::Peers};
 
 /// Interval at which the node observes its traffic and its delays, to decide whether to measure its link.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+// A measurement that needs a confirmation must be due at the next observation.
+const _: () = assert!(INTERVAL.as_millis() > CONFIRM_PAUSE.as_millis());
 
 /// The node assumes that packets are queueing if its round trip to a quorum is this much longer than the shortest round
 /// trip that it remembers.

@@ -7,7 +7,7 @@ use rivven_types::NodeId;
 use tokio::time::Instant;
 
 /// Maximum age at which a reading of another member's clock is still used.
-const MAX_AGE: Duration = Duration::from_secs(60);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Threshold for detecting a jump of the local wall clock. The wall clock has jumped if it has advanced by at least
 /// this much more, or less, than the monotonic clock.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{View, accept::names};
 
 /// Silence after which a peer counts as stopped: three comparisons of the foundings.
-pub(super) const STOPPED_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const STOPPED_AFTER: Duration = Duration::from_secs(30);
 
 /// Peers on the other side of a recovery. Part of a node's health report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

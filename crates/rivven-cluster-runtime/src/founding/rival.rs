@@ -18,7 +18,7 @@ use crate::{Problem, ProblemKind, catalogue::span::span};
 
 /// A member can tell the leader that a competing cluster takes precedence. The leader then refuses requests from
 /// applications for this long.
-const TOLD_FOR: Duration = Duration::from_secs(5);
+pub(crate) const TOLD_FOR: Duration = Duration::from_secs(5);
 
 /// Size of a cluster and whether it has a leader, as known to one of its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,7 +33,7 @@ use crate::{
     context::Context,
     founding::{
         Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
-        rival::{History, Summary},
+        rival::{History, Summary, TOLD_FOR},
     },
     raft_handle::RaftHandle,
 };
@@ -60,6 +60,9 @@ const RIVAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of two kinds of requests: the calls by which this node compares its cluster with another cluster, and the
 /// linearizable read that this node makes before it registers in the partition map.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+// A leader that must give way has to be told again before it resumes, even if one rival does not answer.
+const _: () = assert!(RIVAL_INTERVAL.as_millis() + TIMEOUT.as_millis() < TOLD_FOR.as_millis());
 
 methods! {
     /// Call that exchanges [`Greeting`]s. Nodes of earlier releases know only [`Introduce`].

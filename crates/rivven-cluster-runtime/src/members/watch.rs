@@ -19,7 +19,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_
 
 use super::{MAX_CALLING_MEMBERS, ring_meta::RingMeta};
 use crate::{
-    ProblemKind, bootstrap::introduce_to, context::Context, founding::Starts, raft_handle::RaftHandle,
+    ProblemKind,
+    bootstrap::introduce_to,
+    context::Context,
+    founding::{Starts, other_side::STOPPED_AFTER},
+    raft_handle::RaftHandle,
 };
 
 /// Interval at which lost connections trigger gossip probes.
@@ -36,7 +40,13 @@ const PREDECESSOR_LIFE: Duration = Duration::from_secs(30);
 
 /// Intervals at which nodes compare their foundings. The first are short, because an old node that returns after a
 /// recovery serves until it has met a recovered one.
-const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
+const COMPARE_INTERVALS: Backoff = Backoff::new(Duration::from_millis(250), MAX_COMPARE_INTERVAL);
+
+/// Longest of the [`COMPARE_INTERVALS`].
+const MAX_COMPARE_INTERVAL: Duration = Duration::from_secs(10);
+
+// A missed comparison must not let an old node serve again while the recovered cluster runs.
+const _: () = assert!(3 * MAX_COMPARE_INTERVAL.as_millis() <= STOPPED_AFTER.as_millis());
 
 /// Follows the registered nodes and the membership. Never returns.
 pub async fn run(raft: &RaftHandle, context: &Context, published: &Published) {

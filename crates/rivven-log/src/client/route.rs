@@ -13,11 +13,15 @@ use tokio::time::Instant;
 use crate::{
     LogError,
     error::Refusal,
+    protocol::PRODUCER_EXPIRY,
     wire::{APPEND_QUOTA, NOT_RESTORING, RESTORING, Target},
 };
 
 /// Longest timeout or wait.
 pub(super) const LONGEST_TIME: Duration = Duration::from_secs(86_400);
+
+// A partition must remember a producer for as long as the producer can repeat a batch.
+const _: () = assert!(2 * LONGEST_TIME.as_millis() <= PRODUCER_EXPIRY.as_millis());
 
 /// Codes after which a call is repeated, besides those of every call.
 const TEMPORARY_CODES: &[&str] = &[

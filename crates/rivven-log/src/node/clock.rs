@@ -7,9 +7,14 @@ use rivven_cluster::unix_ms;
 use tokio::time::Instant;
 
 use super::state::{Node, Reading, lock};
+use crate::protocol::CLOCK_MARGIN_MS;
 
 /// Two clocks count as equal if they differ by less than this.
 const TOLERANCE: Duration = Duration::from_secs(1);
+
+// Two leaders can differ from the median in opposite directions. With a smaller margin, the second could take a
+// forgotten producer for a new one, and store its batch twice.
+const _: () = assert!(2 * TOLERANCE.as_millis() <= CLOCK_MARGIN_MS as u128);
 
 impl Node {
     /// Returns the timestamp for new records. Usually returns at once. It waits to read the members' clocks only on the

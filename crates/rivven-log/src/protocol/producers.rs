@@ -29,7 +29,7 @@ const MAX_UNANSWERED: usize = 5;
 pub(crate) const PRODUCER_EXPIRY: Duration = Duration::from_secs(2 * 86_400);
 
 /// Largest tolerated difference between the clocks of two leaders.
-const CLOCK_MARGIN_MS: u64 = 2_000;
+pub(crate) const CLOCK_MARGIN_MS: u64 = 2_000;
 
 /// Placeholder time of a producer that was decoded without a time. The next [`Producers::expire`] sets the current
 /// time.

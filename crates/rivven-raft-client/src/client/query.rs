@@ -27,6 +27,9 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(150);
 /// part of `FOLLOWER_TIMEOUT`.
 const CATCH_UP_MS: u32 = 50;
 
+// Otherwise the client would give up on a follower that is still allowed to wait.
+const _: () = assert!((CATCH_UP_MS as u128) < FOLLOWER_TIMEOUT.as_millis());
+
 impl Inner {
     /// Sends a stale query to the follower that this client uses for stale reads. Returns `None` if the caller should
     /// send the query to the leader instead.

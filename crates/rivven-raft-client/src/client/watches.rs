@@ -36,6 +36,9 @@ const MIN_WAIT: Duration = Duration::from_millis(250);
 /// Time limit of a call. A node that answers nothing else is left much earlier.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
+// Otherwise the call of an idle watch would time out before the node answers it.
+const _: () = assert!(CALL_TIMEOUT.as_millis() > WatchPoll::MAX_WAIT.as_millis());
+
 /// Time limit of one search for a node, after which the reason of its failure is updated.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(500);
 

@@ -11,13 +11,19 @@ use openraft::async_runtime::watch::WatchReceiver;
 use rivven_types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{core::CoreHandle, runtime::scope::NodeScope};
+use crate::{
+    core::CoreHandle,
+    runtime::scope::{NodeScope, VOTE_TIMEOUT},
+};
 
 /// Number of terms without a leader before delays start. After a split vote the next attempt should follow at once.
 const FREE_TERMS: u64 = 1;
 
 /// Longest delay, unless the election timeout is longer.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+// A vote counts until the next term starts, so a candidate must wait for it at least until then.
+const _: () = assert!(MAX_PAUSE.as_millis() < VOTE_TIMEOUT.as_millis());
 
 /// Counter of consecutive terms without a leader.
 #[derive(Debug)]

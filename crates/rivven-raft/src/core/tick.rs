@@ -23,6 +23,9 @@ use crate::{
 /// leader does not count, nor that since the last tick of the previous leader.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
+// Otherwise every tick would be cut short, and leases and sessions would expire late.
+const _: () = assert!(TICK_INTERVAL.as_millis() < MAX_ADVANCE.as_millis());
+
 /// Proposes ticks while this node leads and the state depends on time. Ends with the node.
 pub(crate) async fn propose_ticks(
     node_id: NodeId,

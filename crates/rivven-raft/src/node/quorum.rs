@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::{
     Role,
     node::Inner,
+    status::TOLERANCE,
     wire::{Freshness, QuorumAge},
 };
 
@@ -32,6 +33,12 @@ const LEARNER_RETRIES: Backoff = Backoff::new(RETRY_INTERVAL, ASK_INTERVAL);
 /// Time limit for the leader's answer, unless the round trip needs more. Short, so that lost requests are repeated
 /// before the quorum counts as lost.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+
+// One lost request must not make the quorum count as lost. The retry must end in time too.
+const _: () = assert!(
+    ASK_INTERVAL.as_millis() + RETRY_INTERVAL.as_millis() + 2 * ASK_TIMEOUT.as_millis()
+        < TOLERANCE.as_millis()
+);
 
 /// Keeps the quorum state of [`RaftStatus`](crate::RaftStatus) up to date while the node runs.
 pub(crate) async fn follow_quorum(node: Weak<Inner>) {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// Time without a sign of a quorum after which it counts as lost. Elections on networks with short distances take
 /// less, and status and readiness report the loss within three seconds.
-const TOLERANCE: Duration = Duration::from_millis(2_500);
+pub(crate) const TOLERANCE: Duration = Duration::from_millis(2_500);
 
 /// Number of heartbeats that may be lost in a row before the quorum counts as lost. Applies if the heartbeat
 /// interval is long.

@@ -19,6 +19,9 @@ const REFRESH_AGE: Duration = Duration::from_secs(10);
 /// If the last measurement of the voters' clocks is this old, a command waits for a new measurement.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
+// Otherwise commands would wait for each measurement, instead of using the previous one meanwhile.
+const _: () = assert!(MAX_AGE.as_millis() > REFRESH_AGE.as_millis());
+
 /// Base timeout for asking a voter for its current time. Four times the round-trip time to that voter is added.
 const TIMEOUT: Duration = Duration::from_millis(500);
 

@@ -41,6 +41,9 @@ pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// that the peer gives up first, and this node does not abandon a connection that the peer may still accept.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
+// Otherwise this node would abandon a connection that the peer may still accept.
+const _: () = assert!(ANSWER_TIMEOUT.as_millis() > HELLO_TIMEOUT.as_millis());
+
 /// Timeout for one connection attempt, name resolution included. Short, because each attempt starts with fast
 /// retransmissions, which find a restarted peer sooner than the slow ones of an old attempt.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -72,6 +75,9 @@ pub(super) const PORT_REPORT_TTL: Duration = Duration::from_secs(1);
 /// learns of the end before this node has finished it. Shorter than [`HELLO_TIMEOUT`], in which a transfer
 /// must announce itself.
 pub(super) const TRANSFER_PERMIT_TIMEOUT: Duration = Duration::from_millis(250);
+
+// Otherwise a transfer would time out while it waits for its permit.
+const _: () = assert!(TRANSFER_PERMIT_TIMEOUT.as_millis() < HELLO_TIMEOUT.as_millis());
 
 /// Longest time for which a replaced connection is kept for its calls in flight.
 pub(super) const DRAIN_TIME: Duration = Duration::from_secs(30);
@@ -156,6 +162,10 @@ pub(super) const MEMBER_PACE: Pace = Pace {
     checks_deadlines_at_ticks: true,
 };
 
+// The ping replaces a keep-alive packet that is overdue, and must leave before the connection is dropped.
+const _: () = assert!(MEMBER_PACE.keep_alive.as_millis() < MEMBER_PACE.max_silence.as_millis());
+const _: () = assert!(MEMBER_PACE.max_silence.as_millis() < MEMBER_PACE.idle_timeout.as_millis());
+
 /// Timers of a client or operator. A node may have thousands of them, whose watches wait for long.
 pub(super) const CLIENT_PACE: Pace = Pace {
     keep_alive: Duration::from_secs(10),
@@ -168,6 +178,10 @@ pub(super) const CLIENT_PACE: Pace = Pace {
     max_busy_pause: Duration::from_secs(1),
     checks_deadlines_at_ticks: false,
 };
+
+// The same order as for a member.
+const _: () = assert!(CLIENT_PACE.keep_alive.as_millis() < CLIENT_PACE.max_silence.as_millis());
+const _: () = assert!(CLIENT_PACE.max_silence.as_millis() < CLIENT_PACE.idle_timeout.as_millis());
 
 /// Shortest time between two stateless resets, by which a restarted node tells its clients to connect again. Thousands
 /// of them may send at the same moment. A reset is shorter than the packet that causes it.
