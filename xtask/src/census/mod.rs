@@ -1,4 +1,4 @@
-//! `cargo xtask census`: ages real nodes, removes everything, and counts what is left. See `xtask/src/census/README.md`.
+//! `cargo xtask census`: ages real nodes, removes everything, and counts what is left. See `README.md` here.
 
 mod churn;
 mod clients;
