@@ -19,6 +19,8 @@ mod dist;
 mod drills;
 mod files;
 mod fuzz;
+#[cfg(unix)]
+mod growth;
 mod http_api;
 mod install;
 mod licences;
@@ -35,6 +37,8 @@ mod site;
 mod tidy;
 #[cfg(unix)]
 mod unix;
+#[cfg(unix)]
+mod usage;
 #[cfg(unix)]
 mod workflows;
 

@@ -15,11 +15,9 @@ use rivven_cluster::{ClusterConfig, Profile};
 use rivven_node::harness::{Harness, HarnessOptions, until};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    report::{CommonArgs, Report},
-    usage,
-};
+use super::report::{CommonArgs, Report};
 use crate::program;
+use crate::usage;
 
 const RECORD_BYTES: usize = 1_000;
 

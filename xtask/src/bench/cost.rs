@@ -3,7 +3,7 @@
 use anyhow::Result;
 use tokio::time::Instant;
 
-use super::usage;
+use crate::usage;
 
 /// Resources that some work has used. A counter that cannot be read is NaN.
 #[derive(Clone, Copy, Debug)]

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn main(args: &CommonArgs) -> Result<()> {
     let rounds = if args.quick { 3 } else { 21 };
     println!("group: three nodes with `profile: local` and two clients in one process, {SHARDS} shards");
-    println!("conditions: {}; {rounds} rounds", super::usage::conditions());
+    println!("conditions: {}; {rounds} rounds", crate::usage::conditions());
     let mut report = Report::new("group");
     assignor(rounds, &mut report);
 

@@ -23,7 +23,6 @@ mod stream_per_request;
 mod swim;
 mod tcp;
 mod transfer;
-pub(crate) mod usage;
 mod wire;
 
 use std::{path::Path, process::Command};

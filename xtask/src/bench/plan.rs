@@ -13,7 +13,7 @@ use super::report::{CommonArgs, Report};
 pub(super) fn main(args: &CommonArgs) -> Result<()> {
     let (topics, passes) = if args.quick { (100, 2) } else { (1_000, 5) };
     println!("plan: {topics} topics of 1,000 partitions of 3 replicas, optimized build, one thread");
-    println!("conditions: {}", super::usage::conditions());
+    println!("conditions: {}", crate::usage::conditions());
     println!(
         "times are CPU time of the one thread, or on the wall below 200 ms; the least of {passes} passes"
     );

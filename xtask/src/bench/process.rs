@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::usage;
+use crate::usage;
 
 /// Running process, killed on drop.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ const NODES: [usize; 3] = [10, 100, 1_000];
 /// Runs all measurements and reports them.
 pub(super) fn main(args: &CommonArgs) -> Result<()> {
     println!("ring: {VIRTUAL_NODES} virtual nodes each, optimized build, one thread unless said otherwise");
-    println!("conditions: {}", super::usage::conditions());
+    println!("conditions: {}", crate::usage::conditions());
     println!(
         "keys: {} (topic, partition) pairs, shuffled; each time is the least of several passes",
         keys::COUNT

@@ -15,9 +15,10 @@ use super::{
     load::{self, LoadResults},
     peer::Peer,
     report::{CommonArgs, Report},
-    stream_per_request, tcp, transfer, usage,
+    stream_per_request, tcp, transfer,
     wire::{self, Blob, Call, Chunk, PEER, Ping, Used},
 };
+use crate::usage;
 
 /// Number of idle connections whose memory is measured.
 const IDLE_CONNECTIONS: u64 = 64;

@@ -44,7 +44,7 @@ impl OwnerMethod for ToOwner {
 pub(super) async fn main(args: &CommonArgs) -> Result<()> {
     let rounds = if args.quick { 1 } else { 25 };
     println!("shards: {NODES} nodes and a client in one process, {SHARDS} shards, QUIC with mutual TLS");
-    println!("conditions: {}; {rounds} rounds", super::usage::conditions());
+    println!("conditions: {}; {rounds} rounds", crate::usage::conditions());
     let dir = tempfile::tempdir()?;
     let mut nodes = Vec::new();
     for config in ClusterConfig::dev_cluster(dir.path(), NODES)? {

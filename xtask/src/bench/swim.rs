@@ -12,7 +12,8 @@ mod steady;
 use anyhow::Result;
 
 use self::args::{Args, Part};
-use super::{report::Report, usage};
+use super::report::Report;
+use crate::usage;
 
 /// Runs the selected measurements.
 pub(super) fn main(args: &Args) -> Result<()> {

@@ -110,9 +110,9 @@ pub(super) struct Used {
 impl Used {
     pub(super) fn now() -> Self {
         Self {
-            cpu_ns: super::usage::cpu_ns().unwrap_or(0),
-            resident: super::usage::resident_bytes().unwrap_or(0),
-            sleeps: super::usage::sleeps().unwrap_or(0),
+            cpu_ns: crate::usage::cpu_ns().unwrap_or(0),
+            resident: crate::usage::resident_bytes().unwrap_or(0),
+            sleeps: crate::usage::sleeps().unwrap_or(0),
         }
     }
 }

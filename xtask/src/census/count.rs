@@ -1,20 +1,22 @@
 //! Measures the figures of running nodes, from outside.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use rivven_cluster::NodeId;
 use rivven_node::harness::STOP_GRACE;
 
 use super::{
-    figure::{Count, Figure},
-    names::{COMPACT_FILE, FOUNDERS, GUEST_IDS, RECORDS, TASKS_METRIC, TRANSIENT, WITNESS},
+    names::{COMPACT_FILE, FOUNDERS, GUEST_IDS, TASKS_METRIC, TRANSIENT, WITNESS},
     site::{Site, retry},
 };
-use crate::bench::usage;
+use crate::{
+    growth::{
+        figure::{Count, Figure},
+        measure::{self, count_files, count_lists, count_process},
+    },
+    usage,
+};
 
 /// Batches of calls, of which the cheapest counts.
 const BATCHES: u32 = 5;
@@ -91,69 +93,9 @@ async fn text(site: &Site, node: NodeId, path: &str) -> Result<String> {
     Ok(text)
 }
 
-fn count_process(pid: u32, count: &mut Count) -> Result<()> {
-    let status = |name| usage::status_of(&pid.to_string(), name).context("the node has ended");
-    count.raise(Figure::Memory, status("RssAnon:")?);
-    count.raise(
-        Figure::PeakMemory,
-        status("VmHWM:")?.saturating_sub(status("RssFile:")?),
-    );
-    count.raise(Figure::Threads, status("Threads:")?);
-    count.raise(
-        Figure::Descriptors,
-        fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64,
-    );
-    Ok(())
-}
-
-/// Counts the files and directories below `dir`, and returns their list.
-fn count_files(dir: &Path, count: &mut Count) -> Result<String> {
-    let mut sums = Count::default();
-    let mut lines = Vec::new();
-    let mut unread = vec![PathBuf::new()];
-    while let Some(parent) = unread.pop() {
-        for entry in fs::read_dir(dir.join(&parent))? {
-            let entry = entry?;
-            let path = parent.join(entry.file_name());
-            let metadata = entry.metadata()?;
-            let bytes = if metadata.is_dir() { 0 } else { metadata.len() };
-            sums.add(Figure::Files, 1);
-            if let Some(figure) = bytes_figure(&path) {
-                sums.add(figure, bytes);
-            }
-            lines.push(format!("{} {bytes}", path.display()));
-            unread.extend(metadata.is_dir().then_some(path));
-        }
-    }
-    sums.iter().for_each(|(figure, sum)| count.raise(figure, sum));
-    lines.sort();
-    Ok(lines.join("\n"))
-}
-
-/// Figure for the bytes of a file in the data directory; `None` for space that is reserved for a full disk.
-fn bytes_figure(path: &Path) -> Option<Figure> {
-    let name = path.file_name()?.to_string_lossy();
-    let is_snapshot = path.iter().any(|part| part == "snapshots");
-    Some(match &*name {
-        "ballast" => return None,
-        "log.redb" | "log.journal" => Figure::RaftBytes,
-        _ if is_snapshot => Figure::RaftBytes,
-        _ if name.starts_with("audit.log") => Figure::AuditBytes,
-        _ if path.starts_with(RECORDS) => Figure::RecordBytes,
-        _ => Figure::OtherBytes,
-    })
-}
-
-/// Counts the series in the text of a scrape, a histogram as one, and returns their list.
+/// Counts the series in the text of a scrape, the stale ones among them, and the tasks. Returns the list of series.
 fn count_series(scrape: &str, count: &mut Count) -> Result<String> {
-    let is_series = |line: &&str| {
-        let name = line.split(['{', ' ']).next().unwrap_or_default();
-        // Series without a prefix repeat others under their former names.
-        let is_current = name.starts_with("rivven_") || name.starts_with("census_");
-        is_current && !name.ends_with("_bucket") && !name.ends_with("_sum")
-    };
-    let series: Vec<&str> = scrape.lines().filter(is_series).collect();
-    count.raise(Figure::Series, series.len() as u64);
+    let series = measure::count_series(scrape, count);
     count.raise(
         Figure::StaleSeries,
         series.iter().filter(|line| is_stale(line)).count() as u64,
@@ -174,28 +116,11 @@ fn is_stale(line: &str) -> bool {
 
 async fn count_replicated(site: &Site, count: &mut Count) -> Result<()> {
     let mut admin = site.admin(WITNESS)?;
-    let quotas = admin.quotas().await?;
-    count.raise(Figure::Keys, quotas.total.keys);
-    count.raise(Figure::Leases, quotas.total.leases + quotas.total.sessions);
-    let certificates = admin.certificates().await?;
+    count_lists(&mut admin, count).await?;
+    // Only whole names: a finding about expiring certificates rightly names their holders in its text.
     let health = text(site, WITNESS, "/v1/health").await?;
-    let lengths = [
-        (Figure::Clients, quotas.clients.len()),
-        (Figure::Certificates, certificates.certificates.len()),
-        (Figure::Revocations, certificates.revocations.len()),
-        (Figure::ApiTokens, admin.tokens().await?.tokens.len()),
-        (Figure::JoinTokens, admin.join_tokens().await?.tokens.len()),
-        (Figure::Nodes, admin.nodes().await?.nodes.len()),
-        (Figure::RemovedIds, admin.membership().await?.removed.len()),
-        // Only whole names: a finding about expiring certificates rightly names their holders in its text.
-        (
-            Figure::StaleRows,
-            health.matches(&format!("\"{TRANSIENT}")).count(),
-        ),
-    ];
-    for (figure, length) in lengths {
-        count.raise(figure, length as u64);
-    }
+    let stale_rows = health.matches(&format!("\"{TRANSIENT}")).count();
+    count.raise(Figure::StaleRows, stale_rows as u64);
     // The history of keys has its own limit, and would hide what else stays in a backup.
     site.request(COMPACT_FILE).await?;
     let mut backup = admin.snapshot().await?;

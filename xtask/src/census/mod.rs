@@ -3,11 +3,9 @@
 mod churn;
 mod clients;
 mod count;
-mod figure;
 mod names;
 mod node;
 mod site;
-mod verdict;
 
 use std::{
     ops::RangeInclusive,
@@ -21,16 +19,19 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use self::site::Site;
 pub(crate) use self::{
     clients::{ClientArgs, main as clients},
     node::{NodeArgs, main as node},
 };
-use self::{
-    figure::{Count, Figure},
-    site::Site,
-    verdict::{Bounds, Census},
+use crate::{
+    cluster_test::hosts,
+    growth::{
+        figure::{Count, Figure},
+        verdict::{self, Bounds, Census},
+    },
+    usage,
 };
-use crate::{bench::usage, cluster_test::hosts};
 
 /// Ratio of the rounds before the last count to those before the one in the middle.
 const AGE_FACTOR: u32 = 10;
@@ -68,8 +69,7 @@ pub(crate) struct Args {
 /// # Errors
 /// The nodes could not be aged or counted, or the planted leak was not found.
 pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
-    let limits = std::fs::read_to_string(root.join(verdict::LIMITS)).context(verdict::LIMITS)?;
-    let bounds = Bounds::parse(&limits)?;
+    let bounds = Bounds::read(root)?;
     let binary = match &args.binary {
         Some(binary) => std::path::absolute(binary)?,
         None => std::env::current_exe()?,

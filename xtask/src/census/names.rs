@@ -16,9 +16,6 @@ pub(super) const LASTING: &str = "lasting";
 /// Start of the name of everything that comes and goes.
 pub(super) const TRANSIENT: &str = "transient-";
 
-/// Directory of the records, in the data directory.
-pub(super) const RECORDS: &str = "records";
-
 /// File beside the data directory with the name of a further state that the node runs.
 pub(super) const STATE_FILE: &str = "further-state";
 

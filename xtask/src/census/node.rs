@@ -17,12 +17,12 @@ use rivven_state::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::{runtime::Handle, time::sleep};
 
-use super::{
-    figure::Figure,
-    names::{COMPACT_FILE, LASTING, LEAK_FILE, RECORDS, STATE_FILE, TASKS_METRIC, TRANSIENT},
-};
-use crate::cluster_test::embedding_node;
+use super::names::{COMPACT_FILE, LASTING, LEAK_FILE, STATE_FILE, TASKS_METRIC, TRANSIENT};
 pub(crate) use crate::cluster_test::embedding_node::NodeArgs;
+use crate::{
+    cluster_test::embedding_node,
+    growth::{figure::Figure, measure::RECORDS},
+};
 
 /// Figures that the planted leak raises.
 pub(super) const LEAKED: [Figure; 9] = [

@@ -25,10 +25,8 @@ use tokio::time::timeout;
 
 pub(crate) use self::node::{NodeArgs, main as node};
 use self::setup::{FULL, QUICK, RECORD_BYTES, Setup};
-use super::{
-    report::{CommonArgs, Report},
-    usage,
-};
+use super::report::{CommonArgs, Report};
+use crate::usage;
 use crate::{cluster_test::hosts, program::in_path};
 
 /// Time limit of each row.

@@ -13,7 +13,7 @@ use super::{
     setup::Setup,
     timing::{STEP_LIMIT, eventually},
 };
-use crate::bench::{process::Process, usage};
+use crate::{bench::process::Process, usage};
 
 /// Running nodes, killed on drop.
 pub(super) struct Nodes {

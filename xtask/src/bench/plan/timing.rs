@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::bench::usage;
+use crate::usage;
 
 /// Minimum duration for which CPU time is used. Shorter runs use wall-clock time, because some systems count the CPU
 /// time of a running thread in ticks of up to 10 ms.

@@ -26,8 +26,8 @@ use self::{
 use super::{
     load::{self, LoadResults, WARM_UP},
     report::{CommonArgs, Report},
-    usage,
 };
+use crate::usage;
 
 /// Interval of new writes while there is no leader.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);

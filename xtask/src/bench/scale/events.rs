@@ -25,7 +25,7 @@ use super::{
     nodes::{FOUNDERS, Nodes, follower},
     trial::{Build, Setup, Trial},
 };
-use crate::bench::usage;
+use crate::usage;
 
 pub(in crate::bench) use self::clients::main as run_clients;
 pub(super) use self::figures::Summary;

@@ -34,8 +34,8 @@ use self::{
 use super::{
     raft::reference::System,
     report::{CommonArgs, Report},
-    usage,
 };
+use crate::usage;
 use crate::{cluster_test::hosts, program};
 
 pub(super) use self::events::run_clients;

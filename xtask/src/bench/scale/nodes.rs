@@ -13,7 +13,7 @@ use rivven_transport::Carrier;
 use tokio::time::sleep;
 
 use super::trial::STEP_LIMIT;
-use crate::{bench::usage, cluster_test::hosts::Network};
+use crate::{cluster_test::hosts::Network, usage};
 
 /// Number of nodes that found the cluster. Further ones join it.
 pub(super) const FOUNDERS: u32 = 3;

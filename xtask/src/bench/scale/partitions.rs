@@ -17,8 +17,8 @@ use super::{
     trial::{STEP_LIMIT, Trial},
 };
 use crate::{
-    bench::usage,
     cluster_test::hosts::{Host, Network},
+    usage,
 };
 
 /// Number of partitions of the largest topics.

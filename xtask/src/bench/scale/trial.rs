@@ -7,7 +7,10 @@ use rivven_transport::TaskGroup;
 use tokio::task::JoinHandle;
 
 use super::installed::Installed;
-use crate::bench::{cost::Cost, report::Report, usage};
+use crate::{
+    bench::{cost::Cost, report::Report},
+    usage,
+};
 
 /// Time limit of each step.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(60);

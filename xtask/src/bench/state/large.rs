@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{LIMIT, launch, start};
 use crate::{
-    bench::{load::LoadResults, report::Report, usage},
+    bench::{load::LoadResults, report::Report},
     cluster_test::state_releases::{Ledger, MINT, Transfer, transfer},
+    usage,
 };
 
 /// Size in bytes of the memo of a transfer, and the number of callers that fill the ledger.

@@ -16,9 +16,9 @@ use super::{
     burst::Bursts,
     load::{self, median},
     report::{CommonArgs, Report},
-    usage,
 };
 use crate::cluster_test::state_releases::{Bank, Ledger, MINT, transfer};
+use crate::usage;
 
 /// Numbers of callers.
 const CLIENTS: [usize; 3] = [1, 64, 256];

@@ -18,10 +18,8 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use self::{round::Rounds, sizes::COMMAND_BYTES};
-use super::{
-    report::{CommonArgs, Report},
-    usage,
-};
+use super::report::{CommonArgs, Report};
+use crate::usage;
 
 const BATCHES: [u64; 3] = [1, 64, 1024];
 const APPENDERS: [u64; 4] = [16, 64, 256, 1024];

@@ -10,7 +10,7 @@ use super::{
     Bench,
     log::{Store, append, entries, options},
 };
-use crate::bench::usage;
+use crate::usage;
 
 /// Number of entries per append.
 const BATCH: usize = 1024;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::bench::{report::Report, usage};
+use crate::{bench::report::Report, usage};
 
 /// Results of one round of the log or of a reference.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use super::{
     implementations::{Ours, Theirs},
     protocol::{Protocol, cluster},
 };
-use crate::bench::{report::Report, usage};
+use crate::{bench::report::Report, usage};
 
 /// Time within which reports about the same member count as one eviction.
 const SAME_EVICTION: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use nix::time::ClockId;
 
 /// CPU time of this process, in nanoseconds.
-pub(super) fn cpu_ns() -> Option<u64> {
+pub(crate) fn cpu_ns() -> Option<u64> {
     time_ns(ClockId::CLOCK_PROCESS_CPUTIME_ID)
 }
 
@@ -26,12 +26,12 @@ fn time_ns(clock: ClockId) -> Option<u64> {
 }
 
 /// Number of times that a live thread of this process went to sleep, each of which needed a wake-up.
-pub(super) fn sleeps() -> Option<u64> {
+pub(crate) fn sleeps() -> Option<u64> {
     sum_of_threads("self", "voluntary_ctxt_switches:")
 }
 
 /// Number of context switches of the live threads of process `id`.
-pub(super) fn switches_of(id: u32) -> Option<u64> {
+pub(crate) fn switches_of(id: u32) -> Option<u64> {
     let kinds = ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"];
     kinds
         .iter()
@@ -46,17 +46,17 @@ fn sum_of_threads(id: &str, name: &str) -> Option<u64> {
 }
 
 /// Resident memory of this process, in bytes.
-pub(super) fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     Some(status_of("self", "VmRSS:")? * 1024)
 }
 
 /// Bytes that this process has written so far, to files or elsewhere.
-pub(super) fn written_bytes() -> Option<u64> {
+pub(crate) fn written_bytes() -> Option<u64> {
     field(Path::new("/proc/self/io"), "wchar:")
 }
 
 /// Bytes that process `id` has caused to be written to disks.
-pub(super) fn disk_bytes_of(id: u32) -> Option<u64> {
+pub(crate) fn disk_bytes_of(id: u32) -> Option<u64> {
     field(Path::new(&format!("/proc/{id}/io")), "write_bytes:")
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn status_of(id: &str, name: &str) -> Option<u64> {
 }
 
 /// Packets and bytes that `interface` has received, in the network namespace of the calling thread.
-pub(super) fn received(interface: &str) -> Option<(u64, u64)> {
+pub(crate) fn received(interface: &str) -> Option<(u64, u64)> {
     let table = std::fs::read_to_string("/proc/thread-self/net/dev").ok()?;
     let mut lines = table.lines().filter_map(|line| line.split_once(':'));
     let (_, counters) = lines.find(|(name, _)| name.trim() == interface)?;

@@ -1,22 +1,28 @@
 //! The verdict: a pure function of three counts, and of the bounds in the manual.
 
+use std::path::Path;
+
 use anyhow::{Context as _, Result};
 use clap::ValueEnum as _;
 
 use super::figure::{Count, Figure, Tolerance};
 
-pub(super) const LIMITS: &str = "docs/operating/limits.md";
+pub(crate) const LIMITS: &str = "docs/operating/limits.md";
 
 /// Line before the table of that page whose rows begin with a figure and its bound.
 const MARKER: &str = "<!-- census: bounds -->";
 
 /// Figures that may grow with history, and how far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Bounds(Count);
+pub(crate) struct Bounds(Count);
 
 impl Bounds {
-    /// Reads the table in the text of [`LIMITS`].
-    pub(super) fn parse(page: &str) -> Result<Self> {
+    /// Reads the table of [`LIMITS`] in the workspace `root`.
+    pub(crate) fn read(root: &Path) -> Result<Self> {
+        Self::parse(&std::fs::read_to_string(root.join(LIMITS)).context(LIMITS)?)
+    }
+
+    fn parse(page: &str) -> Result<Self> {
         let (_, table) = page
             .split_once(MARKER)
             .with_context(|| format!("{LIMITS} lacks `{MARKER}`"))?;
@@ -53,22 +59,22 @@ fn parse_row(row: &str) -> Option<(Figure, u64)> {
 
 /// Counts and bounds against which an older cluster is judged.
 #[derive(Clone, Debug)]
-pub(super) struct Census {
-    pub(super) bounds: Bounds,
-    pub(super) new: Count,
+pub(crate) struct Census {
+    pub(crate) bounds: Bounds,
+    pub(crate) new: Count,
     /// Count after N rounds; empty until then.
-    pub(super) young: Count,
+    pub(crate) young: Count,
 }
 
 impl Census {
     /// Figures of `old` that have grown further than they may.
-    pub(super) fn grown(&self, old: &Count) -> Vec<Figure> {
+    pub(crate) fn grown(&self, old: &Count) -> Vec<Figure> {
         let is_grown = |(figure, value): &(Figure, u64)| *value > self.allowed(*figure, old);
         old.iter().filter(is_grown).map(|(figure, _)| figure).collect()
     }
 
     /// All figures with their verdicts, in Markdown.
-    pub(super) fn table(&self, old: &Count) -> String {
+    pub(crate) fn table(&self, old: &Count) -> String {
         let grown = self.grown(old);
         let mut table = format!(
             "| {:<32} |       New |         N |      10 N |   Allowed | Verdict |\n|---|--:|--:|--:|--:|---|\n",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Quantity that must not grow with history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(super) enum Figure {
+pub(crate) enum Figure {
     Memory,
     PeakMemory,
     Threads,
@@ -37,7 +37,7 @@ pub(super) enum Figure {
 
 /// Highest value of a figure that is no growth.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Tolerance {
+pub(crate) enum Tolerance {
     /// So much above the new cluster.
     New(u64),
     /// `noise` above the cluster after N rounds. That may have `first_use` more than the new one, for pools,
@@ -48,16 +48,16 @@ pub(super) enum Tolerance {
 }
 
 impl Figure {
-    pub(super) const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         self.definition().0
     }
 
-    pub(super) const fn tolerance(self) -> Tolerance {
+    pub(crate) const fn tolerance(self) -> Tolerance {
         self.definition().1
     }
 
     /// Most bytes that one counted entry adds to a backup.
-    pub(super) fn backup_bytes(self) -> u64 {
+    pub(crate) fn backup_bytes(self) -> u64 {
         let sizes = [
             (Self::Certificates, 192),
             (Self::Revocations, 96),
@@ -68,7 +68,7 @@ impl Figure {
         BTreeMap::from(sizes).get(&self).copied().unwrap_or(0)
     }
 
-    pub(super) fn list(figures: &[Self]) -> String {
+    pub(crate) fn list(figures: &[Self]) -> String {
         let names: Vec<_> = figures.iter().map(|figure| figure.name()).collect();
         names.join(", ")
     }
@@ -114,21 +114,21 @@ const fn young(first_use: u64, noise: u64) -> Tolerance {
 
 /// Values of figures at one age of the cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Count(BTreeMap<Figure, u64>);
+pub(crate) struct Count(BTreeMap<Figure, u64>);
 
 impl Count {
-    pub(super) fn add(&mut self, figure: Figure, amount: u64) {
+    pub(crate) fn add(&mut self, figure: Figure, amount: u64) {
         *self.0.entry(figure).or_default() += amount;
     }
 
     /// Keeps the higher of `value` and the known value.
-    pub(super) fn raise(&mut self, figure: Figure, value: u64) {
+    pub(crate) fn raise(&mut self, figure: Figure, value: u64) {
         let known = self.0.entry(figure).or_default();
         *known = value.max(*known);
     }
 
     /// Keeps the lower value of each figure, but the higher peak: a later pause may have caused it.
-    pub(super) fn lower(&mut self, other: &Self) {
+    pub(crate) fn lower(&mut self, other: &Self) {
         for (figure, value) in other.iter() {
             let known = self.0.entry(figure).or_insert(value);
             *known = match figure == Figure::PeakMemory {
@@ -138,11 +138,11 @@ impl Count {
         }
     }
 
-    pub(super) fn get(&self, figure: Figure) -> Option<u64> {
+    pub(crate) fn get(&self, figure: Figure) -> Option<u64> {
         self.0.get(&figure).copied()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Figure, u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Figure, u64)> {
         self.0.iter().map(|(figure, value)| (*figure, *value))
     }
 }
