@@ -57,6 +57,8 @@ const LONG: &[(Queue, Part)] = &[
     (Foreground, ("upgrades", Plain, None, &[UPGRADES])),
     // It judges which node is slow, so it waits until the background has left the cores alone.
     (Foreground, ("under-load", Plain, Some("other-systems"), &[UNDER_LOAD])),
+    // It takes over two hours, and its nemesis has time limits, so it waits for the background too.
+    (Foreground, ("soak", Plain, Some("other-systems"), &[&[SOAK]])),
     (Foreground, ("wine", Plain, Some("other-systems"), &[&[WINE]])),
     (Background, ("optimised", Optimised, None, &[&[OPTIMISED]])),
     (Background, ("seeds", Plain, None, &[SEEDS])),
@@ -238,6 +240,7 @@ const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts 
 #[rustfmt::skip]
 const FILE_SYSTEMS: Row = ("all-file-systems", "test --workspace --test node -- --ignored the_advice_works_on_every_file_system");
 const LONG_CENSUS: Row = ("long-census", "xtask census --rounds 20");
+const SOAK: Row = ("soak", "xtask cluster-test --require-hosts soak");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 

@@ -7,6 +7,7 @@ use rivven_cluster::NodeId;
 use super::{context::Context, hosts::Host};
 
 /// Host with the `rivven-node` program and a client certificate.
+#[derive(Debug)]
 pub(super) struct Shell {
     pub(super) host: Arc<Host>,
     binary: PathBuf,

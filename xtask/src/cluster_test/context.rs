@@ -41,6 +41,7 @@ pub(super) struct Options {
     pub(super) duration: Option<Duration>,
     pub(super) mistakes: Vec<String>,
     pub(super) keeps_files: bool,
+    pub(super) profile: Option<&'static str>,
 }
 
 /// State of a running scenario.
@@ -59,6 +60,10 @@ pub(super) struct Context<'a> {
     pub(super) mistakes: Vec<String>,
     /// Value of `--keep`.
     pub(super) keeps_files: bool,
+    /// Cargo profile of [`Self::binary`], if this command has built it with optimisation.
+    pub(super) profile: Option<&'static str>,
+    /// Codes of findings that may remain in a cluster that counts as healed.
+    pub(super) tolerated_findings: &'static [&'static str],
     pub(super) seed: u64,
     random: SplitMix64,
 }
@@ -92,6 +97,8 @@ impl<'a> Context<'a> {
             duration: options.duration,
             mistakes: options.mistakes,
             keeps_files: options.keeps_files,
+            profile: options.profile,
+            tolerated_findings: &[],
             seed,
             random: SplitMix64(seed),
         }

@@ -38,6 +38,18 @@ impl Facts {
         }
     }
 
+    /// Adds the counts and the durations of `other` to those with the same names.
+    pub(super) fn merge(&mut self, mut other: Self) {
+        for name in other.order {
+            match (self.values.get_mut(name), other.values.remove(name)) {
+                (Some(Fact::Count(sum)), Some(Fact::Count(count))) => *sum += count,
+                (Some(Fact::Times(all)), Some(Fact::Times(times))) => all.extend(times),
+                (_, Some(fact)) => self.set(name, fact),
+                (_, None) => {}
+            }
+        }
+    }
+
     fn set(&mut self, name: &'static str, fact: Fact) {
         if self.values.insert(name, fact).is_none() {
             self.order.push(name);
@@ -45,12 +57,14 @@ impl Facts {
     }
 
     pub(super) fn to_text(&self) -> String {
-        let facts = self
-            .order
-            .iter()
-            .filter_map(|name| Some((name, self.values.get(name)?)));
-        let facts: Vec<String> = facts.map(|(name, fact)| format!("{name} {fact}")).collect();
+        let facts: Vec<String> = self.rows().map(|(name, fact)| format!("{name} {fact}")).collect();
         facts.join(", ")
+    }
+
+    /// Name and text of each measurement.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let names = self.order.iter();
+        names.filter_map(|name| Some((*name, self.values.get(name)?.to_string())))
     }
 
     pub(super) fn to_json(&self) -> serde_json::Value {
@@ -97,6 +111,21 @@ mod tests {
         facts.count("kills", 4);
         assert_eq!(facts.to_text(), "kills 4, next write median 200 ms, worst 300 ms");
         assert_eq!(facts.to_json()["next write"][0], 300.0);
+    }
+
+    #[test]
+    fn merged_facts_have_the_sums_and_all_durations() {
+        let mut all = Facts::default();
+        for (kills, ms) in [(3, 100), (4, 300)] {
+            let mut phase = Facts::default();
+            phase.count("kills", kills);
+            phase.time("next write", Duration::from_millis(ms));
+            all.merge(phase);
+        }
+        assert_eq!(
+            all.to_json(),
+            serde_json::json!({ "kills": 7, "next write": [100.0, 300.0] })
+        );
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(crate) use self::nemesis::{etcd::Etcd, node as embedding_node, states::relea
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Scenarios to run. Default: all except upgrades, `nemesis`, `states`, `records`, the mistakes, `exhaustion`, `under-load`, those with etcd,
-    /// `kafka-clients`, `monitoring` and `pods`, which need further programs.
+    /// `kafka-clients`, `monitoring`, `soak` and `pods`, which need further programs.
     #[arg(value_name = "NAME")]
     names: Vec<Scenario>,
     /// List the scenarios with their descriptions.
@@ -72,8 +72,9 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Duration of the load before a fault is injected, in seconds; default 1. For `nemesis`, `states` and `records`, the duration of the
-    /// whole run; default 60. For `monitoring`, the length of a minute in the alert rules; default 2.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// whole run; default 60. For `monitoring`, the length of a minute in the alert rules; default 2. For `soak`, the duration of the load
+    /// in all phases together; default 7200. Each phase occurs however short that is, and its checks take further time.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=14_400))]
     duration: Option<u64>,
     /// For `mistakes`, `exhaustion` and `under-load`: cause only those whose names contain this text. May be repeated.
     #[arg(long = "mistake", visible_alias = "fault", value_name = "TEXT")]
@@ -81,7 +82,7 @@ pub(crate) struct Args {
     /// Write one JSON line per scenario to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Path of the `rivven-node` program. Default: build it.
+    /// Path of the `rivven-node` program. Default: build it; with `soak`, in the profile `dist` that is shipped.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Build the program with optimisation and all assertions, so that many nodes do not starve each other.
@@ -102,7 +103,16 @@ impl Args {
             duration: self.duration.map(Duration::from_secs),
             mistakes: self.mistakes.clone(),
             keeps_files: self.keep,
+            profile: self.profile(),
         }
+    }
+
+    /// Cargo profile in which the nodes are built, unless it is the default one.
+    fn profile(&self) -> Option<&'static str> {
+        if self.release {
+            return Some("sweep");
+        }
+        (self.binary.is_none() && self.names.contains(&Scenario::Soak)).then_some("dist")
     }
 }
 
@@ -120,7 +130,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> anyhow::Result<bool> {
     let binary = match &args.binary {
         // The path must be absolute, because hosts have other working directories.
         Some(binary) => std::path::absolute(binary)?,
-        None => program::build(root, "rivven-node", args.release.then_some("sweep"))?,
+        None => program::build(root, "rivven-node", args.profile())?,
     };
     let capability = detect_capability(args.require_hosts)?;
     // A new hasher has random keys from the operating system.

@@ -117,6 +117,9 @@ pub(super) enum Scenario {
     UpgradeRecords,
     /// all nodes of commit 44a43d7 stop and start with this release: no acknowledged write is lost
     UpgradeFromWire0,
+    /// two hours on one cluster with the shipped program and every service: the nemesis, deploys, rollbacks to the previous
+    /// release, scheduled backups and a restore. All is linearizable, no record is lost, and nothing grows
+    Soak,
 }
 
 impl Scenario {
@@ -162,6 +165,7 @@ impl Scenario {
         match matches!(
             self,
             Self::Nemesis
+                | Self::Soak
                 | Self::MixedNemesis
                 | Self::States
                 | Self::Records
@@ -182,7 +186,7 @@ impl Scenario {
     /// Commit of the release with which the scenario starts.
     pub(super) const fn earlier_release(self) -> Option<&'static str> {
         match self {
-            Self::Upgrade | Self::MixedNemesis => Some(upgrade::PREVIOUS_RELEASE),
+            Self::Upgrade | Self::MixedNemesis | Self::Soak => Some(upgrade::PREVIOUS_RELEASE),
             Self::UpgradeRecords => Some(upgrade::FIRST_WITH_RECORDS),
             Self::UpgradeFromWire1 => Some(upgrade::WIRE_VERSION_1),
             Self::UpgradeFromWire0 => Some(upgrade::WIRE_VERSION_0),
@@ -225,6 +229,7 @@ impl Scenario {
                 | Self::EtcdUnderLoad
                 | Self::KafkaClients
                 | Self::UpgradeRecords
+                | Self::Soak
         ) {
             Capability::Disks
         } else if matches!(
@@ -295,6 +300,7 @@ impl Scenario {
             Self::MixedNemesis => upgrade::mixed_nemesis(context).await,
             Self::UpgradeRecords => upgrade::records::run(context).await,
             Self::UpgradeFromWire0 => upgrade::from_wire_version_0(context).await,
+            Self::Soak => Box::pin(nemesis::soak::run(context)).await,
         }
     }
 }

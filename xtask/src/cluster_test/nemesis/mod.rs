@@ -1,37 +1,48 @@
 //! Scenarios with sick nodes, which check the cluster while the faults are in place.
 //!
 //! [`random`] injects seeded sequences of faults. [`comparison`] measures fixed faults, beside etcd, and
-//! [`under_load`] those that only slow a node down. In [`mistakes`] the operator is the fault.
+//! [`under_load`] those that only slow a node down. In [`mistakes`] the operator is the fault. The [`soak`] puts
+//! the random faults between deploys, rollbacks and a restore.
 
 mod balancer;
 pub(crate) mod carts;
 mod checker;
+mod client_host;
 pub(super) mod comparison;
 pub(super) mod etcd;
+mod every_service;
 mod exactly_once;
 mod fault;
 mod haproxy;
 #[path = "../../../porcupine/src/history.rs"]
 mod history;
+mod keys;
+mod locks;
 pub(super) mod mistakes;
 pub(crate) mod node;
 mod probes;
 pub(super) mod random;
 pub(super) mod records;
 mod schedule;
+pub(super) mod soak;
 pub(crate) mod states;
 mod tcp_clients;
 pub(super) mod under_load;
 mod workload;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
-use rivven_cluster::{HealthState, NodeId};
+use anyhow::ensure;
+use rivven_cluster::{ClusterHealth, HealthState, NodeId};
 use rivven_node::harness::{Harness, until};
 
 pub(super) use self::{balancer::Spread, workload::Extra};
 use self::{fault::Injected, probes::Probes};
-use super::{context::Context, hosts};
+use super::{
+    context::{Context, STEP_LIMIT},
+    hosts,
+    output::say,
+};
 
 /// Time within which the cluster must be healthy again after all faults have ended.
 const HEALING_LIMIT: Duration = Duration::from_secs(60);
@@ -51,6 +62,20 @@ async fn start(context: &mut Context<'_>, lease_reads: bool) -> anyhow::Result<(
     }
     context.formed().await?;
     context.create_topic().await
+}
+
+/// Stops `node` with SIGTERM, starts it as `program`, and waits until the cluster is healthy.
+async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyhow::Result<()> {
+    say(format_args!(
+        "node {node} restarts as {}",
+        program.file_name().unwrap_or_default().display()
+    ));
+    let process = context.harness.node_mut(node)?;
+    let status = process.terminate(STEP_LIMIT).await?;
+    ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
+    process.set_binary(program);
+    process.start()?;
+    healed(context).await.map(drop)
 }
 
 /// Probes of a cluster in which the nodes of `sick` have faults.
@@ -77,7 +102,8 @@ async fn healed(context: &Context<'_>) -> anyhow::Result<NodeId> {
         let mut leader = None;
         for node in &probes.healthy {
             let verdict = probes.verdict(*node).await?;
-            if verdict.state != HealthState::Healthy || verdict.tolerance.quorum < Some(minority) {
+            if !is_healthy(&verdict, context.tolerated_findings) || verdict.tolerance.quorum < Some(minority)
+            {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 return Err(format!("node {node} says {}", verdict.summary));
             }
@@ -86,4 +112,16 @@ async fn healed(context: &Context<'_>) -> anyhow::Result<NodeId> {
         leader.ok_or_else(|| "HEALTHY without a leader".to_owned())
     })
     .await
+}
+
+/// Whether `verdict` is HEALTHY, or DEGRADED only because of findings with the codes `tolerated`.
+fn is_healthy(verdict: &ClusterHealth, tolerated: &[&str]) -> bool {
+    let findings = verdict.findings.iter();
+    let causes = Vec::from_iter(findings.filter(|finding| finding.state != HealthState::Healthy));
+    let is_tolerated = verdict.state == HealthState::Degraded
+        && !causes.is_empty()
+        && causes
+            .iter()
+            .all(|cause| tolerated.contains(&cause.code.as_str()));
+    verdict.state == HealthState::Healthy || is_tolerated
 }

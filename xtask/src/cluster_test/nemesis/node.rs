@@ -1,5 +1,7 @@
-//! Node program with the admin API, and with records and groups, the states of a [`Release`], an example, or the
-//! application of the scenario `deploy`. The harness passes fixed arguments, so the file name of the program selects which.
+//! Node program with the admin API, and with records and groups, the states of a [`Release`], an example, every
+//! service, or the application of the scenario `deploy`.
+//!
+//! The harness passes fixed arguments, so the file name of the program selects which.
 
 use std::{
     future::pending,
@@ -19,7 +21,7 @@ use tokio::{
 };
 use tracing_subscriber::EnvFilter;
 
-use super::{carts, exactly_once, states::releases::Release};
+use super::{carts, every_service, exactly_once, states::releases::Release};
 use crate::cluster_test::deploy;
 
 /// Name of the directory of the records, which is beside the data directory.
@@ -49,7 +51,12 @@ pub(crate) struct NodeArgs {
 
 /// Runs the node until SIGTERM. Like `rivven-node`, it ends if its liveness check fails.
 pub(crate) fn main(args: &NodeArgs) -> Result<()> {
-    main_with(args, None, start)
+    let has_metrics = program_path().ends_with(every_service::PROGRAM);
+    main_with(
+        args,
+        has_metrics.then(MetricsRecorder::install).transpose()?,
+        start,
+    )
 }
 
 /// Like [`main`], for the node that `start` starts. Its admin API serves `metrics`.
@@ -99,8 +106,12 @@ async fn run(
     ended
 }
 
+fn program_path() -> PathBuf {
+    std::env::args_os().next().unwrap_or_default().into()
+}
+
 async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
-    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let program = program_path();
     let health_address = config.admin.health_address;
     let cluster = if let Some(release) = Release::of_process() {
         release.start(config).await?
@@ -108,6 +119,8 @@ async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> {
         Box::pin(deploy::start(config, dir, release)).await?
     } else if program.ends_with(exactly_once::PROGRAM) {
         exactly_once::start(config).await?
+    } else if program.ends_with(every_service::PROGRAM) {
+        Box::pin(every_service::start(config, dir)).await?
     } else if program.ends_with(carts::PROGRAM) {
         let cluster = Cluster::start(config).await?;
         carts::example::serve(&cluster)?;

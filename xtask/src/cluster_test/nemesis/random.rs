@@ -1,6 +1,10 @@
 //! Nemesis: rounds of random faults, with checks of progress and of the verdict during each.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
@@ -11,11 +15,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{
     balancer::{Balancer, Spread},
     checker::Checker,
+    client_host::ClientHost,
     exactly_once,
     fault::{Fault, Injected},
-    healed,
-    history::{Operation, Record, TxnAnswer},
-    probes,
+    healed, probes,
     probes::{Attempt, Probes, first_success},
     records,
     schedule::{Event, Round, Schedule},
@@ -42,17 +45,16 @@ const VERDICT_MARGIN: Duration = Duration::from_secs(3);
 const WAN_FACTOR: u32 = 3;
 /// Time after which the leases that a node with that profile has granted are known to have expired.
 const WAN_LEASE_END: Duration = Duration::from_secs(7);
-/// Minimum number of answered operations per second. A fiftieth as many transactions must commit.
-const OPERATIONS_FLOOR: usize = 2;
 
 /// State that outlasts a round.
 #[derive(Debug)]
-struct Nemesis {
-    workload: Workload,
+pub(super) struct Nemesis {
     balancer: Balancer,
+    schedule: Schedule,
     /// Nodes with the profile `wan`.
     wan: BTreeSet<NodeId>,
-    faults: usize,
+    /// Number of injected faults of each kind.
+    faults: BTreeMap<String, usize>,
     named: usize,
     further_failures: usize,
 }
@@ -69,83 +71,100 @@ pub(in crate::cluster_test) async fn run_behind(
 ) -> anyhow::Result<()> {
     match extra {
         Extra::States => states::install(context)?,
-        Extra::Records => records::enable(context)?,
+        Extra::Records | Extra::RecordsAndLocks => records::enable(context)?,
+        Extra::Everything => context.install(super::every_service::PROGRAM)?,
         Extra::CountedRecords => context.install(exactly_once::PROGRAM)?,
         Extra::Shards => context.install(super::carts::PROGRAM)?,
         Extra::Nothing => {}
     }
     let balancer = Balancer::start(context, spread)?;
-    let has_records = matches!(extra, Extra::Records | Extra::CountedRecords);
     let checker = Checker::build(context.root)?;
     let lease_reads = context.choose(2) == 0;
     super::start(context, lease_reads).await?;
     let duration = context.duration.unwrap_or(DEFAULT_DURATION);
-    let mut schedule = Schedule::new(context.choose(u64::MAX), context.harness.ids());
-    if has_records {
+    let clients = ClientHost::add(context, Some(balancer.address())).await?.into();
+    let mut nemesis = Nemesis::new(context, balancer);
+    if extra.has_records() {
         records::require_majority(context).await?;
     }
-    let mut leader = healed(context).await?;
-    let workload = Workload::start(context, extra, Some(balancer.address())).await?;
+    healed(context).await?;
+    let mut workload = Workload::start(context, &clients, extra, 0).await?;
     let began = Instant::now();
-    let mut nemesis = Nemesis {
-        workload,
-        balancer,
-        wan: BTreeSet::new(),
-        faults: 0,
-        named: 0,
-        further_failures: 0,
-    };
-    while began.elapsed() < duration || nemesis.named == 0 {
-        let round = schedule.round(leader);
-        say(format_args!(
-            "{:>6} s  leader {leader}, {round}",
-            began.elapsed().as_secs()
-        ));
-        nemesis
-            .play(context, &round)
-            .await
-            .with_context(|| round.to_string())?;
-        leader = healed(context).await.with_context(|| format!("after {round}"))?;
-    }
-    context.facts.count("faults", nemesis.faults);
-    context.facts.count("named", nemesis.named);
-    context.facts.count("further failures", nemesis.further_failures);
+    nemesis.run(context, &workload, duration).await?;
     if extra == Extra::States {
         states::upgrade(context).await?;
-        let commands = nemesis.workload.commands().into_iter().min().unwrap_or_default();
+        let commands = workload.commands().into_iter().min().unwrap_or_default();
         context.floor(
             "commands of each state",
             usize::try_from(commands)?,
             usize::try_from(began.elapsed().as_secs())?,
         )?;
     }
-    let jobs = nemesis.workload.jobs();
-    let tcp_operations: u64 = nemesis.workload.tcp_counts().operations().into_iter().sum();
-    let tcp_consumed = nemesis.workload.tcp_counts().consumed();
-    let (mut histories, stored) = nemesis.workload.finish()?;
-    nemesis.balancer.finish(context);
-    context.floor("operations over TCP", usize::try_from(tcp_operations)?, 1)?;
-    if extra == Extra::States {
-        histories.extend(jobs.finish(context)?);
-    }
-    if has_records {
-        context.floor("records", stored, usize::try_from(began.elapsed().as_secs())?)?;
-        context.floor("records consumed over TCP", usize::try_from(tcp_consumed)?, 1)?;
-    }
-    checker.check(&histories)?;
-    count_operations(context, &histories, began.elapsed())?;
+    workload.finish(context, &checker)?;
+    nemesis.finish(context);
     context.harness.stop_all().await
 }
 
 impl Nemesis {
-    async fn play(&mut self, context: &mut Context<'_>, round: &Round) -> anyhow::Result<()> {
+    pub(super) fn new(context: &mut Context<'_>, balancer: Balancer) -> Self {
+        Self {
+            balancer,
+            schedule: Schedule::new(context.choose(u64::MAX), context.harness.ids()),
+            wan: BTreeSet::new(),
+            faults: BTreeMap::new(),
+            named: 0,
+            further_failures: 0,
+        }
+    }
+
+    /// Plays rounds for `duration`, and at least until the verdict has named a fault. Leaves the cluster healthy.
+    pub(super) async fn run(
+        &mut self,
+        context: &mut Context<'_>,
+        workload: &Workload,
+        duration: Duration,
+    ) -> anyhow::Result<()> {
+        let mut leader = healed(context).await?;
+        let began = Instant::now();
+        let named_before = self.named;
+        while began.elapsed() < duration || self.named == named_before {
+            let round = self.schedule.round(leader);
+            say(format_args!(
+                "{:>6} s  leader {leader}, {round}",
+                began.elapsed().as_secs()
+            ));
+            self.play(context, workload, &round)
+                .await
+                .with_context(|| round.to_string())?;
+            leader = healed(context).await.with_context(|| format!("after {round}"))?;
+        }
+        Ok(())
+    }
+
+    /// Stops the balancer, and records the counts of all rounds. Returns the number of faults of each kind.
+    pub(super) fn finish(self, context: &mut Context<'_>) -> BTreeMap<String, usize> {
+        context.facts.count("faults", self.faults.values().sum());
+        context.facts.count("named", self.named);
+        context.facts.count("further failures", self.further_failures);
+        self.balancer.finish(context);
+        self.faults
+    }
+
+    async fn play(
+        &mut self,
+        context: &mut Context<'_>,
+        workload: &Workload,
+        round: &Round,
+    ) -> anyhow::Result<()> {
         self.disturb(context, round.before).await?;
         let mut links = Vec::new();
         let mut sick = Vec::new();
         let mut healthy = context.harness.ids();
         healthy.retain(|node| round.sick.iter().all(|(sick, _)| sick != node));
         // The balancer can hit only clients that have recovered from the previous round and from the event.
-        self.progress_over_tcp().await.context("before the faults")?;
+        self.progress_over_tcp(workload)
+            .await
+            .context("before the faults")?;
         self.balancer.disturb(&healthy).await?;
         for node in healthy {
             for fault in &round.links {
@@ -156,8 +175,10 @@ impl Nemesis {
             sick.push(fault.clone().inject(context, *node).await?);
         }
         let injected = Instant::now();
-        self.faults += sick.len() + round.links.len();
-        self.progress(context, &sick).await?;
+        for fault in sick.iter().map(|sick| &sick.fault).chain(&round.links) {
+            self.count(fault);
+        }
+        self.progress(context, workload, &sick).await?;
         sleep_until(injected + self.scaled(NAMED_AFTER)).await;
         let verdict = self.truth(context, &sick, round.victim).await?;
         if round.large_value {
@@ -166,14 +187,14 @@ impl Nemesis {
         // A fault may need seconds to stop the cluster. The first check of progress leaves out the clients over TCP:
         // they need seconds to find their dead connections, which would give the verdict that much more time.
         let ((), over_tcp) = tokio::try_join!(
-            Box::pin(self.progress(context, &sick)),
-            Box::pin(self.progress_over_tcp())
+            Box::pin(self.progress(context, workload, &sick)),
+            Box::pin(self.progress_over_tcp(workload))
         )?;
         context.facts.time("over TCP", over_tcp);
         if verdict.tolerance.failures >= Some(1) {
             self.further_failures += 1;
             sick.push(Fault::Killed.inject(context, round.victim).await?);
-            let progress = self.progress(context, &sick).await;
+            let progress = self.progress(context, workload, &sick).await;
             progress
                 .with_context(|| format!("node {} was killed after `{}`", round.victim, verdict.summary))?;
         }
@@ -211,8 +232,17 @@ impl Nemesis {
                 }
             }
         }
-        self.faults += 1;
+        self.count(&event);
         healed(context).await.map(drop)
+    }
+
+    /// Counts a fault or an event under the name of its variant.
+    fn count(&mut self, fault: &impl Debug) {
+        let kind = format!("{fault:?}")
+            .chars()
+            .take_while(char::is_ascii_alphabetic)
+            .collect();
+        *self.faults.entry(kind).or_default() += 1;
     }
 
     fn scaled(&self, time: Duration) -> Duration {
@@ -220,11 +250,16 @@ impl Nemesis {
     }
 
     /// Checks that keys are written, all partitions are served, and all states or partitions take writes.
-    async fn progress(&self, context: &mut Context<'_>, sick: &[Injected]) -> anyhow::Result<()> {
+    async fn progress(
+        &self,
+        context: &mut Context<'_>,
+        workload: &Workload,
+        sick: &[Injected],
+    ) -> anyhow::Result<()> {
         let probes = probes(&context.harness, sick);
         let limit = self.scaled(PROGRESS_LIMIT);
-        let before = self.workload.commands();
-        let applied = || async { self.workload.has_written_since(&before) };
+        let before = workload.commands();
+        let applied = || async { workload.has_written_since(&before) };
         let (states, keys, partitions) = tokio::join!(
             first_success(limit, applied),
             first_success(limit, || probes.key()),
@@ -243,10 +278,10 @@ impl Nemesis {
 
     /// Checks that the busy clients over TCP get answers about keys, and that their states or partitions take writes.
     /// Returns the time that this has taken.
-    async fn progress_over_tcp(&self) -> anyhow::Result<Duration> {
+    async fn progress_over_tcp(&self, workload: &Workload) -> anyhow::Result<Duration> {
         let limit = self.scaled(PROGRESS_LIMIT) + TCP_RECOVERY;
-        let before = self.workload.tcp_counts().operations();
-        let served = || async { self.workload.has_served_tcp_since(&before) };
+        let before = workload.tcp_counts().operations();
+        let served = || async { workload.has_served_tcp_since(&before) };
         let time = first_success(limit, served).await;
         time.map_err(|error| anyhow!("clients over TCP are served: {error}"))
     }
@@ -319,30 +354,6 @@ async fn large_value(probes: &Probes<'_>) -> anyhow::Result<()> {
         }
     }
     last.context("a value of the largest size is written")
-}
-
-/// Records the operations of the workload, and fails if they are too few to show anything.
-fn count_operations(
-    context: &mut Context<'_>,
-    histories: &[Vec<Record>],
-    time: Duration,
-) -> anyhow::Result<()> {
-    let records = || histories.iter().flatten();
-    let floor = OPERATIONS_FLOOR * usize::try_from(time.as_secs())?;
-    let answered = records().filter(|record| record.answered_us.is_some()).count();
-    let committed = records().filter(|record| {
-        matches!(
-            record.operation,
-            Operation::Txn {
-                answer: TxnAnswer::Written,
-                ..
-            }
-        )
-    });
-    context.floor("linearizable operations", answered, floor)?;
-    context.floor("committed transactions", committed.count(), floor / 50)?;
-    context.facts.count("unknown", records().count() - answered);
-    Ok(())
 }
 
 #[cfg(test)]

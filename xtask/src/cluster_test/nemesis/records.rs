@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::{join, join_all};
-use rivven_cluster::{Client, Outcome, Position};
+use rivven_cluster::{Client, Outcome};
 use rivven_consumer::{ConsumeError, Consumer, ConsumerOptions};
 use rivven_group::GroupError;
 use rivven_log::{LogClient, NewRecord, PartitionLog, Record};
@@ -29,6 +29,9 @@ const FIRST_TCP_NUMBER: u64 = 1_000_000_000;
 
 /// Key of all records.
 pub(super) const KEY: &str = "key";
+
+/// Name of the consumer group.
+pub(super) const GROUP: &str = "nemesis";
 
 /// Partition and offset.
 type Place = (u32, u64);
@@ -92,7 +95,7 @@ pub(super) async fn run(
     let mut group = Box::pin(Group::join(client, tcp)).await?;
     let producers = join(
         produce_all(&logs, counts, 0, stopped),
-        produce_all(&tcp_logs, &tcp.counts.commands, FIRST_TCP_NUMBER, stopped),
+        produce_all(&tcp_logs, &tcp.counts.partition_writes, FIRST_TCP_NUMBER, stopped),
     );
     let (told, told_over_tcp) = tokio::select! {
         biased;
@@ -106,15 +109,20 @@ pub(super) async fn run(
         .iter()
         .enumerate()
     {
-        let end = log.offsets().await?.end;
-        let mut tail = log.resume(Position::EMPTY);
+        let offsets = log.offsets().await?;
+        let mut tail = log.follow(offsets.start);
         let mut numbers = Vec::new();
-        while tail.offset() < end {
+        while tail.offset() < offsets.end {
             numbers.push(number_of(&tail.next().await?)?);
         }
         let producers = Vec::from_iter(told.get(index).into_iter().chain(told_over_tcp.get(index)));
-        check_log(&producers, &numbers).with_context(|| format!("partition {}", log.partition()))?;
-        stored.extend((0..).map(|offset| (log.partition(), offset)).zip(numbers));
+        check_log(&producers, offsets.start, &numbers)
+            .with_context(|| format!("partition {}", log.partition()))?;
+        stored.extend(
+            (offsets.start..)
+                .map(|offset| (log.partition(), offset))
+                .zip(numbers),
+        );
     }
     let rest = group.consume(|consumed| stored.keys().all(|place| consumed.contains_key(place)));
     timeout(STEP_LIMIT, rest)
@@ -178,8 +186,8 @@ async fn produce(log: &PartitionLog, count: &AtomicU64, first: u64, stopped: &At
 impl<'a> Group<'a> {
     async fn join(client: &Client, tcp: &TcpClients<'a>) -> Result<Self> {
         // The member over TCP joins first, so that it has partitions before the faults begin.
-        let over_tcp = Consumer::join(&tcp.main, "nemesis", [TOPIC], ConsumerOptions::default()).await?;
-        let over_quic = Consumer::join(client, "nemesis", [TOPIC], ConsumerOptions::default()).await?;
+        let over_tcp = Consumer::join(&tcp.main, GROUP, [TOPIC], ConsumerOptions::default()).await?;
+        let over_quic = Consumer::join(client, GROUP, [TOPIC], ConsumerOptions::default()).await?;
         Ok(Self {
             over_quic,
             over_tcp,
@@ -229,10 +237,10 @@ pub(super) fn number_of(record: &Record) -> Result<u64> {
     Ok(number)
 }
 
-/// Compares the numbers in the log of a partition with what its producers were told.
-fn check_log(producers: &[&Told], stored: &[u64]) -> Result<()> {
+/// Compares the numbers in the log of a partition with what its producers were told. The log begins at the offset `start`.
+fn check_log(producers: &[&Told], start: u64, stored: &[u64]) -> Result<()> {
     for told in producers {
-        told.check_acknowledged(stored)?;
+        told.check_acknowledged(start, stored)?;
     }
     let mut seen = BTreeSet::new();
     for number in stored {
@@ -249,9 +257,10 @@ impl Told {
     }
 
     /// Checks that the acknowledged records are at their offsets, in their order.
-    fn check_acknowledged(&self, stored: &[u64]) -> Result<()> {
+    fn check_acknowledged(&self, start: u64, stored: &[u64]) -> Result<()> {
         for (number, offset) in &self.acknowledged {
-            let found = stored.get(usize::try_from(*offset)?);
+            let index = offset.checked_sub(start).map(usize::try_from).transpose()?;
+            let found = index.and_then(|index| stored.get(index));
             ensure!(
                 found == Some(number),
                 "record {number} was acknowledged at {offset}, which has {found:?}"
@@ -276,15 +285,25 @@ mod tests {
             unknown: [2].into(),
         };
         for stored in [&[0, 1][..], &[0, 1, 2]] {
-            check_log(&[&told([(0, 0), (1, 1)])], stored).unwrap();
+            check_log(&[&told([(0, 0), (1, 1)])], 0, stored).unwrap();
         }
         for stored in [&[0][..], &[0, 1, 1], &[0, 1, 3]] {
             assert!(
-                check_log(&[&told([(0, 0), (1, 1)])], stored).is_err(),
+                check_log(&[&told([(0, 0), (1, 1)])], 0, stored).is_err(),
                 "{stored:?}"
             );
         }
-        assert!(check_log(&[&told([(0, 1), (1, 0)])], &[1, 0]).is_err());
+        assert!(check_log(&[&told([(0, 1), (1, 0)])], 0, &[1, 0]).is_err());
+    }
+
+    #[test]
+    fn a_log_may_begin_late_but_not_after_an_acknowledged_record() {
+        let told = Told {
+            acknowledged: [(0, 7), (1, 8)].into(),
+            unknown: BTreeSet::new(),
+        };
+        check_log(&[&told], 7, &[0, 1]).unwrap();
+        assert!(check_log(&[&told], 8, &[1]).is_err());
     }
 
     #[test]
@@ -295,9 +314,9 @@ mod tests {
         };
         let first = told([(0, 0), (1, 2)]);
         let second = told([(10, 1), (11, 3)]);
-        check_log(&[&first, &second], &[0, 10, 1, 11]).unwrap();
+        check_log(&[&first, &second], 0, &[0, 10, 1, 11]).unwrap();
         for stored in [&[0, 10, 1][..], &[0, 10, 1, 11, 11], &[0, 10, 1, 11, 12]] {
-            assert!(check_log(&[&first, &second], stored).is_err(), "{stored:?}");
+            assert!(check_log(&[&first, &second], 0, stored).is_err(), "{stored:?}");
         }
     }
 }

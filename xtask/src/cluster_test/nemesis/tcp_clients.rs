@@ -31,7 +31,8 @@ pub(super) struct TcpCounts {
     pub(super) main_keys: AtomicU64,
     pub(super) second_keys: AtomicU64,
     /// Writes to each state or partition that has a writer over TCP.
-    pub(super) commands: Vec<AtomicU64>,
+    pub(super) state_writes: Vec<AtomicU64>,
+    pub(super) partition_writes: Vec<AtomicU64>,
     /// Records that the member of the group has got.
     pub(super) consumed: AtomicU64,
 }
@@ -79,18 +80,13 @@ async fn recovers(client: &Client) -> Result<()> {
 }
 
 impl TcpCounts {
-    /// Counts for a workload that writes to `written` states or partitions over TCP.
-    pub(super) fn new(written: usize) -> Self {
-        Self {
-            commands: (0..written).map(|_| AtomicU64::new(0)).collect(),
-            ..Self::default()
-        }
-    }
-
     /// Counts that must grow during every round: the two of keys, and then that of each state or partition.
     pub(super) fn operations(&self) -> Vec<u64> {
         let keys = [&self.main_keys, &self.second_keys];
-        let counts = keys.into_iter().chain(&self.commands);
+        let counts = keys
+            .into_iter()
+            .chain(&self.state_writes)
+            .chain(&self.partition_writes);
         counts.map(|count| count.load(Relaxed)).collect()
     }
 

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     checker::Checker,
+    client_host::ClientHost,
     etcd::Etcd,
     fault::{Fault, Injected},
     healed, probes,
@@ -104,7 +105,8 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
     let checker = Checker::build(context.root)?;
     super::start(context, false).await?;
     healed(context).await?;
-    let workload = Workload::start(context, Extra::Nothing, None).await?;
+    let clients = ClientHost::add(context, None).await?.into();
+    let mut workload = Workload::start(context, &clients, Extra::Nothing, 0).await?;
     let mut faults = Vec::new();
     say("| Fault | Served after | Leads nothing after | False verdicts | First line of `status` |");
     say("|---|---|---|---|---|");
@@ -113,7 +115,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> anyhow::R
         faults.extend(found.into_iter().map(|fault| format!("{}: {fault}", row.0)));
     }
     healed(context).await?;
-    checker.check(&workload.finish()?.0)?;
+    workload.finish(context, &checker)?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
     context.harness.stop_all().await
 }

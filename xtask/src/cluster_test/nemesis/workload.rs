@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -12,31 +11,29 @@ use std::{
 };
 
 use anyhow::Context as _;
-use bytes::Bytes;
-use futures_util::{TryFutureExt as _, future::join_all};
-use rivven_admin::CreateTokenBody;
-use rivven_cluster::{
-    Client, ClientConfig, Consistency, Kv, KvCompare, KvOp, KvOpResult, KvTxn, Outcome, WriteError,
+use futures_util::{
+    TryFutureExt as _,
+    future::{join_all, try_join_all},
 };
-use rivven_node::{
-    client::{AdminClient, ReadLevel},
-    harness::until,
-};
+use rivven_cluster::{Client, Consistency, Kv};
+use rivven_node::{client::AdminClient, harness::until};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    balancer::{IDLE_LIMIT, NODE_PORT},
-    carts, exactly_once,
+    balancer::IDLE_LIMIT,
+    carts,
+    checker::Checker,
+    client_host::ClientHost,
+    exactly_once,
     history::{Operation, Record, TxnAnswer, Value},
+    keys::{Access, name, parse, txn},
+    locks,
     probes::Attempt,
     records,
     states::{self, Accounts, STATES, jobs::Jobs},
     tcp_clients::{TcpClients, TcpCounts},
 };
-use crate::cluster_test::{
-    client::Shell,
-    context::{Context, PARTITIONS, STEP_LIMIT},
-};
+use crate::cluster_test::context::{Context, PARTITIONS, STEP_LIMIT};
 
 /// Number of operations on a pair of keys before the next pair is used. Short histories keep the search of the checker
 /// short, which is exponential in the operations of unknown outcome.
@@ -49,6 +46,12 @@ const STATE_PAIRS: u64 = 1 << 32;
 /// Number of workers with carts, each of which has a cart of its own at a time, and the number of the first cart.
 const CART_WORKERS: usize = 6;
 const FIRST_CART: u64 = 3 * STATE_PAIRS;
+/// Number of the first pair that a lock protects.
+const FIRST_LOCKED: u64 = 4 * STATE_PAIRS;
+/// Distance between the first numbers of two workloads on one cluster, so that they share no key, account or job.
+const NUMBERS_PER_WORKLOAD: u64 = 480_000_000;
+/// Minimum number of answered operations per second. A fiftieth as many transactions must commit.
+const OPERATIONS_FLOOR: usize = 2;
 /// Pause of a worker between operations.
 const PAUSE: Duration = Duration::from_millis(40);
 /// Pause of a busy worker of keys over TCP.
@@ -73,6 +76,28 @@ pub(in crate::cluster_test) enum Extra {
     CountedRecords,
     /// The example `carts`.
     Shards,
+    /// All that `rivven-node` serves.
+    RecordsAndLocks,
+    /// Records, locks, states and shards.
+    Everything,
+}
+
+impl Extra {
+    pub(super) const fn has_records(self) -> bool {
+        matches!(self, Self::Records | Self::CountedRecords) || self.has_locks()
+    }
+
+    const fn has_locks(self) -> bool {
+        matches!(self, Self::RecordsAndLocks | Self::Everything)
+    }
+
+    const fn has_states(self) -> bool {
+        matches!(self, Self::States | Self::Everything)
+    }
+
+    pub(super) const fn has_shards(self) -> bool {
+        matches!(self, Self::Shards | Self::Everything)
+    }
 }
 
 /// Running clients. They stop when this is dropped.
@@ -86,17 +111,24 @@ pub(super) struct Workload {
 struct Shared {
     began: Instant,
     stopped: AtomicBool,
+    clients: Arc<ClientHost>,
+    /// Number of the first operation.
+    first: u64,
     /// Number of the next operation, which is also the value that it writes.
     next: AtomicU64,
     histories: Mutex<BTreeMap<u64, Vec<Record>>>,
     extra: Extra,
-    /// Number of acknowledged writes of each state or partition; empty if the nodes have only keys.
-    commands: Vec<AtomicU64>,
+    /// Numbers of acknowledged writes of each state, worker with carts, and partition; empty without that service.
+    state_writes: Vec<AtomicU64>,
+    cart_writes: Vec<AtomicU64>,
+    partition_writes: Vec<AtomicU64>,
+    /// Number of times that a worker has got the lock.
+    lock_grants: AtomicU64,
     /// Counts of the clients over TCP. They are separate, because those clients get more time to make progress.
     tcp_counts: TcpCounts,
     /// Error that has kept the clients over TCP from connecting, or has ended the [`Extra`] workload.
     failure: OnceLock<String>,
-    jobs: Arc<Jobs>,
+    jobs: Jobs,
 }
 
 /// Worker that reads and writes keys.
@@ -107,84 +139,57 @@ struct Worker<'a> {
     answered: Option<&'a AtomicU64>,
 }
 
-/// Way of a worker to the cluster.
-enum Access {
-    Http(Box<AdminClient>),
-    Remote(Kv),
-}
-
 impl Workload {
-    /// Starts the workers, on a host of their own, and waits until they work. Their start is not repeated after an
-    /// error, so no fault may hit it.
+    /// Starts the workers, and waits until they work. Their start is not repeated after an error, so no fault may hit it.
     ///
-    /// Some workers use TCP through `balancer`. Only [`Extra::Nothing`] works without one.
+    /// Only [`Extra::Nothing`] works without a balancer. `earlier` is the number of workloads that this cluster has had.
+    /// Their records and their consumer group must have been deleted.
     pub(super) async fn start(
         context: &Context<'_>,
+        clients: &Arc<ClientHost>,
         extra: Extra,
-        balancer: Option<SocketAddr>,
+        earlier: u64,
     ) -> anyhow::Result<Self> {
-        let counters = match extra {
-            Extra::Nothing => 0,
-            Extra::States => STATES,
-            Extra::Shards => CART_WORKERS,
-            Extra::Records | Extra::CountedRecords => usize::try_from(PARTITIONS)?,
+        let counters = |is_used: bool, count: usize| {
+            let count = if is_used { count } else { 0 };
+            Vec::from_iter((0..count).map(|_| AtomicU64::new(0)))
         };
-        let tcp_counters = match extra {
-            Extra::Nothing | Extra::Shards => 0,
-            Extra::States => TCP_STATES,
-            Extra::Records | Extra::CountedRecords => TCP_PARTITIONS,
-        };
+        let first = earlier * NUMBERS_PER_WORKLOAD;
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stopped: AtomicBool::new(false),
-            next: AtomicU64::new(1),
+            clients: Arc::clone(clients),
+            first,
+            next: AtomicU64::new(first + 1),
             histories: Mutex::default(),
             extra,
-            commands: (0..counters).map(|_| AtomicU64::new(0)).collect(),
-            tcp_counts: TcpCounts::new(tcp_counters),
+            state_writes: counters(extra.has_states(), STATES),
+            cart_writes: counters(extra.has_shards(), CART_WORKERS),
+            partition_writes: counters(extra.has_records(), usize::try_from(PARTITIONS)?),
+            lock_grants: AtomicU64::new(0),
+            tcp_counts: TcpCounts {
+                state_writes: counters(extra.has_states(), TCP_STATES),
+                partition_writes: counters(extra.has_records(), TCP_PARTITIONS),
+                ..TcpCounts::default()
+            },
             failure: OnceLock::new(),
-            jobs: Arc::new(Jobs::new()),
+            jobs: Jobs::new(first),
         });
-        let shell = Shell::new(context)?;
-        if balancer.is_some() {
-            // A client over TCP first tries the node's own address, and would bypass the balancer.
-            shell.host.reject_outgoing_tcp(NODE_PORT)?;
-        }
-        let mut addresses = Vec::new();
         let mut http = Vec::new();
-        // A node with a new disk has a new token of its own; a named token stays valid.
-        let token = CreateTokenBody {
-            name: "workload".into(),
-            role: "client".into(),
-            ..CreateTokenBody::default()
-        };
-        let token = context
-            .harness
-            .node(1)?
-            .client()
-            .create_token(&token)
-            .await?
-            .token;
         for node in context.harness.ids() {
-            addresses.push(format!("node-{node}:{NODE_PORT}").parse()?);
             let client = context.harness.node(node)?.client();
-            http.push(client.with_token(&token).with_timeout(LIMIT));
+            http.push(client.with_token(&clients.token).with_timeout(LIMIT));
         }
-        let config = ClientConfig::new(&shell.tls_dir, addresses);
         let workers = Arc::clone(&shared);
         let thread = thread::Builder::new().name("workload".into()).spawn(move || {
-            shell.host.inside(|| {
-                let runtime = tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()?;
-                Ok(runtime.block_on(workers.run(config, balancer, http)))
-            })?
+            let run = async |client: &Client| workers.run(client, http).await;
+            workers.clients.with_client(run)
         });
         let workload = Self {
             shared,
             thread: Some(thread?),
         };
-        let nothing = vec![0; counters];
+        let nothing = vec![0; workload.commands().len()];
         let works = || async {
             workload.has_written_since(&nothing)?;
             let has_operation = !workload.shared.histories().is_empty();
@@ -198,11 +203,13 @@ impl Workload {
 
     /// Number of acknowledged writes of each state or partition.
     pub(super) fn commands(&self) -> Vec<u64> {
-        self.shared
-            .commands
+        let shared = &self.shared;
+        let counts = shared
+            .state_writes
             .iter()
-            .map(|count| count.load(Relaxed))
-            .collect()
+            .chain(&shared.cart_writes)
+            .chain(&shared.partition_writes);
+        counts.map(|count| count.load(Relaxed)).collect()
     }
 
     /// Checks that each state or partition has acknowledged a write since [`Self::commands`] returned `before`.
@@ -219,20 +226,35 @@ impl Workload {
         self.have_all_grown(before, &self.tcp_counts().operations())
     }
 
-    /// Histories of the job queue, which are complete after [`Self::finish`].
-    pub(super) fn jobs(&self) -> Arc<Jobs> {
-        Arc::clone(&self.shared.jobs)
-    }
-
-    /// Stops the workers, reads every key once more, and returns the history of each pair of keys, and the number of
-    /// checked records. The cluster must be healthy.
-    pub(super) fn finish(mut self) -> anyhow::Result<(Vec<Vec<Record>>, usize)> {
-        self.shared.stopped.store(true, Relaxed);
+    /// Stops the workers, reads every key once more, checks the records, and runs the checker on the history of each pair
+    /// of keys and of each job. The cluster must be healthy.
+    pub(super) fn finish(&mut self, context: &mut Context<'_>, checker: &Checker) -> anyhow::Result<()> {
+        let shared = &self.shared;
+        let time = shared.began.elapsed();
+        shared.stopped.store(true, Relaxed);
         let ended = self.thread.take().map(JoinHandle::join);
-        let records = ended
+        let stored = ended
             .and_then(Result::ok)
             .context("the workload has panicked")??;
-        Ok((self.shared.histories().values().cloned().collect(), records))
+        let mut histories = Vec::from_iter(shared.histories().values().cloned());
+        if shared.extra.has_states() {
+            histories.extend(shared.jobs.finish(context)?);
+        }
+        checker.check(&histories)?;
+        count_operations(context, &histories, time)?;
+        if shared.extra.has_records() {
+            context.floor("records", stored, usize::try_from(time.as_secs())?)?;
+        }
+        shared.count_services(context)
+    }
+
+    /// Reads every key, account and cart again after [`Self::finish`], and checks that none has changed since.
+    pub(super) fn read_again(&self, checker: &Checker) -> anyhow::Result<()> {
+        let shared = &self.shared;
+        shared
+            .clients
+            .with_client(async |client| shared.read_all(client).await)?;
+        checker.check(&Vec::from_iter(shared.histories().values().cloned()))
     }
 
     fn have_all_grown(&self, before: &[u64], now: &[u64]) -> Attempt {
@@ -253,37 +275,34 @@ impl Drop for Workload {
 }
 
 impl Shared {
-    async fn run(
-        &self,
-        config: ClientConfig,
-        balancer: Option<SocketAddr>,
-        http: Vec<AdminClient>,
-    ) -> anyhow::Result<usize> {
+    /// Runs all workers until they are stopped. Returns the number of checked records.
+    async fn run(&self, client: &Client, http: Vec<AdminClient>) -> anyhow::Result<usize> {
         let note_failure = |error: &anyhow::Error| {
             self.failure.get_or_init(|| format!("{error:#}"));
         };
-        let client = Client::connect(config.clone()).await?;
-        let states = Accounts::both(&client, LIMIT)?;
+        let states = Accounts::both(client, LIMIT)?;
         let nodes = http.len() as u64;
-        let of_carts = (0..).zip(&self.commands).filter(|_| self.extra == Extra::Shards);
+        let of_carts = (0..).zip(&self.cart_writes);
         let mut tcp = None;
         let mut tcp_states: Vec<Accounts> = Vec::new();
-        if let Some(balancer) = balancer {
-            let connected = TcpClients::connect(config, balancer, &self.tcp_counts).await;
+        if let Some(balancer) = self.clients.balancer {
+            let connected =
+                TcpClients::connect(self.clients.config.clone(), balancer, &self.tcp_counts).await;
             let clients = connected.inspect_err(note_failure)?;
             tcp_states.extend(Accounts::both(&clients.main, LIMIT)?);
             tcp = Some(clients);
         }
-        let of_keys = key_workers(&client, tcp.as_ref(), http);
+        let of_keys = key_workers(client, tcp.as_ref(), http);
         let of_states = (1..)
             .zip(&states)
-            .zip(&self.commands)
+            .zip(&self.state_writes)
             .flat_map(|state| [state; STATE_WORKERS])
-            .chain((1..).zip(&tcp_states).zip(&self.tcp_counts.commands))
-            .filter(|_| self.extra == Extra::States);
-        let (records, ..) = tokio::join!(
-            self.run_extra(&client, tcp.as_ref()).inspect_err(note_failure),
-            join_all(of_carts.map(|(worker, adds)| self.shop(&client, worker, nodes, adds))),
+            .chain((1..).zip(&tcp_states).zip(&self.tcp_counts.state_writes));
+        let (records, jobs, locks, ..) = tokio::join!(
+            self.run_records(client, tcp.as_ref()).inspect_err(note_failure),
+            self.run_jobs(client, tcp.as_ref()).inspect_err(note_failure),
+            self.run_locks(client, tcp.as_ref()).inspect_err(note_failure),
+            join_all(of_carts.map(|(worker, adds)| self.shop(client, worker, nodes, adds))),
             join_all(of_keys.into_iter().map(|worker| self.work(worker))),
             join_all(of_states.map(|((number, accounts), commands)| self.pay(
                 accounts,
@@ -294,13 +313,22 @@ impl Shared {
         if let Some(tcp) = &tcp {
             tcp.finish().await?;
         }
-        // These reads find writes that were lost long after their pair was last used.
+        self.read_all(client).await?;
+        if self.extra == Extra::States {
+            states::charge_fees(client).await?;
+        }
+        jobs.and(locks).and(records)
+    }
+
+    /// Reads both keys of every pair, which finds writes that were lost long after their pair was last used.
+    async fn read_all(&self, client: &Client) -> anyhow::Result<()> {
+        let states = Accounts::both(client, LIMIT)?;
         let pairs: Vec<u64> = self.histories().keys().copied().collect();
         for (pair, key) in pairs.into_iter().flat_map(|pair| [(pair, 0), (pair, 1)]) {
             let called_us = self.now_us();
             let read = match (pair / STATE_PAIRS, &states) {
                 (1, [accounts, _]) | (2, [_, accounts]) => accounts.balance(pair, key).await?,
-                (3, _) => carts::count(&client, pair, None).await?,
+                (3, _) => carts::count(client, pair, None).await?,
                 _ => {
                     let entry = client
                         .kv()
@@ -314,28 +342,88 @@ impl Shared {
             };
             self.record(pair, called_us, (read, true));
         }
-        if self.extra == Extra::States {
-            states::charge_fees(&client).await?;
-        }
-        client.shutdown().await;
-        records
+        Ok(())
     }
 
-    /// Runs the producers and consumers, or the job queue. Returns the number of checked records.
-    async fn run_extra(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<usize> {
-        let tcp = tcp.context("this workload needs a balancer");
-        match (self.extra, self.commands.last()) {
-            (Extra::Records, _) => Box::pin(records::run(client, tcp?, &self.stopped, &self.commands)).await,
-            (Extra::CountedRecords, _) => {
-                Box::pin(exactly_once::run(client, tcp?, &self.stopped, &self.commands)).await
-            }
-            (Extra::States, Some(puts)) => {
-                let over_tcp = &tcp?.main;
-                Box::pin(self.jobs.run(client, over_tcp, &self.stopped, puts)).await?;
-                Ok(0)
-            }
-            (Extra::Nothing | Extra::States | Extra::Shards, _) => Ok(0),
+    /// Runs the producers and consumers, if the workload has them. Returns the number of checked records.
+    async fn run_records(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<usize> {
+        if !self.extra.has_records() {
+            return Ok(0);
         }
+        let tcp = tcp.context("records need a balancer")?;
+        let counts = &self.partition_writes;
+        if self.extra == Extra::CountedRecords {
+            return Box::pin(exactly_once::run(client, tcp, &self.stopped, counts)).await;
+        }
+        Box::pin(records::run(client, tcp, &self.stopped, counts)).await
+    }
+
+    /// Runs the job queue, which is the last state, if the workload has states.
+    async fn run_jobs(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<()> {
+        let Some(puts) = self.state_writes.last() else {
+            return Ok(());
+        };
+        let over_tcp = &tcp.context("jobs need a balancer")?.main;
+        Box::pin(self.jobs.run(client, over_tcp, &self.stopped, puts)).await
+    }
+
+    /// Lets three clients contend for the lock, if the workload has locks.
+    async fn run_locks(&self, client: &Client, tcp: Option<&TcpClients<'_>>) -> anyhow::Result<()> {
+        if !self.extra.has_locks() {
+            return Ok(());
+        }
+        let tcp = tcp.context("locks need a balancer")?;
+        let contenders = [client, &tcp.main, &tcp.second].map(|client| client.kv().with_timeout(LIMIT));
+        try_join_all(contenders.iter().map(|kv| self.contend(kv)))
+            .await
+            .map(drop)
+    }
+
+    async fn contend(&self, kv: &Kv) -> anyhow::Result<()> {
+        while !self.stopped.load(Relaxed) {
+            if let Some(guard) = locks::acquire(kv, LIMIT).await {
+                let number = self.first + self.lock_grants.fetch_add(1, Relaxed);
+                let pair = FIRST_LOCKED + number / OPERATIONS_PER_PAIR;
+                let called_us = self.now_us();
+                if let Some(written) = locks::write_token(kv, &guard, pair).await? {
+                    self.record(pair, called_us, written);
+                }
+            }
+            sleep(TCP_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Records the acknowledged writes of each service that the workload has, and fails if one has had none.
+    fn count_services(&self, context: &mut Context<'_>) -> anyhow::Result<()> {
+        let sum = |counts: &[AtomicU64]| counts.iter().map(|count| count.load(Relaxed)).sum::<u64>();
+        let extra = self.extra;
+        let has_tcp = self.clients.balancer.is_some();
+        let over_tcp = self.tcp_counts.operations().into_iter().sum();
+        let locked_writes = {
+            let histories = self.histories();
+            let records = histories.range(FIRST_LOCKED..).flat_map(|(_, history)| history);
+            records.filter(|record| is_committed(record)).count() as u64
+        };
+        let services = [
+            (extra.has_locks(), "writes under a lock", locked_writes),
+            (extra.has_states(), "commands of states", sum(&self.state_writes)),
+            (
+                extra.has_shards(),
+                "writes through shards",
+                sum(&self.cart_writes),
+            ),
+            (has_tcp, "operations over TCP", over_tcp),
+            (
+                extra.has_records(),
+                "records consumed over TCP",
+                self.tcp_counts.consumed(),
+            ),
+        ];
+        for (_, name, count) in services.into_iter().filter(|(is_used, ..)| *is_used) {
+            context.floor(name, usize::try_from(count)?, 1)?;
+        }
+        Ok(())
     }
 
     async fn work(&self, mut worker: Worker<'_>) {
@@ -396,7 +484,7 @@ impl Shared {
 
     /// Adds an item to a cart, and then asks each of the `nodes` for that cart.
     async fn shop(&self, client: &Client, worker: u64, nodes: u64, adds: &AtomicU64) {
-        for round in (0..).take_while(|_| !self.stopped.load(Relaxed)) {
+        for round in (self.first..).take_while(|_| !self.stopped.load(Relaxed)) {
             let pair = FIRST_CART + round / OPERATIONS_PER_PAIR * CART_WORKERS as u64 + worker;
             let called_us = self.now_us();
             let added = carts::add(client, pair).await;
@@ -467,84 +555,28 @@ fn key_workers<'a>(client: &Client, tcp: Option<&TcpClients<'a>>, http: Vec<Admi
     workers
 }
 
-/// Operation, and whether its outcome is known. `None` if it certainly had no effect: a later read of its value is then
-/// a violation.
-type Done = Option<(Operation, bool)>;
-
-impl Access {
-    async fn put(&mut self, pair: u64, key: usize, value: Value) -> Done {
-        let name = name(pair, key);
-        let bytes = Bytes::from(value.to_string());
-        let unknown = match self {
-            Self::Http(client) => client
-                .put(&name, bytes)
-                .await
-                .err()
-                .map(|e| e.may_have_happened()),
-            Self::Remote(kv) => kv.put(name, bytes).await.err().as_ref().map(may_have_happened),
-        };
-        (unknown != Some(false)).then_some((Operation::Put { key, value }, unknown.is_none()))
-    }
-
-    async fn get(&mut self, pair: u64, key: usize) -> Done {
-        let name = name(pair, key);
-        let value = match self {
-            Self::Http(client) => {
-                let found = client.get(&name, ReadLevel::Linearizable).await;
-                found.ok()?.map(|found| found.value)
-            }
-            Self::Remote(kv) => {
-                let entry = kv.get(&name, Consistency::Lease).await;
-                entry.ok()?.map(|entry| entry.value)
-            }
-        };
-        let found = parse(value);
-        Some((Operation::Get { key, found }, true))
-    }
+/// Records the operations of the workload, and fails if they are too few to show anything.
+fn count_operations(
+    context: &mut Context<'_>,
+    histories: &[Vec<Record>],
+    time: Duration,
+) -> anyhow::Result<()> {
+    let records = || histories.iter().flatten();
+    let floor = OPERATIONS_FLOOR * usize::try_from(time.as_secs())?;
+    let answered = records().filter(|record| record.answered_us.is_some()).count();
+    let committed = records().filter(|record| is_committed(record));
+    context.floor("linearizable operations", answered, floor)?;
+    context.floor("committed transactions", committed.count(), floor / 50)?;
+    context.facts.count("unknown", records().count() - answered);
+    Ok(())
 }
 
-async fn txn(kv: &Kv, pair: u64, expected: Value, value: Value) -> Done {
-    let mut txn = KvTxn::new().when(match expected {
-        0 => KvCompare::absent(name(pair, 0)),
-        _ => KvCompare::value(name(pair, 0), expected.to_string()),
-    });
-    for key in [name(pair, 0), name(pair, 1)] {
-        txn = txn
-            .then(KvOp::put(&key, value.to_string()))
-            .otherwise(KvOp::get(key));
-    }
-    let answer = match kv.txn(txn).await {
-        Ok(committed) if committed.succeeded => TxnAnswer::Written,
-        Ok(committed) => TxnAnswer::Found([0, 1].map(|key| match committed.results.get(key) {
-            Some(KvOpResult::Range { entries, .. }) => {
-                parse(entries.first().map(|(_, entry)| entry.value.clone()))
-            }
-            _ => NEVER_WRITTEN,
-        })),
-        Err(error) if may_have_happened(&error) => TxnAnswer::Unknown,
-        Err(_) => return None,
-    };
-    let operation = Operation::Txn {
-        expected,
-        value,
-        answer,
-    };
-    Some((operation, !matches!(answer, TxnAnswer::Unknown)))
-}
-
-fn may_have_happened(error: &WriteError) -> bool {
-    error.outcome() == Outcome::Unknown
-}
-
-fn name(pair: u64, key: usize) -> String {
-    format!("nemesis/{pair}/{key}")
-}
-
-/// Stands for a malformed answer, which the checker then rejects.
-const NEVER_WRITTEN: Value = Value::MAX;
-
-fn parse(value: Option<Bytes>) -> Value {
-    value.map_or(0, |bytes| {
-        String::from_utf8_lossy(&bytes).parse().unwrap_or(NEVER_WRITTEN)
-    })
+const fn is_committed(record: &Record) -> bool {
+    matches!(
+        record.operation,
+        Operation::Txn {
+            answer: TxnAnswer::Written,
+            ..
+        }
+    )
 }

@@ -40,15 +40,18 @@ const CLOCK_ERROR: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(in crate::cluster_test::nemesis) struct Jobs {
     began: Instant,
+    /// Number of the first job and of the first idempotency key. Lower ones belong to earlier workloads.
+    first: u64,
     next_key: AtomicU64,
     histories: Mutex<BTreeMap<u64, Vec<Record>>>,
 }
 
 impl Jobs {
-    pub(in crate::cluster_test::nemesis) fn new() -> Self {
+    pub(in crate::cluster_test::nemesis) fn new(first: u64) -> Self {
         Self {
             began: Instant::now(),
-            next_key: AtomicU64::new(0),
+            first,
+            next_key: AtomicU64::new(first),
             histories: Mutex::default(),
         }
     }
@@ -66,7 +69,7 @@ impl Jobs {
         let workers = [&queue; WORKERS].into_iter().chain([&queue_over_tcp]);
         let produce = async {
             while !stopped.load(Relaxed) {
-                let job = puts.load(Relaxed);
+                let job = self.first + puts.load(Relaxed);
                 let called = self.began.elapsed();
                 self.apply(&queue, Command::Put(job.to_string())).await?;
                 self.record(job, called, Some(self.began.elapsed()), JobStep::Put);
@@ -98,8 +101,11 @@ impl Jobs {
         for node in context.harness.ids() {
             let log = context.harness.node(node)?.log_text()?;
             for job in log.lines().filter_map(|line| line.strip_prefix(DEAD_LETTER)) {
-                self.record(job.parse()?, Duration::ZERO, Some(reported), JobStep::Report);
-                dead += 1;
+                let job = job.parse()?;
+                if job >= self.first {
+                    self.record(job, Duration::ZERO, Some(reported), JobStep::Report);
+                    dead += 1;
+                }
             }
         }
         let end = reported + Duration::from_millis(1);

@@ -6,15 +6,18 @@ pub(super) mod jobs;
 mod queue_2;
 pub(crate) mod releases;
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{process::Command, time::Duration};
 
 use anyhow::{Result, ensure};
-use rivven_cluster::{Client, ClusterHealth, NodeId, Outcome};
+use rivven_cluster::{Client, ClusterHealth, Outcome};
 use rivven_node::harness::until;
 use rivven_state::{Replicated, StateError, prelude::*};
 
 use self::releases::{Bank, Ledger, LedgerWithFee, MINT, Release, WithFee, transfer};
-use super::history::{Operation, Value};
+use super::{
+    deploy,
+    history::{Operation, Value},
+};
 use crate::cluster_test::{
     context::{Context, STEP_LIMIT},
     output::say,
@@ -160,19 +163,6 @@ async fn await_equal_replicas(context: &Context<'_>) -> Result<()> {
         "these replicas were aligned: {aligned:#?}"
     );
     Ok(())
-}
-
-async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> Result<()> {
-    say(format_args!(
-        "node {node} restarts as {}",
-        program.file_name().unwrap_or_default().display()
-    ));
-    let process = context.harness.node_mut(node)?;
-    let status = process.terminate(STEP_LIMIT).await?;
-    ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
-    process.set_binary(program);
-    process.start()?;
-    super::healed(context).await.map(drop)
 }
 
 /// Waits until all replicas use `version`, and checks that none has ever differed.

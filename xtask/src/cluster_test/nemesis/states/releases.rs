@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_cluster::{Cluster, ClusterConfig, StartError};
-use rivven_state::{BoxError, DiskState, Encoded, Messages, prelude::*};
+use rivven_state::{BoxError, DiskState, Encoded, Messages, StateBuilder, prelude::*};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::examples::{
@@ -50,9 +50,14 @@ impl Release {
     }
 
     pub(crate) async fn start(self, config: ClusterConfig) -> Result<Cluster, StartError> {
+        self.builder(config).start().await
+    }
+
+    /// Builder of a node with the states of this release.
+    pub(crate) fn builder(self, config: ClusterConfig) -> StateBuilder {
         let builder = Cluster::builder(config);
         let bank = Bank([(MINT.into(), u64::MAX / 2)].into());
-        let builder = match self {
+        match self {
             Self::First => builder
                 .state("bank", bank)
                 .disk_state("ledger", Ledger::open)
@@ -69,8 +74,7 @@ impl Release {
                     |state: &CountingQueue, most| dead_letters(&state.queue, most),
                     async |job, run| report(&job).map(|()| queue_2::Command::Reported(run.id)),
                 ),
-        };
-        builder.start().await
+        }
     }
 
     const fn name(self) -> &'static str {
