@@ -66,6 +66,11 @@ async fn start(context: &mut Context<'_>, lease_reads: bool) -> anyhow::Result<(
 
 /// Stops `node` with SIGTERM, starts it as `program`, and waits until the cluster is healthy.
 async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyhow::Result<()> {
+    restart_as(context, node, program).await?;
+    healed(context).await.map(drop)
+}
+
+async fn restart_as(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyhow::Result<()> {
     say(format_args!(
         "node {node} restarts as {}",
         program.file_name().unwrap_or_default().display()
@@ -74,8 +79,7 @@ async fn deploy(context: &mut Context<'_>, node: NodeId, program: &Path) -> anyh
     let status = process.terminate(STEP_LIMIT).await?;
     ensure!(status.success(), "node {node} ended with {status} after SIGTERM");
     process.set_binary(program);
-    process.start()?;
-    healed(context).await.map(drop)
+    process.start()
 }
 
 /// Probes of a cluster in which the nodes of `sick` have faults.

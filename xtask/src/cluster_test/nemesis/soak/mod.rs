@@ -30,11 +30,15 @@ use super::{
     client_host::ClientHost,
     deploy, every_service, healed,
     random::Nemesis,
-    records,
+    records, restart_as,
     workload::{Extra, Workload},
 };
 use crate::{
-    cluster_test::{context::Context, facts::Facts, output::say},
+    cluster_test::{
+        context::{Context, STEP_LIMIT},
+        facts::Facts,
+        output::say,
+    },
     growth::verdict::Census,
     program,
 };
@@ -194,7 +198,7 @@ impl Soak {
         let mut workload = Workload::start(context, &self.clients, extra, self.finished_phases).await?;
         let end = Instant::now() + duration;
         match activity {
-            Activity::Upgrade => roll_out_until(context, &[&stage.program], Instant::now()).await?,
+            Activity::Upgrade => upgrade(context, &stage.program).await?,
             Activity::Deploys => roll_out_until(context, &[&stage.program], end).await?,
             Activity::Rollbacks => {
                 let previous = context.harness.binary().to_owned();
@@ -230,18 +234,35 @@ impl Soak {
     }
 }
 
+/// Restarts all nodes one by one with a new program.
+///
+/// Waits only until each node is ready, as an orchestrator does. The cluster is not healthy while some nodes lack a state.
+async fn upgrade(context: &mut Context<'_>, program: &Path) -> Result<()> {
+    let ids = context.harness.ids();
+    for node in &ids {
+        restart_as(context, *node, program).await?;
+        context.harness.wait_ready(&[*node], STEP_LIMIT).await?;
+        sleep(DEPLOY_PAUSE).await;
+    }
+    context.facts.count("planned restarts", ids.len());
+    Ok(())
+}
+
 /// Restarts all nodes one by one with each of `programs`, and repeats that until `end`.
 async fn roll_out_until(context: &mut Context<'_>, programs: &[&Path], end: Instant) -> Result<()> {
     let mut restarts = 0;
     let mut rollbacks = 0;
     while restarts == 0 || Instant::now() < end {
         for program in programs {
+            if *program == context.harness.binary() {
+                say("rollback to the previous release");
+                rollbacks += 1;
+            }
             for node in context.harness.ids() {
                 deploy(context, node, program).await?;
                 restarts += 1;
                 sleep(DEPLOY_PAUSE).await;
             }
-            rollbacks += usize::from(*program == context.harness.binary());
         }
     }
     context.facts.count("planned restarts", restarts);
