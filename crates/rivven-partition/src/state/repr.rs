@@ -197,7 +197,10 @@ fn restored(
         if topics.get(topic.id).is_some() || topics.by_name(&topic.name).is_some() {
             return Err(damaged(format!("topic {} twice", topic.name)));
         }
-        topic.cells.iter().for_each(|cell| loads.add(cell));
+        // Shards have no data, so they are no load.
+        if !topic.is_shard_set() {
+            topic.cells.iter().for_each(|cell| loads.add(cell));
+        }
         topic.cells.shrink();
         partitions += topic.cells.len();
         topics.insert(topic);

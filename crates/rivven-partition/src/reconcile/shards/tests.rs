@@ -152,3 +152,12 @@ fn a_set_keeps_its_count() {
     let refused = world.state.apply(world.state.generation() + 1, command);
     assert_eq!(refused.unwrap_err(), PartitionError::FixedShardSet);
 }
+
+#[test]
+fn a_state_with_shards_is_restored_from_its_serialised_form() {
+    let world = World::new(&[1, 2, 3]);
+    let bytes = postcard::to_allocvec(&world.state).unwrap();
+    let restored: PartitionState = postcard::from_bytes(&bytes).unwrap();
+    assert_eq!(restored.map().loads, world.state.map().loads);
+    assert_eq!(postcard::to_allocvec(&restored).unwrap(), bytes);
+}
