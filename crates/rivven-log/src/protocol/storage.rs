@@ -7,7 +7,7 @@ pub(super) mod restore;
 use std::{io, ops::Range};
 
 use bytes::Bytes;
-use rivven_cluster::{LeaderEpoch, Position};
+use rivven_cluster::{LeaderEpoch, Position, disk};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -293,10 +293,10 @@ impl Storage {
             Content::Restart(index) => self.restart(index)?,
         };
         if let Answer::Matched(end) = answer {
-            debug_assert!(
+            disk::ensure_invariant(
                 end <= self.index.epochs.end(),
-                "a follower confirms only records that it has"
-            );
+                "a follower confirms only records that it has",
+            )?;
             // Records beyond `end` may still differ from those of the leader.
             self.committed(piece.watermark.min(end));
         }
@@ -536,10 +536,10 @@ impl Storage {
         if offset == self.index.epochs.end() {
             return Ok(());
         }
-        debug_assert!(
+        disk::ensure_invariant(
             (self.index.epochs.start()..self.index.epochs.end()).contains(&offset),
-            "a truncation must begin within the log"
-        );
+            "a truncation must begin within the log",
+        )?;
         // Sync earlier pieces of the same round first, because a checkpoint must cover only durable batches.
         self.sync()?;
         let mut index = self.index.clone();
@@ -555,10 +555,10 @@ impl Storage {
         if offset < self.saved.end {
             self.save(index.clone())?;
         }
-        debug_assert!(
+        disk::ensure_invariant(
             self.saved.end <= offset,
-            "the checkpoint must not cover batches that are about to be removed"
-        );
+            "the checkpoint must not cover batches that are about to be removed",
+        )?;
         // A failed truncation leaves the replica unusable, even if the cause is a full disk.
         self.log.truncate(offset).map_err(not_for_lack_of_room)?;
         self.index = index;

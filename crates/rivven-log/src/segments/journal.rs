@@ -18,6 +18,8 @@ use std::{
     },
 };
 
+use rivven_cluster::disk;
+
 pub(crate) use self::replay::journaled;
 use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
 use super::{
@@ -221,11 +223,11 @@ impl Journal {
         if tails.is_durable(key) {
             return Ok(());
         }
-        debug_assert_eq!(
-            tails.file, writer.current.number,
-            "entries must be noted under the file that they are written to"
-        );
-        let entries = tails.begin_commit();
+        disk::ensure_invariant(
+            tails.file == writer.current.number,
+            "entries must be noted under the file that they are written to",
+        )?;
+        let entries = tails.begin_commit()?;
         drop(tails);
         if writer.position == 0 {
             self.root.prepare()?;
@@ -382,6 +384,11 @@ impl Journal {
         // Sync all queued entries, even if this call has queued none. An earlier call may have queued batches for
         // copying to the newest journal file, and then failed before they were synced.
         self.sync(None)?;
+        let is_unneeded = lock(&self.tails).needing(file).is_empty();
+        disk::ensure_invariant(
+            is_unneeded,
+            "a file with the only copy of a batch must not be removed",
+        )?;
         // Remove the file without holding the writer lock, because freeing its blocks is slow and commits must
         // continue.
         //

@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, thread::JoinHandle};
 
 use openraft::RaftTypeConfig;
+use rivven_disk::ensure_invariant;
 use tokio::time::Instant;
 
 use super::{
@@ -124,14 +125,19 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             return Ok(());
         };
         self.empty_journal()?;
+        let is_empty = self.journal.as_ref().is_some_and(Journal::is_empty);
+        ensure_invariant(is_empty, "only an empty journal may shrink").map_err(|error| self.failed(error))?;
         // A journal that is shorter than the progress says counts as damaged.
         self.shared.with_progress(|file| {
             file.progress.journal.blocks = FIRST_BLOCKS;
             self.shared.activity.answered(file.write())?;
             file.sync()
         })?;
-        file.shrink()
-            .map_err(|error| StoreError::from_redb(&self.shared.path, redb::Error::Io(error)))
+        file.shrink().map_err(|error| self.failed(error))
+    }
+
+    fn failed(&self, error: io::Error) -> StoreError {
+        StoreError::from_redb(&self.shared.path, redb::Error::Io(error))
     }
 
     fn is_nearly_empty(&self) -> bool {
@@ -151,10 +157,9 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             .is_some_and(|journal| journal.accepts(batch))
         {
             self.empty_journal()?;
-            let next = self
-                .journal
-                .as_mut()
-                .map(|journal| (journal.file.id(), journal.skip(batch, appends)));
+            let skip = |journal: &mut Journal| Ok((journal.file.id(), journal.skip(batch, appends)?));
+            let next = self.journal.as_mut().map(skip).transpose();
+            let next = next.map_err(|error| self.failed(error))?;
             self.shared.transact(|txn| {
                 apply(txn, &mut txn.open_table(LOG)?, batch.changes(), None)?;
                 next.map_or(Ok(()), |(id, next)| put_journal(txn, id, next))
@@ -192,7 +197,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         if matches!(written, Ok(true)) {
             self.shared.metrics.synced(begin.elapsed());
         }
-        written.map_err(|error| StoreError::from_redb(&self.shared.path, redb::Error::Io(error)))
+        written.map_err(|error| self.failed(error))
     }
 
     /// Starts to move frames to redb. Its file is then compacted if its entries have at most `compacts_up_to` bytes.
@@ -212,13 +217,11 @@ impl<C: RaftTypeConfig> BatchStore<C> {
         if self.mode == WriterMode::Thread {
             let thread = std::thread::Builder::new().name("rivven-raft-checkpoint".into());
             let thread = thread.spawn(move || checkpoint.run());
-            let failed = |error: io::Error| StoreError::from_redb(&self.shared.path, redb::Error::Io(error));
-            self.running = Some((frames, thread.map_err(failed)?));
+            self.running = Some((frames, thread.map_err(|error| self.failed(error))?));
             return Ok(());
         }
         checkpoint.run()?;
-        journal.free(frames);
-        Ok(())
+        journal.free(frames).map_err(|error| self.failed(error))
     }
 
     /// Waits for the running checkpoint, if there is one, and frees the space of its frames.
@@ -231,8 +234,7 @@ impl<C: RaftTypeConfig> BatchStore<C> {
             Err(StoreError::from_redb(&self.shared.path, redb::Error::Io(error)))
         };
         thread.join().unwrap_or_else(panicked)?;
-        journal.free(frames);
-        Ok(())
+        journal.free(frames).map_err(|error| self.failed(error))
     }
 
     /// Moves all frames to redb.

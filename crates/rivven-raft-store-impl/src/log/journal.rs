@@ -9,7 +9,9 @@
 
 mod file;
 
-use std::{collections::VecDeque, io, path::Path, sync::Arc};
+use std::{collections::VecDeque, io, ops::Range, path::Path, sync::Arc};
+
+use rivven_disk::ensure_invariant;
 
 use self::file::{BLOCK, blocks_of};
 pub(super) use self::file::{FIRST_BLOCKS, JournalFile, Position};
@@ -112,6 +114,7 @@ impl Journal {
             block,
             ..self.next.position
         };
+        self.check_place(block..block.saturating_add(blocks))?;
         self.file.write(at, batch, self.blocks)?;
         if self.is_empty() {
             self.oldest = at;
@@ -126,10 +129,14 @@ impl Journal {
 
     /// Counts a batch that goes directly to redb as a frame, so that its loss shows like that of any other. The journal
     /// must be empty. Returns the position of the next frame.
-    pub(super) fn skip(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> Position {
+    pub(super) fn skip(&mut self, batch: &mut BatchBytes, appends: Option<u64>) -> io::Result<Position> {
+        ensure_invariant(
+            self.is_empty(),
+            "a batch must not reach redb before earlier frames",
+        )?;
         self.count(batch, self.next.position, 0, appends);
         self.oldest = self.next.position;
-        self.oldest
+        Ok(self.oldest)
     }
 
     /// Moves the end past a batch that takes `blocks` from `at` on.
@@ -173,6 +180,20 @@ impl Journal {
         }
     }
 
+    /// Checks the result of [`Self::place`] by other arithmetic, before `frame` overwrites these blocks.
+    fn check_place(&self, frame: Range<u64>) -> io::Result<()> {
+        let is_inside = Position::FIRST.block <= frame.start && frame.end <= self.blocks;
+        ensure_invariant(is_inside, "a frame must lie within the journal")?;
+        let overlaps = |used: Range<u64>| used.start < frame.end && frame.start < used.end;
+        let oldest = self.oldest.block;
+        let next = self.next.position.block;
+        let is_used = match oldest < next {
+            true => overlaps(oldest..next),
+            false => !self.is_empty() && (overlaps(oldest..self.blocks) || overlaps(0..next)),
+        };
+        ensure_invariant(!is_used, "a frame must not overwrite one that is not in redb")
+    }
+
     /// Returns whether redb has all frames.
     pub(super) fn is_empty(&self) -> bool {
         self.oldest.sequence == self.next.position.sequence
@@ -208,14 +229,19 @@ impl Journal {
     }
 
     /// Frees the space of frames that redb has synced.
-    pub(super) fn free(&mut self, moved: Frames) {
+    pub(super) fn free(&mut self, moved: Frames) -> io::Result<()> {
         // A write to an empty journal may have moved its beginning.
         if moved.from.sequence == moved.to.position.sequence {
-            return;
+            return Ok(());
         }
+        let is_oldest = moved.from.sequence == self.oldest.sequence;
+        ensure_invariant(is_oldest, "frames must be freed from the oldest on")?;
+        let is_written = moved.to.position.sequence <= self.next.position.sequence;
+        ensure_invariant(is_written, "only written frames can be freed")?;
         self.oldest = moved.to.position;
         self.freed = moved.to.written;
         self.parts.retain(|part| part.written > self.freed);
+        Ok(())
     }
 }
 

@@ -179,7 +179,7 @@ impl Content {
             Ending::Clean => scan.end,
             Ending::TornWrite { at } => at,
         };
-        debug_assert!(scan.synced_end <= end, "recovery discards synced bytes");
+        disk::ensure_invariant(scan.synced_end <= end, "recovery must keep all synced bytes")?;
         let kept = scan.parts.into_iter().filter(|part| part.at < end);
         // The bytes after `synced_end` may exist only in the page cache. Return them, so that the caller can write them
         // again and sync them.

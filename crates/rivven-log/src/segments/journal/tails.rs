@@ -1,6 +1,11 @@
 //! [`Tails`]: the batches that are in the journal and not yet in segments. No I/O happens here.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
+
+use rivven_cluster::disk;
 
 use super::file::Entry;
 use crate::{Batch, store::Key};
@@ -115,7 +120,9 @@ impl Tails {
 
     /// Returns the queued entries, for a commit to the current journal file. They stay queued until [`Self::committed`]
     /// is called.
-    pub(super) fn begin_commit(&mut self) -> Vec<Entry> {
+    pub(super) fn begin_commit(&mut self) -> io::Result<Vec<Entry>> {
+        let is_complete = self.durable + self.staged.len() as u64 == self.count;
+        disk::ensure_invariant(is_complete, "each entry is either durable or queued for a commit")?;
         for Entry { key, batch } in &self.staged {
             let tail = self.tails.entry(*key).or_default();
             tail.last_file = self.file;
@@ -123,17 +130,12 @@ impl Tails {
                 tail.note_offset(self.file, batch);
             }
         }
-        self.staged.clone()
+        Ok(self.staged.clone())
     }
 
     pub(super) fn committed(&mut self, entries: usize) {
         self.staged.drain(..entries);
         self.durable += entries as u64;
-        debug_assert_eq!(
-            self.durable + self.staged.len() as u64,
-            self.count,
-            "each entry is either durable or queued for a commit"
-        );
     }
 
     /// Whether all journal entries of the replica `key` are durable. With `None`, checks the entries of all replicas.
@@ -239,7 +241,7 @@ mod tests {
     const KEY: Key = (TopicId(7), 3);
 
     fn commit(tails: &mut Tails) {
-        let entries = tails.begin_commit();
+        let entries = tails.begin_commit().unwrap();
         tails.committed(entries.len());
     }
 

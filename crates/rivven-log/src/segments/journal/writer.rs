@@ -106,10 +106,10 @@ impl Writer {
         let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
         };
-        debug_assert!(
+        disk::ensure_invariant(
             name.number < self.current.number,
-            "the file that takes commits must not be removed"
-        );
+            "the file that takes commits must not be removed",
+        )?;
         self.listed_from = name.number + 1;
         self.write_list()?;
         Ok(Some(name.path(&self.dir)))

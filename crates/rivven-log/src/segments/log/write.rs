@@ -7,7 +7,7 @@ use std::{
 
 use rivven_cluster::disk::{self, File};
 
-use super::{Durability, Log, failed_before, lock};
+use super::{Durability, Log, end_after, failed_before, lock};
 use crate::{
     Batch, StoredLog as _,
     segments::{
@@ -85,6 +85,8 @@ impl Log {
     /// Appends batches to the active segment, with one write.
     pub(super) fn write(&mut self, batches: &[Batch]) -> io::Result<()> {
         let old = self.layout.state;
+        let continues = end_after(old.end.offset, batches).is_some();
+        disk::ensure_invariant(continues, "batches must continue the log without a gap")?;
         let segment = Name::Segment(old.active);
         let (since, file) = match &*lock(&self.durability) {
             Durability::Failed => return Err(failed_before()),
@@ -135,6 +137,8 @@ impl Log {
             end.position,
             batches,
         );
+        let fits = end.position + bytes.len() as u64 <= hole.frames.end.position;
+        disk::ensure_invariant(fits, "a patch must not overwrite intact frames")?;
         write_blocks(&file, &bytes, end.position - start.position)?;
         file.sync_data().map_err(|error| self.fail(error))?;
         if self.layout.state.sealed == self.layout.sealed.len() as u64 {

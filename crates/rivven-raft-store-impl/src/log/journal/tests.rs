@@ -1,6 +1,10 @@
 //! Tests of the journal as a ring of frames.
 
-use std::{collections::VecDeque, path::Path};
+use std::{
+    collections::VecDeque,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+};
 
 use rivven_disk::SimulatedFiles;
 use rivven_types::internal::SplitMix64;
@@ -51,7 +55,7 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
                 full += 1;
                 let frames = journal.frames(Share::All);
                 recorded = frames.to.position;
-                journal.free(frames);
+                journal.free(frames).unwrap();
                 expected.clear();
                 assert!(
                     journal.write(&mut batch, None).unwrap(),
@@ -69,7 +73,7 @@ fn every_frame_that_is_not_in_redb_is_found_after_a_power_cut() {
                     expected.push_back(later.changes().to_vec());
                 }
                 recorded = frames.to.position;
-                journal.free(frames);
+                journal.free(frames).unwrap();
                 expected.drain(..moved);
             }
             wrapped += u64::from(journal.next.position.block < journal.oldest.block);
@@ -107,7 +111,7 @@ fn a_checkpoint_begins_when_a_small_journal_is_half_full_and_moves_a_quarter() {
     for end in [32, 64] {
         let part = journal.frames(Share::OldestPart);
         assert_eq!(part.to.position.sequence, end);
-        journal.free(part);
+        journal.free(part).unwrap();
         assert!(!journal.should_move());
     }
     assert!(journal.is_empty());
@@ -120,10 +124,32 @@ fn a_journal_that_is_full_to_the_last_block_overwrites_no_frame() {
     // The first block identifies the file.
     assert_eq!(fill(&mut journal), 127);
     let moved = journal.frames(Share::OldestPart);
-    journal.free(moved);
+    journal.free(moved).unwrap();
     // The newest frame then ends where the oldest begins.
     assert_eq!(fill(&mut journal), 32);
     assert_eq!(read_from(&journal.file, moved.to.position).0.len(), 127);
+}
+
+#[test]
+fn a_defect_of_the_caller_stops_the_journal_before_it_loses_a_frame() {
+    let disk = SimulatedFiles::mount(1);
+    let mut journal = Journal::new(create(&disk.path().join("log.journal")), 128 * BLOCK);
+    assert_eq!(fill(&mut journal), 127);
+    let moved = journal.frames(Share::OldestPart);
+    journal.free(moved).unwrap();
+    let defects: [&dyn Fn(&mut Journal) -> io::Result<()>; 4] = [
+        &|journal| journal.free(moved),
+        &|journal| journal.skip(&mut batch(0, 400), None).map(drop),
+        &|journal| journal.check_place(32..34),
+        &|journal| journal.check_place(0..1),
+    ];
+    for defect in defects {
+        // Only a build with debug assertions panics.
+        let result = catch_unwind(AssertUnwindSafe(|| defect(&mut journal)));
+        assert!(!matches!(result, Ok(Ok(()))));
+        assert_eq!(journal.oldest, moved.to.position);
+    }
+    journal.check_place(1..33).unwrap();
 }
 
 #[test]
