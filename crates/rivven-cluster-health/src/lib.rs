@@ -6,6 +6,7 @@
 
 pub mod cluster_health;
 pub mod doctor;
+mod earlier_release;
 pub mod monitor;
 pub mod node_health;
 

@@ -1,7 +1,7 @@
 //! [`Monitor`]: status, problems and health checks of this node.
 
 mod disk;
-mod farewells;
+pub(super) mod farewells;
 pub(super) mod measurements;
 pub(super) mod stalls;
 mod unready;

@@ -364,8 +364,7 @@ pub enum Rule {
     #[error("leadership may be handed over only to another in-sync replica")]
     HandOverToInSync,
     /// A failed replica neither leads nor becomes in sync.
-    // The admin API names a rule only by its text, and `rivven-node topic elect` searches the answers of other releases
-    // for this text. It must not change.
+    // `rivven-node topic elect` of release 0.1.4 searches an answer for this text, so keep it.
     #[error("a failed replica must be repaired before it leads or becomes in sync")]
     NotFailed,
 }

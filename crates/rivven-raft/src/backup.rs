@@ -2,7 +2,6 @@
 
 pub(crate) mod attachments;
 mod create;
-pub(crate) mod missing_directory;
 #[cfg(feature = "signed-backups")]
 pub(super) mod sign;
 

@@ -15,12 +15,8 @@ pub use self::attached::{Attach, GroupControl, GroupMembers, MemberEdit, create_
 pub use crate::offline::restore::read_backup;
 #[cfg(feature = "signed-backups")]
 pub use crate::offline::restore::restore_in_place;
-pub use crate::service::lost_entries::says_node_keeps_entries;
 pub use crate::{
-    backup::{
-        attachments::{Attachment, WithAttachments, restored_path, service_attachment},
-        missing_directory::{MISSING_DIRECTORY_REMEDY, says_directory_missing},
-    },
+    backup::attachments::{Attachment, WithAttachments, restored_path, service_attachment},
     state::applied::Consumer,
 };
 pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};

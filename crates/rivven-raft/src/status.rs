@@ -101,6 +101,10 @@ pub struct RaftStatus {
     pub refilling: Option<String>,
     /// True if the node has stopped because it was removed from the group.
     pub removed: bool,
+    /// True if the node has stopped because its leader lacks committed entries. Its log may be their last copy, so do not
+    /// replace its data directory.
+    #[serde(default)]
+    pub keeps_entries: bool,
     /// Reason why the node has stopped.
     pub stopped: Option<String>,
 }

@@ -15,10 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::{
     RaftConfig, RaftNode,
-    raft::{
-        NodeDir,
-        internal::{Attach as _, says_node_keeps_entries},
-    },
+    raft::{NodeDir, internal::Attach as _},
     transport::CallCtx,
 };
 use rivven_cluster_state::states::StateRecord;
@@ -63,13 +60,15 @@ const STEADY_TIME: Duration = Duration::from_secs(60);
 /// | `Stopped` | start the Raft node again at once |
 /// | `NoLog` | ask a leader for an empty log |
 /// | `Failed` | try again after a pause; after [`MAX_FAILURES`] in a row, ask a leader for an empty log |
-/// | `Failed`, because the leader lacks entries of this log | keep the log, and wait until the group is replaced |
+/// | `KeepsEntries` | keep the log, and wait until the group is replaced |
 enum AttemptEnd {
     /// The Raft node ran without a failure, and was stopped on purpose.
     Stopped,
     NoLog,
     /// The log cannot be opened, or the Raft node has failed, for this reason.
     Failed(String),
+    /// The Raft node has stopped because the leader lacks committed entries of this log.
+    KeepsEntries(String),
 }
 
 impl Group {
@@ -105,10 +104,7 @@ impl Group {
                 dir.open().await
             };
             let end = match opened {
-                Ok(Some(log)) => match self.run_node(record, log, begins).await {
-                    Ok(()) => AttemptEnd::Stopped,
-                    Err(cause) => AttemptEnd::Failed(cause),
-                },
+                Ok(Some(log)) => self.run_node(record, log, begins).await,
                 Ok(None) => AttemptEnd::NoLog,
                 Err(cause) => AttemptEnd::Failed(cause),
             };
@@ -120,7 +116,7 @@ impl Group {
                 AttemptEnd::Stopped => true,
                 // This node's log has entries that the leader lacks. Keep the log, because it may be the last copy of
                 // acknowledged commands.
-                AttemptEnd::Failed(cause) if says_node_keeps_entries(&cause) => {
+                AttemptEnd::KeepsEntries(cause) => {
                     self.view.send_modify(|view| view.contradiction = Some(cause));
                     return local.replaced(record.generation).await;
                 }
@@ -215,8 +211,11 @@ impl Group {
     }
 
     /// Runs the Raft node until it must be restarted or is no longer needed.
-    async fn run_node(&self, record: &StateRecord, log: NodeDir, begins: bool) -> Result<(), String> {
-        let raft = self.start(record, log).await?;
+    async fn run_node(&self, record: &StateRecord, log: NodeDir, begins: bool) -> AttemptEnd {
+        let raft = match self.start(record, log).await {
+            Ok(raft) => raft,
+            Err(cause) => return AttemptEnd::Failed(cause),
+        };
         self.view.send_modify(|view| {
             view.raft = Some(raft.clone());
             view.leader = None;
@@ -241,9 +240,14 @@ impl Group {
             () = self.replay.notified() => Ok(()),
             ended = run => ended,
         };
+        let end = match ended {
+            Ok(()) => AttemptEnd::Stopped,
+            Err(cause) if raft.status().keeps_entries => AttemptEnd::KeepsEntries(cause),
+            Err(cause) => AttemptEnd::Failed(cause),
+        };
         self.view.send_modify(|view| view.log = LogState::Opening);
         self.stop().await;
-        ended
+        end
     }
 
     async fn start(&self, record: &StateRecord, log: NodeDir) -> Result<RaftNode<Sequencer>, String> {

@@ -171,6 +171,13 @@ pub enum CallError {
         /// Message of the peer.
         cause: String,
     },
+    /// The peer refuses this node, because it has already seen a later start of it. So this node runs on an old copy of its
+    /// data directory. Not done; retries fail.
+    #[error("{cause}")]
+    Superseded {
+        /// Message of the peer.
+        cause: String,
+    },
     /// The peer refuses the certificate of this program, because it is revoked. Not done; retries fail until the
     /// program has another certificate.
     #[error("{cause}")]
@@ -204,6 +211,7 @@ impl CallError {
             | Self::Rejected(_)
             | Self::DuplicateNode { .. }
             | Self::Removed { .. }
+            | Self::Superseded { .. }
             | Self::Revoked { .. }
             | Self::TooManyClients { .. }
             | Self::Incompatible { .. } => Outcome::NotDone,
@@ -223,6 +231,7 @@ impl CallError {
             Self::Rejected(rejection) => &rejection.code,
             Self::DuplicateNode { .. } => "duplicate-node-id",
             Self::Removed { .. } => "member-removed",
+            Self::Superseded { .. } => "superseded",
             Self::Revoked { .. } => "certificate-revoked",
             Self::Incompatible { .. } => "incompatible",
             Self::TooManyClients { .. } => "too-many-clients",

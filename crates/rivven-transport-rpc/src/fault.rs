@@ -28,6 +28,7 @@ use crate::{
     identity::{PresentedCertificate, Revocations},
     mutex::lock,
     network::TransportParts as _,
+    network::link_fault::LinkFault,
 };
 
 /// Interval at which a blocked frame of a transfer checks whether the cut has ended.
@@ -397,6 +398,10 @@ impl Network for Faulty {
 
     fn revoke(&self, revoked: Arc<Revocations>) {
         self.inner.revoke(revoked);
+    }
+
+    fn link_fault(&self, node: NodeId) -> Option<LinkFault> {
+        self.inner.link_fault(node)
     }
 
     fn client_limit_reached(&self) -> Option<String> {

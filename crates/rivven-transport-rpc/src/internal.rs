@@ -10,7 +10,7 @@ pub use crate::{
     method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
     mutex::lock,
-    network::{TransportParts, tls::AcceptTls},
+    network::{TransportParts, link_fault::LinkFault, tls::AcceptTls},
     router::Dispatch,
     stream::{
         frame::Frame,

@@ -231,7 +231,9 @@ impl Drop for CallInProgress {
 /// Outcome label of a failed call. Excludes rejection codes, because handlers choose them freely.
 const fn outcome(error: &CallError) -> &'static str {
     match error {
-        CallError::Unreachable { .. } | CallError::TooManyClients { .. } => "unreachable",
+        CallError::Unreachable { .. } | CallError::Superseded { .. } | CallError::TooManyClients { .. } => {
+            "unreachable"
+        }
         CallError::NotSent { .. } => "not-sent",
         CallError::MaybeExecuted { .. } => "maybe-executed",
         CallError::Deadline => "deadline",

@@ -1,5 +1,6 @@
 //! Interface of a network of nodes: calls by node id, discovery by address.
 
+pub(crate) mod link_fault;
 mod send_stream;
 pub(crate) mod tls;
 
@@ -16,6 +17,7 @@ use futures_util::future::BoxFuture;
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
+use self::link_fault::LinkFault;
 use crate::{
     CallCtx, CallError, Class, LinkEstimate, LocalIdentity, MAX_CALL_TIME, Method, MethodSpec, PathStats,
     PeerIdentity, PeerVerdict, Rejection, TlsServer, TraceContext, TransferPipe, TransferSpec,
@@ -135,6 +137,12 @@ pub trait Network: Send + Sync + 'static {
     /// One that has expired, and was not presented for a day, may be missing.
     fn presented(&self) -> Vec<PresentedCertificate> {
         Vec::new()
+    }
+
+    /// Cause for which the last attempt to connect to `node` has failed, unless a later one has succeeded.
+    #[doc(hidden)]
+    fn link_fault(&self, _node: NodeId) -> Option<LinkFault> {
+        None
     }
 
     /// Reason why a client's connection was refused, if a limit has caused that in the last 30 s.

@@ -15,7 +15,7 @@ mod tests;
 pub mod internal {
     pub use rivven_transport_pki::internal::{AuthorityRecord, IdentityDetails};
 
-    pub use crate::quic::{causes, tcp_options::prepare_for_client};
+    pub use crate::quic::tcp_options::prepare_for_client;
 }
 
 pub use quic::{

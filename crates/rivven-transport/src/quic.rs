@@ -27,7 +27,6 @@ mod buffers;
 mod call_stream;
 mod callers_runtime;
 mod carrier;
-pub mod causes;
 mod class;
 mod close;
 mod config;

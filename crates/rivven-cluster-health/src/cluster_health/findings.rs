@@ -1,9 +1,7 @@
 //! Findings of a survey: what is wrong, and the command that resolves it.
 
 use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Starts};
-use rivven_transport::internal::causes::{
-    says_certificate_expired, says_other_authority, says_peer_rolled_back,
-};
+use rivven_transport_rpc::internal::LinkFault;
 use rivven_types::NodeId;
 
 use super::{
@@ -270,7 +268,8 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
             Ok(_) | Err(NoReport::EarlierRelease | NoReport::Removed(_) | NoReport::CutOff(_)) => None,
         });
     let findings = silent.map(|(node, cause)| {
-        if says_peer_rolled_back(cause) {
+        let fault = survey.link_fault(survey.asked, node);
+        if fault == Some(LinkFault::PeerRolledBack) {
             return survey
                 .finding(ProblemKind::Superseded, &[node])
                 .title(format!("node {node} runs on an old copy of its data directory"))
@@ -288,17 +287,17 @@ fn silent(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         if let Some(finding) = recovery::stopped(survey, group, node) {
             return finding;
         }
-        if let Some(reason) = survey.farewells.get(&node) {
-            let finding = reported::with_cause_of_stop(finding, node, reason);
-            return finding.title(format!("node {node} has stopped by itself")).message(format!("Its error was: {reason}."));
+        if let Some(stop) = survey.farewells.get(&node) {
+            let finding = reported::with_cause_of_stop(finding, node, stop.keeps_entries);
+            return finding.title(format!("node {node} has stopped by itself")).message(format!("Its error was: {}.", stop.reason));
         }
-        if says_certificate_expired(cause) {
+        if fault == Some(LinkFault::CertificateExpired) {
             return finding
                 .title(format!("node {node} has an expired certificate"))
                 .message(format!("{cause}. Issue a new certificate, and replace `node.pem` of the node with it."))
                 .remedy_of(ProblemKind::CertificateExpired, node);
         }
-        if says_other_authority(cause) {
+        if fault == Some(LinkFault::OtherAuthority) {
             return finding
                 .title(format!("node {node} runs with a certificate of another authority"))
                 .message(format!(

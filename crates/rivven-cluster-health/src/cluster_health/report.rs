@@ -22,13 +22,14 @@ use rivven_transport::{
     internal::{AuthorityRecord, IdentityDetails as _},
     methods,
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_transport_rpc::internal::{LinkFault, TransportParts as _, lock};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{HealthFinding, HealthProblem, partitions::PartitionReport};
 use crate::{
+    earlier_release,
     monitor::{Monitor, stalls::StallReport},
     node_health::absolute,
 };
@@ -56,7 +57,7 @@ pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 /// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct NodeReport {
+pub(crate) struct NodeReport {
     pub(super) version: String,
     pub(super) phase: String,
     /// Id of the accepted founding.
@@ -77,7 +78,8 @@ pub(super) struct NodeReport {
     pub(super) paths: PathReport,
     /// Values of the settings that the nodes compare.
     pub(super) settings: BTreeMap<String, String>,
-    pub(super) problems: Vec<HealthProblem>,
+    pub(crate) problems: Vec<HealthProblem>,
+    pub(crate) causes: Causes,
     /// `None` before Raft has started.
     pub(super) raft: Option<RaftReport>,
     /// UDP port for gossip.
@@ -87,7 +89,7 @@ pub(super) struct NodeReport {
     /// Whether members answer this node's gossip only over QUIC.
     pub(super) datagrams_blocked: bool,
     /// Members that do not answer this node, with the causes.
-    pub(super) silent: BTreeMap<NodeId, String>,
+    pub(crate) silent: BTreeMap<NodeId, String>,
     /// Milliseconds since the last answer of each member that this node calls.
     pub(super) unheard_ms: BTreeMap<NodeId, u64>,
     /// View of the members that this node calls; on the controller, of all nodes.
@@ -113,7 +115,28 @@ pub(super) struct NodeReport {
     pub(super) built_in: BuiltInRows,
 }
 
+/// Causes of a node's problems that change the advice.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Causes {
+    /// `false` from an earlier release, whose causes are [taken from its messages](earlier_release).
+    pub(crate) are_stated: bool,
+    /// Known causes for which members are `silent`.
+    pub(crate) links: BTreeMap<NodeId, LinkFault>,
+    /// See [`RaftStatus::keeps_entries`].
+    pub(crate) keeps_entries: bool,
+    pub(crate) is_backup_dir_missing: bool,
+}
+
 impl NodeReport {
+    pub(crate) fn decode(text: &str) -> serde_json::Result<Self> {
+        let mut report: Self = serde_json::from_str(text)?;
+        if !report.causes.are_stated {
+            report.causes = earlier_release::causes(&report);
+        }
+        Ok(report)
+    }
+
     /// JSON that fits into a message. Other nodes would take one without a report for failed, so the services give way.
     fn encode(mut self) -> serde_json::Result<String> {
         let text = serde_json::to_string(&self)?;
@@ -311,6 +334,17 @@ impl Reporter {
         let services = context.services.reports();
         let slow_disk = monitor.peers.slow_disk();
         condition.sync = slow_disk.unwrap_or(condition.sync);
+        let silent = monitor.peers.collect(|report| report.answers?.silence);
+        let link_fault = |node: &NodeId| Some((*node, context.transport.network().link_fault(*node)?));
+        let causes = Causes {
+            are_stated: true,
+            links: silent.keys().filter_map(link_fault).collect(),
+            keeps_entries: raft_status.as_ref().is_some_and(|raft| raft.keeps_entries),
+            is_backup_dir_missing: status
+                .backup
+                .as_ref()
+                .is_some_and(|backup| backup.is_directory_missing),
+        };
         NodeReport {
             version: rivven_types::VERSION.to_owned(),
             phase: status.phase.as_str().to_owned(),
@@ -330,6 +364,7 @@ impl Reporter {
             paths: PathReport::of(&context.config),
             settings: context.config.compared_values(),
             problems: status.problems.into_iter().map(Into::into).collect(),
+            causes,
             raft: raft_status.map(|status| RaftReport {
                 is_elected: raft.is_some_and(|raft| !raft.stored_indexes().is_empty()),
                 ..status.into()
@@ -339,7 +374,7 @@ impl Reporter {
                 .map(|member| (member.node_id, member.state.to_owned()))
                 .collect(),
             datagrams_blocked: context.swim.datagrams_blocked(),
-            silent: monitor.peers.collect(|report| report.answers?.silence),
+            silent,
             unheard_ms: monitor
                 .peers
                 .collect(|report| report.answers?.unheard.as_millis().try_into().ok()),

@@ -13,6 +13,7 @@ use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
 use rivven_partition::{NodeProgress, NodeStatus, PlanSizes};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
+use rivven_transport_rpc::internal::{LinkFault, TransportParts as _};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 
@@ -21,7 +22,7 @@ use super::{
     report::{AskReport, NodeReport, REQUEST, Reporter, SCAN_TIMEOUT, STATE_TIMEOUT},
     users::Users,
 };
-use crate::monitor::Monitor;
+use crate::monitor::{Monitor, farewells::Stop};
 
 /// Time limit of a call. Allows for several lost packets on a slow link.
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +63,7 @@ pub(super) struct Survey {
     pub(super) unserved_sets: Vec<String>,
     pub(super) backups: rivven_cluster_runtime::BackupOutlook,
     /// Reasons for which nodes have stopped by themselves.
-    pub(super) farewells: BTreeMap<NodeId, String>,
+    pub(super) farewells: BTreeMap<NodeId, Stop>,
     /// Findings that the services of the asked node draw from these answers.
     pub(super) of_services: Vec<ServiceFinding>,
     pub(super) progress: Vec<NodeProgress>,
@@ -77,6 +78,8 @@ pub(super) struct Answer {
     pub(super) address: Option<String>,
     pub(super) round_trip: Option<Duration>,
     pub(super) report: Result<NodeReport, NoReport>,
+    /// Known cause for which the asked node cannot connect to it.
+    pub(super) fault: Option<LinkFault>,
 }
 
 /// Reason why a node sent no report.
@@ -139,6 +142,7 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
         address: None,
         round_trip: None,
         report: Ok(own),
+        fault: None,
     };
     answers.insert(local.node, own);
     let mut drained = BTreeSet::new();
@@ -189,6 +193,13 @@ async fn collect(monitor: &Monitor, reporter: &Reporter) -> Survey {
 }
 
 impl Survey {
+    /// Known cause for which `caller` cannot connect to `called`.
+    pub(super) fn link_fault(&self, caller: NodeId, called: NodeId) -> Option<LinkFault> {
+        let of_survey = self.answers.get(&called).and_then(|answer| answer.fault);
+        let reported = || self.report(caller)?.causes.links.get(&called).copied();
+        of_survey.filter(|_| caller == self.asked).or_else(reported)
+    }
+
     /// Nodes that answer others, but that the asked node takes for gone, if a better summary than its own may be missing.
     pub(super) fn mistaken_for_gone(&self) -> Vec<NodeId> {
         let has_summary = |(_, report): (NodeId, &NodeReport)| report.partitions.generation > 0;
@@ -283,7 +294,7 @@ async fn ask_one(transport: &Transport, node: NodeId, limit: Duration) -> Answer
     );
     let round_trip = matches!(answered, Ok(_) | Err(CallError::Rejected(_))).then_some(elapsed);
     let report = match said {
-        Ok(text) => serde_json::from_str(&text)
+        Ok(text) => NodeReport::decode(&text)
             .map_err(|error| NoReport::Silent(format!("its report is not understood: {error}"))),
         Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
             Err(NoReport::EarlierRelease)
@@ -296,5 +307,6 @@ async fn ask_one(transport: &Transport, node: NodeId, limit: Duration) -> Answer
         address: None,
         round_trip,
         report,
+        fault: transport.network().link_fault(node),
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use rivven_cluster_runtime::HealthState;
+use rivven_transport_rpc::internal::LinkFault;
 use rivven_types::NodeId;
 
 use super::{
@@ -86,6 +87,7 @@ fn healthy() -> Survey {
         address: Some(format!("10.0.0.{node}:9093")),
         round_trip: (node != 1).then_some(Duration::from_micros(300)),
         report: Ok(report(node)),
+        fault: None,
     };
     Survey {
         cluster_id: "c".into(),
@@ -334,6 +336,7 @@ fn certificates_are_named_before_they_expire() {
         |survey| {
             survey.kill(3);
             survey.lose(3, "the peer refused it: its certificate has expired");
+            survey.answers.get_mut(&3).unwrap().fault = Some(LinkFault::CertificateExpired);
         },
         "DEGRADED · node 3 has an expired certificate · on the machine with ca.key: rivven-node cert issue --ca DIR \
          --node 3",

@@ -10,9 +10,12 @@ use std::{
 use futures_util::future::join_all;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
-use rivven_transport::{CallCtx, PeerIdentity, Router, methods};
+use rivven_transport::{CallCtx, CallError, PeerIdentity, Router, methods};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::earlier_release;
 
 /// Maximum length of a reason, in characters.
 const MAX_REASON: usize = 1_000;
@@ -22,26 +25,46 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 methods! {
     /// Call by which a failed node tells the other members why it has failed, before it exits.
+    Stopped = 0x020f, "cluster.stopped", Control, 4 << 10 => 0, Stop => ();
+    /// Like [`Stopped`], from and to nodes before 0.1.5.
     Farewell = 0x020b, "cluster.farewell", Control, 4 << 10 => 0, String => ();
+}
+
+/// Cause for which a node has stopped by itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    pub(crate) reason: String,
+    /// See [`RaftStatus::keeps_entries`](rivven_raft::RaftStatus::keeps_entries).
+    pub(crate) keeps_entries: bool,
 }
 
 /// Latest reason that each node has given for stopping, with the identity of the process that sent it. Only nodes with
 /// a certificate can have an entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Farewells(Arc<Mutex<BTreeMap<NodeId, (PeerIdentity, String)>>>);
+pub(crate) struct Farewells(Arc<Mutex<BTreeMap<NodeId, (PeerIdentity, Stop)>>>);
 
 impl Farewells {
     pub(crate) fn serve(&self, router: &Router) {
         let heard = Arc::clone(&self.0);
+        router.register::<Stopped, _, _>(move |caller, stop| {
+            lock(&heard).insert(caller.peer.node, (caller.peer, stop));
+            async { Ok(()) }
+        });
+        let heard = Arc::clone(&self.0);
         router.register::<Farewell, _, _>(move |caller, reason| {
-            lock(&heard).insert(caller.peer.node, (caller.peer, reason));
+            let keeps_entries = earlier_release::keeps_entries(&reason);
+            let stop = Stop {
+                reason,
+                keeps_entries,
+            };
+            lock(&heard).insert(caller.peer.node, (caller.peer, stop));
             async { Ok(()) }
         });
     }
 
     /// Returns the reason that each stopped node gave for stopping. If a node has since restarted and registered again,
     /// or has been removed from the cluster, its reason is discarded.
-    pub(crate) fn current(&self, published: &Published, raft: &RaftHandle) -> BTreeMap<NodeId, String> {
+    pub(crate) fn current(&self, published: &Published, raft: &RaftHandle) -> BTreeMap<NodeId, Stop> {
         let map = published.read(|state| state.map().clone());
         let mut heard = lock(&self.0);
         heard.retain(|node, (told, _)| {
@@ -53,7 +76,7 @@ impl Farewells {
         });
         heard
             .iter()
-            .map(|(node, (_, reason))| (*node, reason.clone()))
+            .map(|(node, (_, stop))| (*node, stop.clone()))
             .collect()
     }
 }
@@ -71,13 +94,21 @@ pub(super) async fn send(raft: &RaftHandle, context: &Context) -> Option<()> {
         .voters
         .union(&status.learners)
         .filter(|node| **node != context.local.node);
-    let calls: Vec<_> = others
-        .map(|node| {
-            context
-                .transport
-                .call::<Farewell>(*node, &reason, CallCtx::timeout(TIMEOUT))
-        })
-        .collect();
+    let stop = Stop {
+        reason,
+        keeps_entries: status.keeps_entries,
+    };
+    let calls: Vec<_> = others.map(|node| tell(context, *node, &stop)).collect();
     join_all(calls).await;
     Some(())
+}
+
+async fn tell(context: &Context, node: NodeId, stop: &Stop) -> Result<(), CallError> {
+    let ctx = CallCtx::timeout(TIMEOUT);
+    match context.transport.call::<Stopped>(node, stop, ctx).await {
+        Err(CallError::Rejected(rejection)) if rejection.code == "unknown-method" => {
+            context.transport.call::<Farewell>(node, &stop.reason, ctx).await
+        }
+        told => told,
+    }
 }

@@ -11,7 +11,7 @@ use rivven_cluster_client::Kv;
 use rivven_cluster_config::validate::BackupConfig;
 use rivven_cluster_state::machine::ClusterState;
 use rivven_disk::{File, remove};
-use rivven_raft::{Backup, RaftNode, internal::MISSING_DIRECTORY_REMEDY};
+use rivven_raft::{Backup, RaftNode};
 use rivven_transport::TaskGroup;
 use rivven_transport_rpc::internal::unix_ms;
 use tokio::{
@@ -63,6 +63,7 @@ pub(super) async fn run(
     let mut status = BackupStatus {
         last: writer.on_series(BackupSeries::last).await.ok().flatten(),
         failure: None,
+        is_directory_missing: false,
     };
     let mut next = Next::after(status.last.as_ref().map(|last| last.taken_s), interval);
     published.send_replace(Some(status.clone()));
@@ -96,6 +97,7 @@ pub(super) async fn run(
             Err(cause) => (None, BackupRun::now(Some(cause))),
         };
         status.failure.clone_from(&run.failure);
+        status.is_directory_missing = saved.is_none() && writer.is_directory_missing().await;
         match saved {
             Some(saved) if saved.is_complete => {
                 writer.announce(&saved);
@@ -254,6 +256,11 @@ impl Writer<'_> {
         added.await
     }
 
+    async fn is_directory_missing(&self) -> bool {
+        let dir = self.config.dir.clone();
+        self.blocking(move || rivven_disk::exists(&dir)).await == Ok(false)
+    }
+
     async fn on_series<T: Send + 'static>(
         &self,
         work: impl FnOnce(&BackupSeries) -> io::Result<T> + Send + 'static,
@@ -270,7 +277,7 @@ impl Writer<'_> {
         let done = self.tasks.blocking(work).await.map_err(io::Error::other);
         done.flatten().map_err(|error| {
             let remedy = match error.kind() {
-                io::ErrorKind::NotFound => MISSING_DIRECTORY_REMEDY,
+                io::ErrorKind::NotFound => "create the directory, or mount its disk",
                 io::ErrorKind::PermissionDenied => "let the user of this process write there",
                 _ if rivven_disk::is_full(&error) => "make room there, or keep fewer backups",
                 _ => rivven_disk::read_only_remedy(&error).unwrap_or("check the disk"),

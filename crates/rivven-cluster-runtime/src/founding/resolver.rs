@@ -7,9 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_transport::{
-    CallCtx, CallError, PeerIdentity, Transport, internal::causes::says_this_node_rolled_back,
-};
+use rivven_transport::{CallCtx, CallError, PeerIdentity, Transport};
 use rivven_transport_rpc::internal::lock;
 use rivven_types::{NodeId, PeerAddr, internal::Backoff};
 use tokio::{
@@ -210,7 +208,7 @@ fn refusal(node: NodeId, error: &CallError) -> Option<Problem> {
                  member add {node}` and start it with an empty data directory; keep the former one"
             ),
         )),
-        CallError::Unreachable { cause, .. } if says_this_node_rolled_back(cause) => Some(Problem::new(
+        CallError::Superseded { cause } => Some(Problem::new(
             ProblemKind::Superseded,
             format!(
                 "node {node} runs on an old copy of its data directory: {cause}; {}",

@@ -15,6 +15,9 @@ pub struct BackupStatus {
     pub last: Option<SavedBackup>,
     /// Reason why a later attempt has failed. The node tries again every minute.
     pub failure: Option<String>,
+    /// Whether that attempt has found no directory.
+    #[serde(skip)]
+    pub is_directory_missing: bool,
 }
 
 /// Backup of keys in a directory.

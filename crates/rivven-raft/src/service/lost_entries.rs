@@ -13,12 +13,6 @@ use crate::{
     types::{LogId, TypeConfig, term_of},
 };
 
-/// Part of the reason of a node that has stopped because its log is better than that of the leader.
-///
-/// The reason exists only as text: in `RaftStatus::stopped`, and in the reports that nodes send each other. Nodes of
-/// earlier releases write and search for this sentence, so it is part of the protocol and must not change.
-const KEEPS_ENTRIES: &str = "This node is intact and stops to keep them";
-
 /// Stops the node if the request of a current leader contradicts an entry that it knows to be committed.
 pub(super) fn check_leader(
     node: &Inner,
@@ -47,25 +41,21 @@ pub(super) fn check_leader(
         cause,
         "the leader lacks committed entries"
     );
-    node.source.stop(cause.clone());
+    node.source.stop_to_keep_entries(cause.clone());
     Err(stopped(cause))
 }
 
 /// Reason for which a node stops if its `leader` lacks the entry `committed`.
+///
+/// Nodes before 0.1.5 search it for its second sentence, so keep that one.
 fn stop_reason(leader: NodeId, committed: LogId) -> String {
     format!(
         "node {leader}, the leader, lacks entry {} of term {}, which is committed: another node has lost acknowledged \
-         writes. {KEEPS_ENTRIES}. To continue with them, and without the writes since, stop all nodes \
-         and run `rivven-node recover` here; to give them up, rebuild this node with `rivven-node member replace`",
+         writes. This node is intact and stops to keep them. To continue with them, and without the writes since, \
+         stop all nodes and run `rivven-node recover` here; to give them up, rebuild this node with `rivven-node member replace`",
         committed.index,
         term_of(&committed),
     )
-}
-
-/// Whether `reason` says that a node has stopped to keep committed entries which its leader lacks.
-#[must_use]
-pub fn says_node_keeps_entries(reason: &str) -> bool {
-    reason.contains(KEEPS_ENTRIES)
 }
 
 /// Returns whether no log can contain both entries: terms never fall along a log.
@@ -80,15 +70,6 @@ fn contradicts(id: LogId, committed: LogId) -> bool {
 mod tests {
     use super::*;
     use crate::types::log_id;
-
-    #[test]
-    fn the_stop_is_recognised_in_the_reasons_of_this_and_earlier_releases() {
-        assert!(says_node_keeps_entries(&stop_reason(2, log_id(5, 50))));
-        assert!(says_node_keeps_entries(
-            "This node is intact and stops to keep them"
-        ));
-        assert!(!says_node_keeps_entries("the log failed"));
-    }
 
     #[test]
     fn an_entry_contradicts_a_committed_one_if_their_terms_would_fall() {

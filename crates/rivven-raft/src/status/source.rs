@@ -37,6 +37,8 @@ pub(super) struct Life {
     down: Option<Down>,
     divergence: Option<String>,
     is_refilling: bool,
+    /// See [`RaftStatus::keeps_entries`].
+    keeps_entries: bool,
     /// Use of the transport, which the next node may have as soon as this one has stopped.
     claim: Option<Claim>,
 }
@@ -230,6 +232,16 @@ impl StatusSource {
         });
     }
 
+    /// Stops the node because its leader lacks committed entries.
+    pub(crate) fn stop_to_keep_entries(&self, reason: String) {
+        // Set first, so that no reader sees the stop without its cause.
+        self.life.send_if_modified(|life| {
+            life.keeps_entries = true;
+            false
+        });
+        self.stop(reason);
+    }
+
     /// Marks the node as stopped for good. The first reason is kept.
     pub(crate) fn stop(&self, reason: String) {
         self.life.send_if_modified(|life| {
@@ -371,6 +383,7 @@ impl StatusSource {
             state => role(state, lost_quorum),
         };
         let is_refilling = self.life.borrow().is_refilling;
+        let keeps_entries = stopped.is_some() && self.life.borrow().keeps_entries;
         RaftStatus {
             node_id: metrics.id,
             role,
@@ -391,6 +404,7 @@ impl StatusSource {
             snapshot_failure: self.snapshots.borrow().failure(),
             divergence: self.life.borrow().divergence.clone(),
             refilling: is_refilling.then(|| REFILLING.to_owned()),
+            keeps_entries,
             stopped,
         }
     }

@@ -336,6 +336,7 @@ mod tests {
                 divergence: text(2),
                 refilling: text(5),
                 removed: flags[1],
+                keeps_entries: false,
                 stopped: text(3),
             }
         }

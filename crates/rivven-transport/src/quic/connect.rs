@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rivven_transport_rpc::{
-    internal::{Dialler, lock},
+    internal::{Dialler, LinkFault, lock},
     plain_addr,
 };
 use rivven_types::{NodeId, PeerAddr};
@@ -148,7 +148,10 @@ pub(super) async fn reach_until(
         } => None,
     };
     reached.unwrap_or_else(|| match unanswered(shared, remote) {
-        _ if is_mtu_too_small => Err(DialError::Unreachable(mtu_probe::cause(remote))),
+        _ if is_mtu_too_small => Err(DialError::Faulty(
+            LinkFault::MtuTooSmall,
+            mtu_probe::cause(remote),
+        )),
         error => Err(error),
     })
 }

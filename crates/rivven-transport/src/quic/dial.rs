@@ -279,7 +279,7 @@ fn state_after(error: &ConnectionError, cause: String) -> Link {
     if orderly {
         Link::Idle
     } else {
-        Link::Failed(DialError::Unreachable(cause))
+        Link::Failed(DialError::unreachable(explain(error).fault, cause))
     }
 }
 

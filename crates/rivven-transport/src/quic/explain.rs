@@ -5,8 +5,7 @@ use std::{borrow::Cow, fmt, time::Duration};
 use der::DateTime;
 use quinn::{ConnectionError, TransportErrorCode};
 use rivven_transport_pki::internal::WallClock;
-
-use super::causes::{BY_PEER, EXPIRED, REVOKED, UNKNOWN_AUTHORITY};
+use rivven_transport_rpc::internal::LinkFault;
 
 /// Longest text from a peer that is quoted in a message, in characters.
 const MAX_QUOTE: usize = 400;
@@ -16,6 +15,12 @@ const CRYPTO_ERROR: u64 = 0x100;
 
 /// TLS alert for a certificate that has expired or is not valid yet.
 const CERTIFICATE_EXPIRED: u8 = 45;
+
+/// TLS alert for a certificate whose issuer is not trusted.
+const UNKNOWN_AUTHORITY: u8 = 48;
+
+/// TLS alert for a wrong signature, such as that of an authority which only has the name of the trusted one.
+const BAD_SIGNATURE: u8 = 51;
 
 /// Explanation of a closed connection.
 #[derive(Debug)]
@@ -27,6 +32,7 @@ pub(super) struct Explained {
     pub(super) label: &'static str,
     /// Code in the close frame; 0 without one.
     pub(super) code: u64,
+    pub(super) fault: Option<LinkFault>,
 }
 
 impl fmt::Display for Explained {
@@ -48,12 +54,33 @@ pub(super) fn explain(error: &ConnectionError) -> Explained {
         is_refusal,
         label: label(error),
         code,
+        fault: fault(error),
+    }
+}
+
+fn fault(error: &ConnectionError) -> Option<LinkFault> {
+    match error {
+        ConnectionError::TransportError(error) => match alert(error.code.into())? {
+            CERTIFICATE_EXPIRED => Some(LinkFault::CertificateExpired),
+            UNKNOWN_AUTHORITY | BAD_SIGNATURE => Some(LinkFault::OtherAuthority),
+            _ => None,
+        },
+        ConnectionError::ConnectionClosed(frame) => match alert(frame.error_code.into())? {
+            CERTIFICATE_EXPIRED => Some(LinkFault::CertificateExpired),
+            UNKNOWN_AUTHORITY => Some(LinkFault::OtherAuthority),
+            _ => None,
+        },
+        ConnectionError::ApplicationClosed(frame) => {
+            let is_expired = frame.error_code.into_inner() == u64::from(super::close::EXPIRED);
+            is_expired.then_some(LinkFault::CertificateExpired)
+        }
+        _ => None,
     }
 }
 
 /// Whether one side refused the other, and the explanation.
 fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
-    let refused_by_peer = |why: &str| (true, format!("the peer {BY_PEER}: {why}").into());
+    let refused_by_peer = |why: &str| (true, format!("the peer refused this node: {why}").into());
     let text = match error {
         // The end of a TCP connection.
         ConnectionError::TransportError(error) if error.code == TransportErrorCode::NO_ERROR => {
@@ -114,7 +141,7 @@ fn alert(code: u64) -> Option<u8> {
 fn refused(alert: u8, reason: &str) -> String {
     if alert == CERTIFICATE_EXPIRED {
         return format!(
-            "this node refused the peer: its certificate has {EXPIRED} or is not yet valid by the clock of this machine, \
+            "this node refused the peer: its certificate has expired or is not yet valid by the clock of this machine, \
              which says {}; if that is wrong correct it, else replace the certificate",
             current_date()
         );
@@ -139,16 +166,15 @@ fn current_date() -> String {
 /// Explanation of a TLS alert about certificates (RFC 8446, section 6.2).
 fn describe_alert(alert: u8) -> Cow<'static, str> {
     match alert {
-        42 | 43 | 46 | 51 => {
+        42 | 43 | 46 | BAD_SIGNATURE => {
             "it finds this node's certificate unusable; the two may belong to different clusters".into()
         }
-        44 => format!("this node's certificate is {REVOKED}").into(),
+        44 => "this node's certificate is revoked".into(),
         CERTIFICATE_EXPIRED => {
-            format!("this node's certificate has {EXPIRED} or is not yet valid; check the peer's clock too")
-                .into()
+            "this node's certificate has expired or is not yet valid; check the peer's clock too".into()
         }
-        48 => {
-            format!("it {UNKNOWN_AUTHORITY} of this node's certificate; the two belong to different clusters")
+        UNKNOWN_AUTHORITY => {
+            "it does not know the authority of this node's certificate; the two belong to different clusters"
                 .into()
         }
         116 => "it requires a certificate".into(),
@@ -167,18 +193,4 @@ fn quote(text: &str) -> String {
         .map(|c| if c.is_control() { ' ' } else { c })
         .take(MAX_QUOTE)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::quic::causes::{says_certificate_expired, says_certificate_revoked, says_other_authority};
-
-    #[test]
-    fn the_cause_of_a_tls_alert_is_recognised_in_its_explanation() {
-        assert!(says_certificate_expired(&refused(CERTIFICATE_EXPIRED, "")));
-        assert!(says_certificate_expired(&describe_alert(CERTIFICATE_EXPIRED)));
-        assert!(says_certificate_revoked(&describe_alert(44)));
-        assert!(says_other_authority(&describe_alert(48)));
-    }
 }

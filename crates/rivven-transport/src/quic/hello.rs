@@ -13,7 +13,6 @@ use tokio::io::AsyncReadExt as _;
 
 use super::{
     carrier::{RecvStream, SendStream},
-    causes::{EXPIRED, REVOKED, ROLLED_BACK},
     close,
     early_answers::{self, EarlyAnswers},
 };
@@ -66,6 +65,8 @@ pub(super) struct Hello {
 }
 
 /// Reason to refuse a connection. The QUIC close frame carries its code and text.
+///
+/// Peers before 0.1.5 search the text for "its disk was rolled back", "revoked" and "expired", so keep these words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("malformed hello")]
@@ -85,7 +86,7 @@ pub(super) enum Refusal {
     WrongNode { claimed: u64, certified: u64 },
     #[error("node {found} answered where node {expected} was expected")]
     Unexpected { found: u64, expected: u64 },
-    #[error("the peer's boot epoch went back from {latest} to {claimed}: {ROLLED_BACK}")]
+    #[error("the peer's boot epoch went back from {latest} to {claimed}: its disk was rolled back")]
     StaleEpoch { claimed: BootEpoch, latest: BootEpoch },
     #[error("duplicate node id: node {0} is connected with another data directory")]
     DuplicateNode(u64),
@@ -95,9 +96,9 @@ pub(super) enum Refusal {
     TooManyConnections(Subject, String),
     #[error("{0} has been removed from the cluster; add it again, or stop it")]
     Removed(Subject),
-    #[error("the certificate of {0} is {REVOKED}; use a new one with a new key{1}")]
+    #[error("the certificate of {0} is revoked; use a new one with a new key{1}")]
     Revoked(Subject, RevokedBy),
-    #[error("the certificate of {0} has {EXPIRED}; replace it with a new one of the same authority")]
+    #[error("the certificate of {0} has expired; replace it with a new one of the same authority")]
     Expired(Subject),
     #[error(
         "the authority of the certificate of {0} is no longer in ca.pem; use a certificate of the new one"

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use quinn::{ConnectionError, VarInt};
 use rivven_transport_rpc::{
     PeerIdentity,
-    internal::{Dialler, Dispatch as _},
+    internal::{Dialler, Dispatch as _, LinkFault},
     plain_addr,
 };
 use tokio::time::{Instant, timeout_at};
@@ -202,12 +202,14 @@ pub(super) fn failed(
     error: &HelloError,
 ) -> DialError {
     report(shared, (Dialler::Us, remote), connection, error);
-    let (code, text) = match error {
+    let (code, explained) = match error {
         HelloError::Refused(refusal) => {
             let text = refusal.to_string();
             return match refusal {
                 Refusal::Version { .. } | Refusal::OtherCluster { .. } => DialError::Incompatible(text),
                 Refusal::DuplicateNode(_) => DialError::Duplicate(text),
+                Refusal::StaleEpoch { .. } => DialError::Faulty(LinkFault::PeerRolledBack, text),
+                Refusal::Expired(_) => DialError::Faulty(LinkFault::CertificateExpired, text),
                 _ => DialError::Unreachable(text),
             };
         }
@@ -216,17 +218,18 @@ pub(super) fn failed(
         }
         HelloError::Lost(error) => (None, explain(error)),
     };
-    let text = format!("{remote}: {text}");
+    let text = format!("{remote}: {explained}");
     let is_member = shared.is_member();
     match code {
         Some(super::close::DUPLICATE_NODE) => DialError::Duplicate(text),
+        Some(super::close::STALE_EPOCH) => DialError::Superseded(text),
         Some(super::close::SHUTDOWN) => DialError::Leaving,
         Some(super::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
         Some(super::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
         Some(super::close::REMOVED) => DialError::Removed(text),
         Some(super::close::REVOKED) => DialError::Revoked(text),
         Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),
-        Some(_) | None => DialError::Unreachable(text),
+        Some(_) | None => DialError::unreachable(explained.fault, text),
     }
 }
 

@@ -13,7 +13,7 @@ use quinn::udp::UdpSocketState;
 use rivven_transport_rpc::connect_udp_from;
 use tokio::time::sleep;
 
-use super::{causes::PATH_MTU, version_probe::count_answers};
+use super::version_probe::count_answers;
 
 /// The probe starts if a handshake has not completed within this time.
 const DELAY: Duration = Duration::from_millis(400);
@@ -50,5 +50,7 @@ pub(super) fn cause(remote: SocketAddr) -> String {
     } else {
         "1,280"
     };
-    format!("{PATH_MTU} to {remote} is too small: a node runs there, but QUIC needs an MTU of {needed} bytes")
+    format!(
+        "the MTU of the path to {remote} is too small: a node runs there, but QUIC needs an MTU of {needed} bytes"
+    )
 }

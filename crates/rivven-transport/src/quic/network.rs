@@ -12,7 +12,7 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
     PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, Dispatch as _, failures, lock, max_frame},
+    internal::{AcceptTls as _, Dispatch as _, LinkFault, failures, lock, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -340,6 +340,10 @@ impl Network for QuicNetwork {
 
     fn presented(&self) -> Vec<PresentedCertificate> {
         lock(&self.shared.presented).list(WallClock::now().as_secs())
+    }
+
+    fn link_fault(&self, node: NodeId) -> Option<LinkFault> {
+        self.shared.peer(node)?.route(Purpose::Main).fault()
     }
 
     fn client_limit_reached(&self) -> Option<String> {

@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{CallError, internal::Waiting};
+use rivven_transport_rpc::{
+    CallError,
+    internal::{LinkFault, Waiting},
+};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},
@@ -62,6 +65,10 @@ pub(super) enum Link {
 pub(super) enum DialError {
     /// No node answered, or the one that answered refused. A retry may succeed.
     Unreachable(String),
+    /// Like `Unreachable`, with a known cause.
+    Faulty(LinkFault, String),
+    /// The answering node has seen a later start of this node.
+    Superseded(String),
     /// Another process with the node id of this node or of the peer is connected.
     Duplicate(String),
     /// The answering node belongs to another cluster, or has no common protocol version.
@@ -81,9 +88,19 @@ pub(super) enum DialError {
 }
 
 impl DialError {
+    pub(super) fn unreachable(fault: Option<LinkFault>, cause: String) -> Self {
+        match fault {
+            Some(fault) => Self::Faulty(fault, cause),
+            None => Self::Unreachable(cause),
+        }
+    }
+
     pub(super) fn into_call_error(self, node: NodeId) -> CallError {
         match self {
-            Self::Unreachable(cause) | Self::Full(cause) => CallError::Unreachable { node, cause },
+            Self::Unreachable(cause) | Self::Faulty(_, cause) | Self::Full(cause) => {
+                CallError::Unreachable { node, cause }
+            }
+            Self::Superseded(cause) => CallError::Superseded { cause },
             Self::TooManyClients(cause) => CallError::TooManyClients { cause },
             Self::Duplicate(cause) => CallError::DuplicateNode { cause },
             Self::Incompatible(cause) => CallError::Incompatible { cause },
@@ -200,6 +217,16 @@ impl Route {
 
     pub(super) fn has_failed(&self) -> bool {
         matches!(&*self.link.borrow(), Link::Failed(_))
+    }
+
+    /// Cause of the last failure, unless a connection has been made since.
+    pub(super) fn fault(&self) -> Option<LinkFault> {
+        match &*self.link.borrow() {
+            Link::Failed(DialError::Faulty(fault, _)) | Link::Dialing(Some(DialError::Faulty(fault, _))) => {
+                Some(*fault)
+            }
+            _ => None,
+        }
     }
 
     /// Whether an attempt is in progress that follows a failed one, and has had no sign of the peer yet.

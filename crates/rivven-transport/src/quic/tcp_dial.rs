@@ -189,7 +189,7 @@ async fn staggered<A: Clone, F: Future<Output = Result<Connection, DialError>>>(
         next = tokio::select! {
             biased;
             ended = attempts.next() => match ended {
-                Some(Err(DialError::Unreachable(cause))) => {
+                Some(Err(DialError::Unreachable(cause) | DialError::Faulty(_, cause))) => {
                     if !causes.contains(&cause) {
                         causes.push(cause);
                     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind};
-use rivven_transport::internal::causes::says_mtu_too_small;
+use rivven_transport_rpc::internal::LinkFault;
 use rivven_types::NodeId;
 
 use super::speed::slowness;
@@ -31,11 +31,11 @@ const RAISE_MTU: &str =
 pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Option<HealthFinding> {
     let own = survey.report(survey.asked)?;
     let finding = survey.finding(ProblemKind::MemberUnreachable, &[node]);
-    let causes = survey
+    let reported = survey
         .reports()
-        .filter_map(|(_, report)| report.silent.get(&node));
-    let mut causes = [cause].into_iter().chain(causes.map(String::as_str));
-    if let Some(cause) = causes.find(|cause| says_mtu_too_small(cause)) {
+        .filter_map(|(caller, report)| Some((caller, report.silent.get(&node)?.as_str())));
+    let mut causes = [(survey.asked, cause)].into_iter().chain(reported);
+    if let Some((_, cause)) = causes.find(|(caller, _)| has_small_mtu(survey, *caller, node)) {
         // A node that reaches nobody has the small MTU itself.
         let is_alone = survey.reports().count() == 1 && survey.answers.len() > 2;
         let at = if is_alone { survey.asked } else { node };
@@ -55,6 +55,10 @@ pub(super) fn small_packets(survey: &Survey, node: NodeId, cause: &str) -> Optio
         ));
         finding.command("ip link && nft list ruleset").run_on(survey.machine(node))
     })
+}
+
+fn has_small_mtu(survey: &Survey, caller: NodeId, called: NodeId) -> bool {
+    survey.link_fault(caller, called) == Some(LinkFault::MtuTooSmall)
 }
 
 pub(super) fn of(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
@@ -98,7 +102,7 @@ fn cut_links(survey: &Survey, group: &Group) -> Vec<HealthFinding> {
         });
         let (_, caller, called, cause) = calls.min().unwrap_or_default();
         let peers: Vec<NodeId> = peers.into_keys().collect();
-        let remedy = match says_mtu_too_small(cause) {
+        let remedy = match has_small_mtu(survey, caller, called) {
             true => RAISE_MTU,
             false => "Let UDP pass between them in both directions.",
         };

@@ -1,7 +1,6 @@
 //! Findings from the problems that nodes report about themselves.
 
 use rivven_cluster_runtime::{Action, ActionKind, HealthState, ProblemKind, actions_of};
-use rivven_raft::internal::{says_directory_missing, says_node_keeps_entries};
 use rivven_types::NodeId;
 
 use crate::{
@@ -81,6 +80,7 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
         .flat_map(|report| &report.service_findings);
     let of_services = of_services.filter(|found| found.code == problem.code);
     let of_service = of_services.max_by_key(|found| found.message == problem.message);
+    let causes = survey.report(node).map(|report| &report.causes);
     let finding = match problem.kind() {
         // A node that goes on may be the intact one, and must not be replaced.
         Some(kind @ ProblemKind::ReplicasDiffer) if survey.takes_part(node) => {
@@ -89,9 +89,11 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
         }
         Some(kind @ ProblemKind::RaftStopped) => {
             let finding = survey.finding(kind, &[node]);
-            with_cause_of_stop(finding, node, &problem.message)
+            with_cause_of_stop(finding, node, causes.is_some_and(|causes| causes.keeps_entries))
         }
-        Some(kind @ ProblemKind::BackupFailed) if says_directory_missing(&problem.message) => {
+        Some(kind @ ProblemKind::BackupFailed)
+            if causes.is_some_and(|causes| causes.is_backup_dir_missing) =>
+        {
             let finding = survey.finding(kind, &[node]);
             match create_backup_dir(survey, node) {
                 Some(command) => HealthFinding { command, ..finding },
@@ -134,8 +136,12 @@ fn with_advice_of_service(
 }
 
 /// Adds the recovery to a finding about a node that has stopped to keep entries which its leader lacks.
-pub(super) fn with_cause_of_stop(mut finding: HealthFinding, node: NodeId, cause: &str) -> HealthFinding {
-    if says_node_keeps_entries(cause) {
+pub(super) fn with_cause_of_stop(
+    mut finding: HealthFinding,
+    node: NodeId,
+    keeps_entries: bool,
+) -> HealthFinding {
+    if keeps_entries {
         let recover = Action::new(ActionKind::Recover).on(node);
         finding.actions.push(recover.as_last_resort());
     }

@@ -7,10 +7,7 @@ use comfy_table::Table;
 use rivven_admin::{
     CertificateBody, CertificatesBody, IssuedTokenBody, JoinTokensBody, RevokeBody, RevokedBody,
 };
-use rivven_transport::{
-    identity::{CertificateRecord, Holder, date_text},
-    internal::causes::says_certificate_revoked,
-};
+use rivven_transport::identity::{CertificateRecord, Holder, date_text};
 use serde::Serialize;
 
 use super::holder::HolderArgs;
@@ -43,6 +40,9 @@ pub(crate) struct RevokeArgs {
     ask: ChangeArgs,
 }
 
+/// Codes that the holder of a revoked certificate gets over QUIC and over HTTPS.
+const REFUSED_CERTIFICATE: [&str; 2] = ["certificate-revoked", "certificate-refused"];
+
 pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(id) = &args.join_token {
         return revoke_join_token(id, &args.ask, out);
@@ -57,12 +57,17 @@ pub(crate) fn revoke(args: RevokeArgs, out: &mut Output) -> Result<(), Failure> 
     let revoked = args.ask.ask(async |client| match client.revoke(&body).await {
         Ok(done) => Ok(Some((done, client.certificates().await?))),
         // The members have closed the connection before the answer.
-        Err(error) if own.is_some() && error.may_have_happened() => match client.certificates().await {
-            // The code of the error does not tell: it is `no-answer` if the revocation interrupts this call too, and
-            // over HTTPS a removed member gets the same code as the holder of a revoked certificate.
-            Err(refused) if says_certificate_revoked(&refused.to_string()) => Ok(None),
-            _ => Err(error),
-        },
+        Err(error) if own.is_some() && error.may_have_happened() => {
+            // The revocation may interrupt the next call too. The call after that needs a new connection.
+            let probed = match client.certificates().await {
+                Err(interrupted) if interrupted.may_have_happened() => client.certificates().await,
+                probed => probed,
+            };
+            match probed {
+                Err(refused) if REFUSED_CERTIFICATE.contains(&refused.code()) => Ok(None),
+                _ => Err(error),
+            }
+        }
         Err(error) => Err(error),
     })?;
     let Some((done, list)) = revoked else {

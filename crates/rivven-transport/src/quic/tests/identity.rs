@@ -1,14 +1,22 @@
 //! Tests of accepted and refused peers.
 
 use rivven_transport_pki::internal::unchecked;
-use rivven_transport_rpc::Outcome;
+use rivven_transport_rpc::{
+    Outcome,
+    internal::{LinkFault, TransportParts as _},
+};
 use rivven_types::PeerAddr;
 
 use super::*;
 use crate::{identity::Validity, tests::warnings::Warnings};
 
-/// Checks that node 1 refuses `other`, and that both sides log the reason. Returns the error of `other`.
-async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reasons: &[&str]) -> String {
+/// Checks that node 1 refuses `other`, and that both sides log the reason. Returns the cause that `other` reports.
+async fn check_refused(
+    host: NodeIdentity,
+    other: NodeIdentity,
+    code: &str,
+    reasons: &[&str],
+) -> Option<LinkFault> {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let host = start(host);
@@ -28,7 +36,7 @@ async fn check_refused(host: NodeIdentity, other: NodeIdentity, code: &str, reas
     assert!(refusals >= 2, "not both sides have logged it:\n{text}");
     assert!(error.to_string().contains(reasons[0]), "{error}");
     assert_eq!(host.peer(2), None);
-    error.to_string()
+    other.network().link_fault(1)
 }
 
 fn forged(ca: &CertificateAuthority, cluster: u8, node: NodeId, validity: Validity) -> NodeIdentity {
@@ -66,11 +74,10 @@ async fn a_node_of_another_authority_or_cluster_is_refused_with_its_reason() {
             ["another cluster (01010101-", "refused"],
         ),
     ] {
-        let error = check_refused(identity(&ca, 1), other, code, &reasons).await;
+        let fault = check_refused(identity(&ca, 1), other, code, &reasons).await;
         assert_eq!(
-            causes::says_other_authority(&error),
-            code == "unreachable",
-            "{error}"
+            fault,
+            (code == "unreachable").then_some(LinkFault::OtherAuthority)
         );
     }
 }
@@ -139,8 +146,8 @@ async fn a_certificate_that_is_not_valid_now_is_refused_with_its_reason() {
             not_after: Duration::from_secs(start + 3_600),
         };
         let other = forged(&ca, 1, 2, hour);
-        let error = check_refused(identity(&ca, 1), other, "unreachable", &[reason, "refused"]).await;
-        assert!(causes::says_certificate_expired(&error), "{error}");
+        let fault = check_refused(identity(&ca, 1), other, "unreachable", &[reason, "refused"]).await;
+        assert_eq!(fault, Some(LinkFault::CertificateExpired));
     }
 }
 

@@ -355,7 +355,7 @@ async fn a_later_start_supersedes_and_an_earlier_one_is_refused() {
         error.to_string().contains("boot epoch went back from 6 to 5"),
         "{error}"
     );
-    assert!(causes::says_this_node_rolled_back(&error.to_string()), "{error}");
+    assert!(matches!(error, CallError::Superseded { .. }), "{error}");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use clap::Args;
 use rivven_admin::{PartitionBody, PositionBody, internal::endpoints};
-use rivven_cluster::{NodeId, advice::shell_quoted, lifecycle::BackupKind, partition::Rule};
+use rivven_cluster::{NodeId, advice::shell_quoted, lifecycle::BackupKind};
 use serde::Serialize;
 
 use crate::{
@@ -109,16 +109,18 @@ pub(super) fn run(args: &ElectArgs, out: &mut Output) -> Result<(), Failure> {
             let is_unheard =
                 |node: &NodeId| !positions.is_empty() && positions.iter().all(|of| of.node != *node);
             let unheard = one.replicas.iter().copied().filter(is_unheard).collect();
+            let is_replica = node.is_some_and(|node| one.replicas.contains(&node));
             let PartitionBody { topic, partition, .. } = one;
             if let (Some(node), Some(reason), false) = (node, &args.reason, args.plan) {
                 let topic = percent_encoded(&topic);
                 let reason = percent_encoded(reason);
                 let query = format!("topic={topic}&partition={partition}&node={node}&reason={reason}");
                 let elected = client.call(endpoints::ELECT_UNCLEAN.query(query)).await;
-                // The answer has only the text of the rule.
-                if elected
-                    .as_ref()
-                    .is_err_and(|error| error.to_string().contains(&Rule::NotFailed.to_string()))
+                // The election of a replica can break only one rule: that the replica has not failed.
+                if is_replica
+                    && elected
+                        .as_ref()
+                        .is_err_and(|error| error.code() == "illegal-change")
                 {
                     failed = Some((node, format!("{topic}/{partition}")));
                 }
