@@ -43,8 +43,3 @@ const AT_ONCE: usize = 8;
 /// Maximum size of the batches in one chunk, unless a single batch is larger. The limit makes a chunk fit into one call
 /// to a leader.
 const CHUNK_BYTES: usize = 900 << 10;
-
-/// Locks a mutex, and ignores poisoning. Use it only for mutexes whose holders do not panic halfway through a change.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}

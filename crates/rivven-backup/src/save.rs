@@ -16,6 +16,7 @@ use rivven_cluster::{
     unix_ms,
 };
 use rivven_group::GroupError;
+use rivven_types::internal::lock;
 use tokio::sync::Semaphore;
 
 use self::source::{Next, PlannedTopic, Source};
@@ -24,7 +25,6 @@ use crate::{
     backups::Backups,
     directory::{layout::Kind, writer::DirectoryWriter},
     error::ArchiveError,
-    lock,
     manifest::{Chunk, Manifest, SavedPartition, SavedTopic, count},
     options::SaveOptions,
     progress::Progress,

@@ -24,6 +24,7 @@ use rivven_cluster::{
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
     unix_ms,
 };
+use rivven_types::internal::lock;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -34,7 +35,6 @@ use crate::{
     backups::Backups,
     directory::layout::{Kind, Layout},
     error::ArchiveError,
-    lock,
     manifest::{SavedTopic, TopicInfo},
     options::SaveOptions,
     progress::Progress,

@@ -43,7 +43,9 @@ const TICK: Duration = Duration::from_secs(1);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the controller to start a manual rotation.
-const ROTATE_TIMEOUT: Duration = Duration::from_secs(10);
+///
+/// Shorter than that of `rivven-node` for a request, which so learns the cause.
+const ROTATE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Time that a manual rotation waits for an election in progress.
 const ELECTION_WAIT: Duration = Duration::from_secs(5);

@@ -24,8 +24,8 @@ use rivven_transport::{
     join::{JoinToken, MAX_ADDRESSES, MakeTokenError, TOKEN_LIFE, TokenRefusal, TokenSpec},
     methods,
 };
-use rivven_transport_rpc::internal::{lock, unix_ms};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_transport_rpc::internal::unix_ms;
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -40,7 +40,9 @@ const LOG_TARGET: &str = "rivven_cluster::join_tokens";
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for recording a token.
-const ISSUE_TIMEOUT: Duration = Duration::from_secs(10);
+///
+/// Shorter than that of `rivven-node` for a request, which so learns the cause.
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Answer of an issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

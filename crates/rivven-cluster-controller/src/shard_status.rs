@@ -12,7 +12,8 @@ use rivven_cluster_runtime::{
 };
 use rivven_partition::TopicName;
 use rivven_transport::{CallCtx, Lifecycle, Rejection};
-use rivven_transport_rpc::internal::{Phases as _, lock};
+use rivven_transport_rpc::internal::Phases as _;
+use rivven_types::internal::lock;
 
 /// Time that the shards without a successor get to close at a shutdown.
 const CLOSE_TIME: Duration = Duration::from_secs(30);

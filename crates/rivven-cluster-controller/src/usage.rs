@@ -12,8 +12,7 @@ use rivven_cluster_peers::peers::Peers;
 use rivven_cluster_runtime::context::Context;
 use rivven_partition::{InSyncRule, Node, NodeStatus, PartitionMap, ReplicaLoad, Usage};
 use rivven_transport::{CallCtx, CallError};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 
 use self::wire::{AskUsage, Detail, MAX_PAGE_REPLICAS, Question};
 

@@ -25,8 +25,7 @@ use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_partition::{NodeStatus, PartitionState};
 use rivven_raft::{RaftNode, RaftStatus};
 use rivven_transport::{PeerStatus, gossip_keys::KeyRingStore};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::sync::watch::Sender;
 
 use self::{

@@ -12,8 +12,8 @@ use futures_util::future::{join_all, select_all};
 use rivven_cluster_runtime::members::MAX_CALLING_MEMBERS;
 use rivven_raft::RaftStatus;
 use rivven_transport::{CallCtx, CallError, Method, Router, Transport, methods};
-use rivven_transport_rpc::internal::{TransportParts as _, lock, unix_ms};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::{TransportParts as _, unix_ms};
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
 use self::clocks::{Clocks, Now};

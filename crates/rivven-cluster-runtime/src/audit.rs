@@ -25,8 +25,8 @@ use rivven_cluster_config::{
     validate::CheckedConfig,
 };
 use rivven_transport::{Refused, Router};
-use rivven_transport_rpc::internal::{lock, unix_ms};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::unix_ms;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},

@@ -9,7 +9,6 @@ mod entries;
 mod entry;
 pub(super) mod problem;
 pub(super) mod problems;
-pub(crate) mod span;
 
 pub(crate) use self::entry::Impairs;
 pub use self::{action::shell_quoted, entries::ProblemKind, entry::HealthState};

@@ -21,8 +21,8 @@ use rivven_partition::Start;
 use rivven_raft::RaftStatus;
 use rivven_swim::SwimNode;
 use rivven_transport::{CallError, Lifecycle, LocalIdentity, Router, Transport, identity::IdentityWatch};
-use rivven_transport_rpc::internal::{TransportParts as _, lock};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_transport_rpc::internal::TransportParts as _;
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{sync::watch, time::Sleep};
 
 use crate::{ClusterStatus, Phase, catalogue::root_causes, machine::Machine};

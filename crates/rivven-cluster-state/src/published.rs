@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use rivven_kv::KvUse;
 use rivven_partition::{Node, PartitionState};
 use rivven_transport::{LocalIdentity, identity::ApiSecretHash, join::TokenBook};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::sync::watch;
 
 use crate::{

@@ -7,7 +7,8 @@ use std::{
 };
 
 use rivven_cluster_runtime::machine::Machine;
-use rivven_transport_rpc::internal::{lock, simulate_clock};
+use rivven_transport_rpc::internal::simulate_clock;
+use rivven_types::internal::lock;
 
 /// Simulated machines, keyed by data directory. Only directories on a simulated disk can be registered, so a node on a
 /// real disk never finds an entry.

@@ -48,7 +48,8 @@ use rivven_transport::{
     identity::{IdentityWatch, NodeIdentity},
     random_bytes,
 };
-use rivven_transport_rpc::internal::{Dispatch as _, Phases as _, lock};
+use rivven_transport_rpc::internal::{Dispatch as _, Phases as _};
+use rivven_types::internal::lock;
 use tokio::{sync::watch, time::timeout};
 
 /// Function that adds the first services to a node, before Raft starts.

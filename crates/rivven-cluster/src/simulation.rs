@@ -11,8 +11,7 @@ use std::{
 use rivven_cluster_client::{Client, ClientError, client::DEFAULT_TIMEOUT};
 use rivven_cluster_controller::Lead;
 use rivven_transport::Transport;
-use rivven_transport_rpc::internal::lock;
-use rivven_types::PeerAddr;
+use rivven_types::{PeerAddr, internal::lock};
 
 use crate::{Cluster, WeakCluster};
 

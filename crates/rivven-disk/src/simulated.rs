@@ -16,9 +16,11 @@ use std::{
 
 pub(crate) use self::state::Access;
 pub use self::state::DiskCounts;
+use rivven_types::internal::lock;
+
 use self::{
     guard::Guard,
-    state::{PAGE, State, Volume, lock},
+    state::{PAGE, State, Volume},
 };
 
 /// First byte of the path of a simulated disk. Real paths cannot contain it, so code that bypasses this crate fails

@@ -35,8 +35,3 @@ pub use groups::{
 pub use service::{serve, state::METRICS};
 pub use types::{Assignment, MemberId, Offset, PartitionId, Subscription};
 pub use worker::{Worker, claim::Claim};
-
-/// Locks `mutex`, and ignores poisoning. A panic under the lock has ended its task, and the task's owner reports that.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}

@@ -8,6 +8,7 @@ use rivven_cluster::{
     calls::{Requester, Retry},
     transport::{CallCtx, CallError, Lifecycle, TaskGroup},
 };
+use rivven_types::internal::lock;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -15,7 +16,6 @@ use tokio::{
 
 use crate::{
     error::GroupError,
-    lock,
     record::HEAD,
     wire::{Answer, Heartbeat, NO_COORDINATOR, Request},
 };

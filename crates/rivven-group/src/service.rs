@@ -15,12 +15,12 @@ use rivven_cluster::{
     identity::Rights,
     transport::{CallCtx, CallError, Rejection},
 };
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use self::state::Service;
 use crate::{
     coordinator::Room,
-    lock,
     record::{HEAD, Head, decode},
     wire::{Heartbeat, NO_COORDINATOR, Reply, Request},
 };

@@ -8,6 +8,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use rivven_cluster::transport::{Lifecycle, random_bytes};
+use rivven_types::internal::lock;
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -22,7 +23,6 @@ use self::{
 use crate::{
     error::GroupError,
     groups::Group,
-    lock,
     types::{MemberId, Subscription},
     wire::{Answer, Request, Step},
 };

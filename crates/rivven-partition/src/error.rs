@@ -1,6 +1,6 @@
 //! [`PartitionError`]: reasons for refusing a command or a placement.
 
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_types::{BootEpoch, InstanceId, NodeId, internal::rounded_size};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -8,7 +8,6 @@ use crate::{
     MAX_BOOT_EPOCH, MAX_CHANGES_PER_COMMAND, MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_INSTANCES_PER_NODE,
     MAX_NODES, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REASON_LEN, MAX_REPLICATION_FACTOR,
     MAX_TOPIC_NAME_LEN, MAX_TOPICS, MAX_WEIGHT, MAX_ZONE_LEN, RebalanceStatus, SettingError, TopicId,
-    settings::units::rounded_size,
 };
 
 /// Reason for refusing a command.

@@ -12,9 +12,9 @@ mod node;
 mod nodes;
 mod place;
 mod plan;
+mod policy;
 mod rebalance;
 mod reconcile;
-mod settings;
 mod state;
 #[cfg(test)]
 mod testing;
@@ -42,13 +42,12 @@ pub use plan::{
     progress::{NodeProgress, progress},
     sizes::{PlanSizes, PlannedNode},
 };
+pub use policy::{Liveness, Policy};
 pub use rebalance::{Rebalance, RebalanceStatus};
 pub use reconcile::{Reconciler, reconcile};
-pub use settings::policy::{InSyncRule, Liveness, Policy};
-pub use settings::quotas::Quotas;
-pub use settings::{
-    Effective, SettingError, Settings, ZoneRule,
-    keys::{KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, Scope},
+pub use rivven_settings::{
+    Effective, InSyncRule, KEYS, Key, LEVEL_2_KEYS, LEVEL_4_KEYS, Quotas, Scope, SettingError, Settings,
+    ZoneRule,
 };
 pub use state::PartitionState;
 pub use topic::Topic;
@@ -66,5 +65,5 @@ pub type Spread = Imbalance;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::map::{Routing, leader_history::LeaderChanges};
-    pub use crate::{plan::progress::awaited_nodes, settings::units::rounded_size};
+    pub use crate::plan::progress::awaited_nodes;
 }

@@ -1,5 +1,10 @@
 //! Limits of this crate, and the behaviour at each.
 
+pub use rivven_settings::{
+    LEADER_IMBALANCE_PERCENT, LEADER_RETURN_HOLD_MS, MAX_OWN_SETTINGS, MAX_REPLICATION_FACTOR,
+    MAX_SETTING_KEY_LEN, MAX_SETTING_VALUE_LEN, MOVES_IN_FLIGHT, MOVES_IN_FLIGHT_PER_NODE, REBUILD_HOLD_MS,
+};
+
 /// Maximum number of registered nodes, including removed ones; further ones are refused.
 pub const MAX_NODES: usize = 10_000;
 
@@ -13,9 +18,6 @@ pub const MAX_PARTITIONS: usize = 1_000_000;
 ///
 /// With [`MAX_REPLICATION_FACTOR`] the command that creates the topic stays below 3 MiB.
 pub const MAX_PARTITIONS_PER_TOPIC: u32 = 16_384;
-
-/// Maximum number of replicas of a partition.
-pub const MAX_REPLICATION_FACTOR: u16 = 15;
 
 /// Default number of replicas of a partition.
 pub const DEFAULT_REPLICATION_FACTOR: u16 = 3;
@@ -43,15 +45,6 @@ pub const MAX_ENDPOINTS: usize = 16;
 
 /// Maximum length of an endpoint name in bytes.
 pub const MAX_ENDPOINT_NAME_LEN: usize = 64;
-
-/// Maximum length of a setting's key in bytes.
-pub const MAX_SETTING_KEY_LEN: usize = 64;
-
-/// Maximum length of a setting's value in bytes.
-pub const MAX_SETTING_VALUE_LEN: usize = 1_024;
-
-/// Maximum number of application-defined settings per topic or cluster.
-pub const MAX_OWN_SETTINGS: usize = 64;
 
 /// Maximum number of partitions that one command changes; a longer batch is refused.
 pub const MAX_CHANGES_PER_COMMAND: usize = 16_384;
@@ -83,25 +76,14 @@ pub const MAX_STATUS_CHANGES_PER_RECONCILE: usize = 1_024;
 /// Maximum number of leaderships that one call of [`reconcile`](crate::reconcile) moves for balance.
 pub const MAX_LEADER_MOVES_PER_RECONCILE: usize = 1_024;
 
-/// Imbalance that triggers leader balancing, in percent of the mean.
-///
-/// Balancing continues below this threshold, and the difference prevents leaderships from oscillating.
-pub const LEADER_IMBALANCE_PERCENT: u64 = 10;
-
 /// Imbalance in number of leaders that is always tolerated, whatever the mean.
 pub const LEADER_IMBALANCE_MIN: u64 = 2;
-
-/// Time in ms that a node must be back before balancing gives it leaders, so that a flapping node gets none.
-pub const LEADER_RETURN_HOLD_MS: u64 = 5_000;
 
 /// Default lease of partition leaders in ms, until the controller records a [`LeaderLease`](crate::LeaderLease).
 pub const LEADER_LEASE_MS: u64 = 2_000;
 
 /// Maximum lease of partition leaders in ms.
 pub const MAX_LEADER_LEASE_MS: u64 = 600_000;
-
-/// Default time in ms that a node must be down before its replicas are rebuilt elsewhere.
-pub const REBUILD_HOLD_MS: u64 = 600_000;
 
 /// Time in ms after a failure within which another failure counts as flapping.
 pub const FLAP_MEMORY_MS: u64 = 3_600_000;
@@ -111,9 +93,3 @@ pub const MAX_FLAPS: u32 = 6;
 
 /// Maximum number of flaps that delay rebuilding replicas. Each doubles the delay, up to eightfold.
 pub const MAX_REBUILD_FLAPS: u32 = 3;
-
-/// Default maximum number of concurrent partition moves.
-pub const MOVES_IN_FLIGHT: usize = 256;
-
-/// Default maximum number of concurrent partition moves to one node.
-pub const MOVES_IN_FLIGHT_PER_NODE: usize = 64;

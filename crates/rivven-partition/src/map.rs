@@ -201,10 +201,7 @@ impl PartitionMap {
     /// Effective settings of the cluster, including defaults.
     #[must_use]
     pub const fn effective(&self) -> Effective<'_> {
-        Effective {
-            topic: None,
-            cluster: &self.settings,
-        }
+        Effective::new(None, &self.settings)
     }
 
     /// Recorded lease of partition leaders. `None` until level 2 of the feature `rivven` is finalised and the
@@ -344,10 +341,7 @@ impl<'a> TopicRef<'a> {
     /// Effective settings of the topic, including cluster settings and defaults.
     #[must_use]
     pub const fn effective(self) -> Effective<'a> {
-        Effective {
-            topic: Some(&self.topic.settings),
-            cluster: &self.map.settings,
-        }
+        Effective::new(Some(&self.topic.settings), &self.map.settings)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     DEFAULT_REPLICATION_FACTOR, Effective, PartitionCommand, PartitionError, PartitionState, Scope, Settings,
     Usage, ZoneRule,
     map::usage::FILL_PERCENT,
-    settings::policy::Liveness,
+    policy::Liveness,
     topic::{check_counts, name::TopicName},
 };
 
@@ -121,10 +121,7 @@ pub fn place_with(
         .iter()
         .map(|(key, value)| (key.clone(), Some(value.clone())));
     let settings = Settings::default().with(Scope::Topic, &settings.collect())?;
-    let effective = Effective {
-        topic: Some(&settings),
-        cluster: state.map().settings(),
-    };
+    let effective = Effective::new(Some(&settings), state.map().settings());
     let wanted = Requirements {
         replication_factor,
         allow_fewer: spec.allow_fewer_replicas,

@@ -30,8 +30,7 @@ use self::{
 };
 use crate::{
     MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionError, PartitionMap, PartitionState, PlannedMove,
-    TopicId, Usage, cell::Slot, ids::PartitionKey, map::usage::FILL_PERCENT, nodes::Nodes,
-    settings::policy::Liveness,
+    TopicId, Usage, cell::Slot, ids::PartitionKey, map::usage::FILL_PERCENT, nodes::Nodes, policy::Liveness,
 };
 
 pub use self::options::PlanOptions;

@@ -30,7 +30,7 @@ use crate::{
     PartitionState, RebalanceCommand, RebalanceStatus, Start, TopicId, Usage,
     cell::Cell,
     ids::PartitionKey,
-    settings::policy::{Liveness, Policy},
+    policy::{Liveness, Policy},
 };
 
 /// Time in ms that a drained node has to return after it was stopped, before it counts as down.

@@ -15,6 +15,8 @@ mod topics;
 
 use std::sync::Arc;
 
+use rivven_settings::internal::Known;
+
 use crate::{
     Applied, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,
     cell::{Cell, MovePhase, Slot, condition::ReplicaCommand},
@@ -23,7 +25,6 @@ use crate::{
         history::{Changed, History},
         leader_history::LeaderHistory,
     },
-    settings::Known,
 };
 
 /// Nodes, topics and partitions, identical on every member at the same log index.

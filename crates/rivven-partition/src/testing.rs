@@ -8,8 +8,9 @@ use crate::{
     NodeAddrs, NodeStatus, PartitionCommand, PartitionMap, PartitionState, Registration, TopicRef, TopicSpec,
     internal::{LeaderChanges, Routing as _},
     map::history::ordered,
-    place, reconcile,
-    settings::policy::Liveness,
+    place,
+    policy::Liveness,
+    reconcile,
 };
 
 pub(crate) type Members = BTreeMap<NodeId, Liveness>;

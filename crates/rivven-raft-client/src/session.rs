@@ -15,7 +15,8 @@ use rivven_raft_proto::{
     ProposeError, SESSION_WINDOW, SessionId, StateMachine,
     system::{SystemCommand, SystemResponse},
 };
-use rivven_transport_rpc::{Outcome, internal::lock};
+use rivven_transport_rpc::Outcome;
+use rivven_types::internal::lock;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{

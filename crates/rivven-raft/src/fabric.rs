@@ -7,10 +7,8 @@ use std::{
 
 use rivven_raft_proto::StartError;
 use rivven_raft_store_impl::NodeDir;
-use rivven_transport_rpc::{
-    LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport, internal::lock,
-};
-use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr};
+use rivven_transport_rpc::{LocalIdentity, MemoryNetwork, MemoryNetworkError, Router, Transport};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, PeerAddr, internal::lock};
 use tokio::runtime;
 
 use crate::runtime::scope::entropy;

@@ -17,6 +17,7 @@ pub use crate::offline::restore::read_backup;
 pub use crate::offline::restore::restore_in_place;
 pub use crate::{
     backup::attachments::{Attachment, WithAttachments, restored_path, service_attachment},
+    snapshots::rate::SnapshotRate,
     state::applied::Consumer,
 };
 pub use crate::{core::network::heartbeat::skipped_heartbeats, node::membership::contacts::ask_in_turn};

@@ -30,53 +30,104 @@ mod status;
 mod types;
 mod wire;
 
-pub use self::core::tick::TICK_INTERVAL;
-pub use backup::{Backup, BackupError};
 pub use builder::RaftBuilder;
-pub use fabric::Fabric;
-pub use metrics::METRICS;
-pub use node::{
-    RaftNode,
-    features::{FeatureLevels, FeatureView},
-    kv_watch::KvWatch,
-    membership::{JoinAs, MemberChanged, ask_to_join},
-    outcomes::{Outcomes, RequestOutcomes},
-};
-pub use offline::{
-    BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError, RecoveryPlan,
-    RestoreAs, check_dir, plan_recovery, recover, restore_backup, verify_backup, verify_log,
-};
-pub use snapshots::rate::MIN_SNAPSHOT_RATE;
-pub use status::{Leadership, NoLeader, RaftStatus, RaftWatch, Role, StatusChange, StatusUpdate};
-
-#[cfg(feature = "signed-backups")]
-pub use offline::{restore_backup_from, verify_backup_from};
-pub use rivven_kv::{
-    CompareTarget, Comparison, KeyRange, KvChanges, KvCommand, KvCompare, KvEntry, KvEvent, KvLease, KvOp,
-    KvOpResult, KvPage, KvQuery, KvQuotas, KvReadError, KvResponse, KvStore, KvTxn, KvUse, LeaseId, Lifetime,
-    MAX_DELETED_KEYS, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, MAX_KEY_BYTES, MAX_LEASE_KEYS, MAX_LEASE_TTL_MS,
-    MAX_LEASES, MAX_TXN_OPS, MAX_TXN_READ_BYTES, MAX_VALUE_BYTES, MIN_LEASE_TTL_MS, Refusal,
-};
-pub use rivven_raft_client::{Client, ConnectError, KvClientWatch, ProposalId, ProposeOptions, Session};
+pub use node::RaftNode;
+pub use rivven_raft_client::{Client, ConnectError};
 pub use rivven_raft_proto::{
-    ApplyCtx, CLIENT_SESSIONS, ClientLimits, CommandObserver, Consistency, Digest, FinalizeError,
-    InitializeError, KvUpdate, KvWatchError, MAX_COMMAND_BYTES, MAX_FEATURES, MAX_KEPT_REPLY_BYTES,
-    MAX_REFOUNDINGS, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS, MAX_SESSIONS, MIN_SESSION_TTL_MS,
-    MemberError, MemberOptions, ObservedCommand, ObservedResult, OwnChange, ProposeError, REFOUNDING_GAP,
-    RESERVED_SESSIONS, RIVVEN_FEATURE, RIVVEN_LEVEL, RaftConfig, Read, ReadError, Refounding,
-    RefoundingCause, SESSION_WINDOW, SessionId, StartError, StateMachine, TransferError, WatchFrom,
-    system::membership::{
-        DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_MEMBERSHIP_EVENTS, MAX_PRIORITY, MemberChange,
-        MemberInfo, MemberRefusal, MemberRole, MemberStanding, MemberStep, MembershipEvent,
-        MembershipEventKind, MembershipPlan, MembershipView, QuorumState, Replace, StepBlocker,
-    },
+    ApplyCtx, Consistency, InitializeError, MAX_COMMAND_BYTES, ProposeError, RaftConfig, Read, ReadError,
+    StartError, StateMachine,
 };
-pub use rivven_raft_store_impl::{
-    DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, METRICS as LOG_METRICS, NodeDir, NodeDirError,
-    PartialDir, SimulatedDisk, SnapshotError, StoreError,
+pub use rivven_transport_rpc::Outcome;
+pub use rivven_types::{NodeId, PeerAddr};
+pub use status::{RaftStatus, Role};
+
+// Released programs name these items at the root. Without `no_inline`, the first page would list them all.
+#[doc(no_inline)]
+pub use self::{
+    features::*, keys::*, membership::*, monitoring::*, recovery::*, sessions::*, storage::*, wiring::*,
 };
-pub use rivven_transport_rpc::{MemoryNetwork, Outcome, TaskGroup, identity::Role as CallerRole};
-pub use rivven_types::{InstanceId, NodeId, PeerAddr};
+
+/// The key-value store that a node runs unless it is given a [`StateMachine`], with its transactions, leases and watches.
+pub mod keys {
+    pub use crate::node::kv_watch::KvWatch;
+    pub use rivven_kv::{
+        CompareTarget, Comparison, KeyRange, KvChanges, KvCommand, KvCompare, KvEntry, KvEvent, KvLease,
+        KvOp, KvOpResult, KvPage, KvQuery, KvQuotas, KvReadError, KvResponse, KvStore, KvTxn, KvUse, LeaseId,
+        Lifetime, MAX_DELETED_KEYS, MAX_HISTORY_BYTES, MAX_HISTORY_EVENTS, MAX_KEY_BYTES, MAX_LEASE_KEYS,
+        MAX_LEASE_TTL_MS, MAX_LEASES, MAX_TXN_OPS, MAX_TXN_READ_BYTES, MAX_VALUE_BYTES, MIN_LEASE_TTL_MS,
+        Refusal,
+    };
+    pub use rivven_raft_client::KvClientWatch;
+    pub use rivven_raft_proto::{KvUpdate, KvWatchError, WatchFrom};
+}
+
+/// Sessions, by which a repeated proposal is applied once, and the limits of clients.
+pub mod sessions {
+    pub use crate::core::tick::TICK_INTERVAL;
+    pub use rivven_raft_client::{ProposalId, ProposeOptions, Session};
+    pub use rivven_raft_proto::{
+        CLIENT_SESSIONS, ClientLimits, MAX_KEPT_REPLY_BYTES, MAX_SESSION_REPLY_BYTES, MAX_SESSION_TTL_MS,
+        MAX_SESSIONS, MIN_SESSION_TTL_MS, RESERVED_SESSIONS, SESSION_WINDOW, SessionId,
+    };
+    pub use rivven_transport_rpc::identity::Role as CallerRole;
+}
+
+/// Joining, changes of the members, and transfers of the leadership.
+pub mod membership {
+    pub use crate::node::membership::{JoinAs, MemberChanged, ask_to_join};
+    pub use rivven_raft_proto::{
+        MemberError, MemberOptions, TransferError,
+        system::membership::{
+            DEFAULT_PRIORITY, JoinRequest, MAX_MEMBERS, MAX_MEMBERSHIP_EVENTS, MAX_PRIORITY, MemberChange,
+            MemberInfo, MemberRefusal, MemberRole, MemberStanding, MemberStep, MembershipEvent,
+            MembershipEventKind, MembershipPlan, MembershipView, QuorumState, Replace, StepBlocker,
+        },
+    };
+    pub use rivven_types::InstanceId;
+}
+
+/// Feature levels, by which a group is upgraded node by node.
+pub mod features {
+    pub use crate::node::features::{FeatureLevels, FeatureView};
+    pub use rivven_raft_proto::{FinalizeError, MAX_FEATURES, RIVVEN_FEATURE, RIVVEN_LEVEL};
+}
+
+/// The data directory of a node, its space, and a simulated disk.
+pub mod storage {
+    pub use crate::snapshots::rate::MIN_SNAPSHOT_RATE;
+    pub use rivven_raft_store_impl::{
+        DiskPace, DiskReserve, DiskStats, DiskUsage, LogActivity, NodeDir, NodeDirError, PartialDir,
+        SimulatedDisk, SnapshotError, StoreError,
+    };
+}
+
+/// Backups and their restore, checks of a stopped node, and the recovery of a lost quorum.
+pub mod recovery {
+    pub use crate::backup::{Backup, BackupError};
+    pub use crate::offline::{
+        BackupReport, BackupSignature, DirCheck, LogCheck, LogPosition, MemberEntry, OfflineError,
+        RecoveryPlan, RestoreAs, check_dir, plan_recovery, recover, restore_backup, verify_backup,
+        verify_log,
+    };
+    #[cfg(feature = "signed-backups")]
+    pub use crate::offline::{restore_backup_from, verify_backup_from};
+    pub use rivven_raft_proto::{MAX_REFOUNDINGS, REFOUNDING_GAP, Refounding, RefoundingCause};
+}
+
+/// Watches of [`RaftStatus`], metrics, digests of replicas, and observers of applied commands.
+pub mod monitoring {
+    pub use crate::metrics::METRICS;
+    pub use crate::node::outcomes::{Outcomes, RequestOutcomes};
+    pub use crate::status::{Leadership, NoLeader, RaftWatch, StatusChange, StatusUpdate};
+    pub use rivven_raft_proto::{CommandObserver, Digest, ObservedCommand, ObservedResult, OwnChange};
+    pub use rivven_raft_store_impl::METRICS as LOG_METRICS;
+}
+
+/// The network and the tasks on which a node runs.
+pub mod wiring {
+    pub use crate::fabric::Fabric;
+    pub use rivven_transport_rpc::{MemoryNetwork, TaskGroup};
+}
 
 /// Former name of [`LogPosition`].
 #[deprecated(note = "renamed to `LogPosition`")]

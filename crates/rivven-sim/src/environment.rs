@@ -12,10 +12,10 @@ use std::{
 use rivven_cluster::Profile;
 use rivven_disk::SimulatedFiles;
 use rivven_raft::MemoryNetwork;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 
 use self::panics::Panics;
-use crate::{Trace, mutex::lock};
+use crate::Trace;
 
 /// Start of the lines that the process of a seed addresses to the user, also if it passes.
 pub(crate) const NOTE: &str = "rivven-sim: ";

@@ -41,7 +41,6 @@ mod keys;
 pub mod linear;
 mod machine;
 mod model;
-mod mutex;
 mod node;
 mod process;
 mod rng;

@@ -20,14 +20,13 @@ use rivven_cluster::{
     simulation::{self, Observed},
 };
 use rivven_disk::{SimulatedFiles, SimulatedVolume};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 
 use self::program_disk::ProgramDisk;
 use crate::{
     Node,
     environment::{Environment, gossip_addr, quic_addr},
     model::{Boot, Computer, System},
-    mutex::lock,
     rng::Chance,
 };
 

@@ -14,9 +14,10 @@ use std::{
     time::Duration,
 };
 
+use rivven_types::internal::lock;
 use tokio::runtime::Builder;
 
-use crate::{Trace, World, environment::NOTE, mutex::lock};
+use crate::{Trace, World, environment::NOTE};
 
 /// Variable with the seed and the [`Call`] that a process simulates.
 const CHILD: &str = "RIVVEN_SIM_CHILD";

@@ -14,7 +14,7 @@ use rivven_cluster::{Client, Profile, identity, simulation};
 use rivven_disk::SimulatedFiles;
 use rivven_raft::{MemoryNetwork, TaskGroup};
 use rivven_transport::{LinkProfile, LocalIdentity, Router, identity::Role};
-use rivven_types::{BootEpoch, ClusterId, InstanceId};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, internal::lock};
 use tokio::{
     task::AbortHandle,
     time::{sleep, timeout},
@@ -27,7 +27,6 @@ use crate::{
     keys::Keys,
     machine::{Machine, Program, WholeNode},
     model::Site,
-    mutex::lock,
     rng::Chance,
 };
 

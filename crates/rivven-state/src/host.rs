@@ -14,7 +14,7 @@ use futures_util::{
     future::{BoxFuture, join_all},
 };
 use rivven_cluster::{
-    raft::internal::GroupControl as _,
+    raft::internal::{GroupControl as _, SnapshotRate},
     services::{BackupPart, Service, ServiceBudget, ServiceReport},
 };
 use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use self::{redirect::Redirect, replicas::Replicas, watches::Watches};
 use crate::{
     local::{Clock, Common, Level},
-    replica::{Declared, Pace, Replica},
+    replica::{Declared, Replica},
 };
 
 /// Timeouts at shutdown: `SYNC_TIMEOUT` for the program to sync a state, and `CLOSE_TIMEOUT` for it to close the state.
@@ -45,7 +45,7 @@ impl fmt::Debug for Host {
 
 impl Host {
     pub(crate) fn start(node: HostParts, states: Vec<Declared>) -> Arc<Self> {
-        let pace = Arc::new(Pace::new(node.context.config.max_snapshot_rate));
+        let pace = Arc::new(SnapshotRate::new(node.context.config.max_snapshot_rate));
         let node = Arc::new(node);
         let common = Common {
             clock: Clock::new(&node),

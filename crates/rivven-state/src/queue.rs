@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{raft::internal::Consumer, transport::admission::Admission};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,

@@ -14,7 +14,6 @@ mod mend;
 #[cfg(test)]
 mod model;
 mod offline;
-mod pace;
 mod query;
 mod quota;
 mod readers;
@@ -31,20 +30,18 @@ mod verdict;
 
 use std::sync::Arc;
 
+use rivven_cluster::raft::internal::SnapshotRate;
 use tokio::sync::mpsc;
 
+pub(crate) use self::data::{Declared, Replica};
 pub use self::offline::{FileCheck, check_files};
-pub(crate) use self::{
-    data::{Declared, Replica},
-    pace::Pace,
-};
 use crate::{
     group::founding,
     local::{Common, Local},
 };
 
 impl Replica {
-    pub(crate) fn start(state: Declared, common: Common, pace: &Arc<Pace>) -> Arc<Self> {
+    pub(crate) fn start(state: Declared, common: Common, pace: &Arc<SnapshotRate>) -> Arc<Self> {
         let local = Local::new(state.name, state.program.version, common);
         let replica = Arc::new(Self::new(local, state.opener, state.program, pace));
         let tasks = &replica.local.node.tasks;

@@ -19,16 +19,17 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, Either, join_all, select},
 };
-use rivven_types::{NodeId, PeerAddr, internal::SplitMix64};
+use rivven_types::{
+    NodeId, PeerAddr,
+    internal::{SplitMix64, lock},
+};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     AddressAnswer, CallCtx, CallError, LinkEstimate, LocalIdentity, MethodSpec, Network, Outcome,
     PeerIdentity, PeerStatus, TaskGroup, TransferPipe, TransferSpec, Transport,
     identity::{PresentedCertificate, Revocations},
-    mutex::lock,
-    network::TransportParts as _,
-    network::link_fault::LinkFault,
+    network::{TransportParts as _, link_fault::LinkFault},
 };
 
 /// Interval at which a blocked frame of a transfer checks whether the cut has ended.

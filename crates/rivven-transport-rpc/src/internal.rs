@@ -9,7 +9,6 @@ pub use crate::{
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
     method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
-    mutex::lock,
     network::{TransportParts, link_fault::LinkFault, tls::AcceptTls},
     router::Dispatch,
     stream::{

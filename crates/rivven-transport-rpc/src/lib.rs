@@ -11,7 +11,6 @@ mod limits;
 mod memory;
 mod method;
 mod metrics;
-mod mutex;
 mod network;
 mod peer;
 mod router;

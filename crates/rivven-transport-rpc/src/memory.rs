@@ -24,9 +24,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 
-use crate::{LocalIdentity, Router, TaskGroup, Transport, identity::Role, mutex::lock};
+use crate::{LocalIdentity, Router, TaskGroup, Transport, identity::Role};
 use call::MemoryTransport;
 use endpoint::Endpoint;
 use hub::{Hub, SharedHub};

@@ -17,10 +17,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use rivven_metrics::{Counter, Histogram, counter, histogram};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::Instant;
 
-use crate::{CallError, Class, mutex::lock};
+use crate::{CallError, Class};
 use names::{
     CALL_SECONDS, CALLS, CALLS_STARTED, DROPPED, OPENED, OPENED_BYTES, RECEIVED_BYTES, SEALED, SEALED_BYTES,
     SENT_BYTES, SERVED, SERVED_SECONDS, SERVED_STARTED, describe,

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::Instant;
 
 use self::link_fault::LinkFault;
@@ -25,7 +25,6 @@ use crate::{
     identity::{PresentedCertificate, Revocations},
     limits::pause::PauseLimit,
     metrics::{CallMetrics, CallSide},
-    mutex::lock,
     router::{
         Router,
         claim::{Claim, Claims},

@@ -2,11 +2,15 @@
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 
+mod close;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod https;
 pub mod join;
+mod limits;
 mod quic;
+mod tcp;
 #[cfg(test)]
 mod tests;
 
@@ -15,11 +19,12 @@ mod tests;
 pub mod internal {
     pub use rivven_transport_pki::internal::{AuthorityRecord, IdentityDetails};
 
-    pub use crate::quic::tcp_options::prepare_for_client;
+    pub use crate::tcp::options::prepare_for_client;
 }
 
+pub use https::TlsClient;
 pub use quic::{
-    BindError, Carrier, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, TlsClient, UdpBuffers,
+    BindError, Carrier, QuicKeys, QuicKeysError, QuicTransport, QuicTransportBuilder, UdpBuffers,
 };
 
 pub use rivven_transport_pki::{identity, issuer};

@@ -14,8 +14,8 @@
 //! | `frame`, `call_stream`, `pending`, `write` | send calls and receive answers |
 //! | `inbound`, `serve`, `handlers`, `served_limits`, `read` | receive calls and send answers |
 //! | `transfer`, `control`, `ping_check` | transfers; pings and requests to leave a connection |
-//! | `carrier`, `tcp`, `tcp_dial`, `tcp_listener` | the same streams over TLS and TCP, for clients |
-//! | `tls_server`, `tls_client` | TLS over TCP, for the HTTP API |
+//! | `carrier`, `dial::over_tcp`, `accept::over_tcp` | use the streams of [`crate::tcp`] in place of QUIC, for clients |
+//! | `accept::for_http` | authenticates the connections of the HTTP API |
 //! | `join_client`, `join_server`, `join_attempts` | the single call of a node without a certificate |
 //! | `callers_runtime`, `driver`, `standby`, `socket`, `runtime` | threads that run the tasks of quinn |
 
@@ -28,8 +28,7 @@ mod call_stream;
 mod callers_runtime;
 mod carrier;
 mod class;
-mod close;
-mod config;
+pub(crate) mod config;
 mod congestion;
 mod connect;
 mod connection_limits;
@@ -53,7 +52,6 @@ mod join_client;
 mod join_server;
 mod jumbo;
 mod keys;
-mod limits;
 mod lookup;
 mod mtu_probe;
 mod network;
@@ -73,17 +71,10 @@ mod shared;
 mod socket;
 mod source_pace;
 mod standby;
-mod tcp;
-mod tcp_dial;
-mod tcp_hold;
-mod tcp_listener;
-pub(crate) mod tcp_options;
 #[cfg(test)]
 mod tests;
-mod tls_client;
-mod tls_server;
 mod transfer;
-mod trust;
+pub(crate) mod trust;
 #[cfg(feature = "fuzzing")]
 mod unfinished;
 mod version_probe;
@@ -102,13 +93,14 @@ use rivven_crypto::{EntropyError, Provider};
 use rivven_transport_pki::internal::spawn_upkeep;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, Transport, bind_udp,
-    internal::{PauseLimit, Ticks, TransportParts as _, lock},
+    internal::{PauseLimit, Ticks, TransportParts as _},
 };
+use rivven_types::internal::lock;
 use tokio::{runtime::Handle, sync::Semaphore, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
-use crate::{identity::IdentityWatch, issuer::RENEWABLE_FOR};
+use crate::{identity::IdentityWatch, issuer::RENEWABLE_FOR, limits};
 use buffers::enlarge_buffers;
 use config::Configs;
 use network::QuicNetwork;
@@ -126,7 +118,6 @@ pub(crate) use hello::read_hello_again;
 pub(crate) use join_client::{JoinCallError, call_issuer};
 pub use keys::{QuicKeys, QuicKeysError};
 pub(crate) use lookup::Lookups;
-pub use tls_client::TlsClient;
 #[cfg(feature = "fuzzing")]
 pub use unfinished::begin_handshake;
 
@@ -453,7 +444,7 @@ impl QuicTransportBuilder {
             in_flight: TaskTracker::new(),
             client,
             endpoint: Mutex::new(endpoint.clone()),
-            tcp: tcp::connection::TcpConnections::default(),
+            tcp: crate::tcp::connection::TcpConnections::default(),
             tcp_client,
             closing: CancellationToken::new(),
             inbound: TaskTracker::new(),
@@ -479,7 +470,7 @@ impl QuicTransportBuilder {
         if let Some((socket, tls)) = tcp {
             shared
                 .tasks
-                .spawn(tcp_listener::listen(Arc::clone(&shared), socket, tls));
+                .spawn(accept::over_tcp::listen(Arc::clone(&shared), socket, tls));
         }
         Ok(QuicNetwork { shared, runtime })
     }
@@ -512,7 +503,7 @@ impl Sockets {
             let udp = bind_udp(addr).map_err(failed)?;
             enlarge_buffers(&udp);
             let local_addr = udp.local_addr().map_err(failed)?;
-            match has_tcp.then(|| tcp_listener::bind(local_addr)).transpose() {
+            match has_tcp.then(|| accept::over_tcp::bind(local_addr)).transpose() {
                 Ok(tcp) => return Ok(Self { local_addr, udp, tcp }),
                 Err(source) if further_attempts == 0 => return Err(BindError::Tcp { addr, source }),
                 Err(_) => further_attempts -= 1,
@@ -536,7 +527,7 @@ fn tcp_client(trust: &Arc<trust::Trust>) -> Result<TcpClient, BindError> {
     Ok(TcpClient {
         tls: Arc::new(tls).into(),
         entries: Mutex::default(),
-        held: tcp_hold::Held::default(),
+        held: crate::tcp::hold::Held::default(),
     })
 }
 

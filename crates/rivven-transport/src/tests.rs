@@ -17,9 +17,9 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{CallCtx, CallError, LocalIdentity, Rejection, Router, Transport, internal::lock};
+use rivven_transport_rpc::{CallCtx, CallError, LocalIdentity, Rejection, Router, Transport};
 use rivven_transport_seal::internal::FileMode;
-use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, NodeId, internal::lock};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -9,9 +9,12 @@ mod addr;
 mod backoff;
 mod id;
 mod metric;
+#[cfg(feature = "std")]
+mod mutex;
 mod planted;
 mod random;
 mod scope;
+mod text;
 
 pub use addr::{ParsePeerAddrError, PeerAddr};
 pub use id::{BootEpoch, ClusterId, InstanceId, NodeId, ParseIdError};
@@ -21,7 +24,15 @@ pub use scope::AddrScope;
 /// Parts for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{addr::with_port, backoff::Backoff, planted::is_planted, random::SplitMix64};
+    #[cfg(feature = "std")]
+    pub use crate::mutex::lock;
+    pub use crate::{
+        addr::with_port,
+        backoff::Backoff,
+        planted::is_planted,
+        random::SplitMix64,
+        text::{rounded_size, span},
+    };
 }
 
 /// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in

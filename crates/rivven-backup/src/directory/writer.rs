@@ -17,6 +17,7 @@ use rivven_cluster::{
     lifecycle::BackupRun,
 };
 use rivven_log::Batch;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{
@@ -25,7 +26,6 @@ use super::{
 };
 use crate::{
     error::ArchiveError,
-    lock,
     manifest::{Manifest, SavedFile, SavedPartition, SavedTopic},
     options::SaveOptions,
     signature::{Chain, Origin, Signed},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Mutex};
 
 use rivven_transport::identity::ApiSecretHash;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::sync::Notify;
 
 /// Number of seconds of a day, the precision of the last use.

@@ -14,8 +14,8 @@ use super::uses::{DAY_S, TokenUses};
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_cluster::api_token_watch";
 
-/// Time limit of a change.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit of a change. Shorter than that of `rivven-node` for a request, which so learns the cause.
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Time during which a node collects uses of tokens before it records them.
 const COLLECT: Duration = Duration::from_secs(5);

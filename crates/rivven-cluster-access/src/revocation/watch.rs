@@ -15,7 +15,8 @@ use rivven_transport::{
     Transport,
     identity::{CLOCK_TOLERANCE_S, CertificateRecord, PresentedCertificate, Revocations},
 };
-use rivven_transport_rpc::internal::{lock, now_s};
+use rivven_transport_rpc::internal::now_s;
+use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},

@@ -21,8 +21,8 @@ use rivven_transport::{
     identity::Roles,
     methods,
 };
-use rivven_transport_rpc::internal::{failures, lock};
-use rivven_types::{InstanceId, NodeId};
+use rivven_transport_rpc::internal::failures;
+use rivven_types::{InstanceId, NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -23,7 +23,7 @@ use std::{
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use self::follower::Follower;

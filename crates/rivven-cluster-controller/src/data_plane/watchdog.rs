@@ -9,7 +9,7 @@ use std::{
 
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_partition::Partition;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Semaphore, watch},
     time::sleep,

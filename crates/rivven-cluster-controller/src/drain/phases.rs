@@ -10,8 +10,8 @@ use std::{
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::{NodeStatus, PartitionMap};
 use rivven_transport::{CallCtx, Lifecycle, Router, methods};
-use rivven_transport_rpc::internal::{Phases as _, lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::Phases as _;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::sleep;
 
 use super::Drainer;

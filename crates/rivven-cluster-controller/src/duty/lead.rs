@@ -13,8 +13,7 @@ use std::{
 use rivven_cluster_client::Lapsed;
 use rivven_cluster_runtime::status::Stage;
 use rivven_partition::{LeaderEpoch, NodeStatus, PartitionState, Start};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, sleep_until},

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivven_cluster_client::requester::NodeRequester;
 use rivven_cluster_runtime::{ServiceFuture, context::Context};
 use rivven_transport::{CallCtx, CallError, Method, Outcome, Rejection, Router, decode};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use crate::duty::DutySource;
 

@@ -7,7 +7,7 @@ use rivven_cluster_runtime::{raft_handle::RaftHandle, status::Stage};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::{PartitionError, Start, TopicSpec};
 use rivven_raft::{Consistency, RIVVEN_FEATURE};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::sleep;
 
 use super::servers;

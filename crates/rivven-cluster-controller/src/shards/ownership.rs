@@ -7,7 +7,8 @@ use rivven_cluster_client::{Lapsed, requester::NodeRequester};
 use rivven_cluster_runtime::{context::Context, status::Stage};
 use rivven_cluster_state::published::Published;
 use rivven_transport::{Lifecycle, Rejection, TaskGroup};
-use rivven_transport_rpc::internal::{Phases as _, lock};
+use rivven_transport_rpc::internal::Phases as _;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{oneshot, watch},
     task::JoinHandle,

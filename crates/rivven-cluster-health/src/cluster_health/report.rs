@@ -22,8 +22,8 @@ use rivven_transport::{
     internal::{AuthorityRecord, IdentityDetails as _},
     methods,
 };
-use rivven_transport_rpc::internal::{LinkFault, TransportParts as _, lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::{LinkFault, TransportParts as _};
+use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};
 

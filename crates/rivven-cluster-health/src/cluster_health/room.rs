@@ -1,8 +1,8 @@
 //! Findings about nodes that are running out of space, and advice on a rebalance that would free space on them.
 
 use rivven_cluster_runtime::{Action, ActionKind, ProblemKind};
-use rivven_partition::{NodeProgress, internal::rounded_size};
-use rivven_types::NodeId;
+use rivven_partition::NodeProgress;
+use rivven_types::{NodeId, internal::rounded_size};
 
 use super::{HealthFinding, finding::command_of, survey::Survey};
 

@@ -11,7 +11,7 @@ use rivven_cluster_runtime::{ProblemKind, context::Context};
 use rivven_disk::{File, FileSystem};
 use rivven_raft::{DiskReserve, DiskUsage};
 use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 /// Interval between measurements of the free disk space.

@@ -11,8 +11,7 @@ use futures_util::future::join_all;
 use rivven_cluster_runtime::{context::Context, raft_handle::RaftHandle};
 use rivven_cluster_state::published::Published;
 use rivven_transport::{CallCtx, CallError, PeerIdentity, Router, methods};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 
 use crate::earlier_release;

@@ -3,7 +3,7 @@
 use std::{sync::Mutex, time::Duration};
 
 use rivven_cluster_runtime::{Check, Problem, ProblemKind, status::Stage};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use crate::node_health::{self, Facts};

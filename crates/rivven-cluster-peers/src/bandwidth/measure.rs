@@ -11,8 +11,7 @@ use futures_util::{StreamExt as _, future::try_join_all, stream::FuturesUnordere
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::{RaftNode, Role};
 use rivven_transport::{CallCtx, CallError, Rejection, Router, Transport, methods};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::Instant;
 
 use super::{CONFIRM_PAUSE, LinkWatch, bursts::Bursts, stalls};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use rivven_raft::{LogActivity, SimulatedDisk};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 /// Number of latency samples that are kept. Together, the samples cover twice the write timeout.

@@ -5,7 +5,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 /// Renewals of this node's lease.

@@ -19,8 +19,7 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_partition::Start;
 use rivven_raft::RaftNode;
 use rivven_transport::{CallCtx, CallError, Rejection, Router, methods};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep};
 
 use crate::{

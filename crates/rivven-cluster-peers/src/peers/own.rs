@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft::RaftNode;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::Peers;

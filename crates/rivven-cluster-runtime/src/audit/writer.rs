@@ -10,8 +10,8 @@ use std::{
 };
 
 use rivven_cluster_config::settings::AuditOutput;
-use rivven_transport_rpc::internal::{lock, unix_ms};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::unix_ms;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{

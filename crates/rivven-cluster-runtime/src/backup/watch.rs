@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use rivven_cluster_client::Kv;
 use rivven_raft::Role;
 use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::{lock, unix_ms};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::unix_ms;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep};
 
 use crate::{

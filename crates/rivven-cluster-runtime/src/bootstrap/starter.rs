@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use rivven_cluster_state::{machine::ClusterState, published::Published};
 use rivven_raft::{NodeDir, RaftConfig, RaftNode};
 use rivven_transport::Router;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use crate::{StartError, context::Context, founding::Founding, quotas::memory, raft_handle::RaftHandle};
 

@@ -2,8 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 

@@ -15,8 +15,7 @@ use std::{
 use futures_util::future::join_all;
 use rivven_raft::Backup;
 use rivven_transport::{LocalIdentity, Router, TaskGroup};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::runtime::Handle;
 
 pub(crate) use self::backup::States;

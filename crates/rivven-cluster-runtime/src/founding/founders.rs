@@ -11,8 +11,8 @@ use std::{
 };
 
 use rivven_transport::{LocalIdentity, Rejection, Router, TaskGroup};
-use rivven_transport_rpc::internal::{lock, unix_ms};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::unix_ms;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,

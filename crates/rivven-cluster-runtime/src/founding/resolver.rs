@@ -8,8 +8,10 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_transport::{CallCtx, CallError, PeerIdentity, Transport};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::{NodeId, PeerAddr, internal::Backoff};
+use rivven_types::{
+    NodeId, PeerAddr,
+    internal::{Backoff, lock},
+};
 use tokio::{
     sync::SetOnce,
     time::{Instant, sleep, timeout},

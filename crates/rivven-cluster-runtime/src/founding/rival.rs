@@ -9,12 +9,12 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::span};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Founding, FoundingId, other_side::STOPPED_AFTER};
-use crate::{Problem, ProblemKind, catalogue::span::span};
+use crate::{Problem, ProblemKind};
 
 /// A member can tell the leader that a competing cluster takes precedence. The leader then refuses requests from
 /// applications for this long.

@@ -15,8 +15,7 @@ use std::{
 };
 
 use rivven_transport::{LocalIdentity, Sha256, TaskGroup};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_types::{BootEpoch, InstanceId, NodeId, internal::lock};
 
 use crate::{Problem, ProblemKind};
 

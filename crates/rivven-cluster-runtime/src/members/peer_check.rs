@@ -22,8 +22,8 @@ use rivven_transport::{
     CallCtx, CallError, Caller, PeerIdentity, PeerStatus, PeerVerdict, Rejection, Router, Transport,
     identity::Role, methods,
 };
-use rivven_transport_rpc::internal::{failures, lock};
-use rivven_types::{BootEpoch, InstanceId, NodeId};
+use rivven_transport_rpc::internal::failures;
+use rivven_types::{BootEpoch, InstanceId, NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -12,8 +12,8 @@ use rivven_cluster_state::{
     published::Published,
 };
 use rivven_raft::{ProposeOptions, RIVVEN_FEATURE, RaftNode};
-use rivven_transport_rpc::{admission::Admission, internal::lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::admission::Admission;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::sleep;
 
 use self::probe::{Memory, Source};

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use crate::{
     Cluster, GroupStatus, ProblemKind, StoreStatus, TopicStatus, WeakCluster,

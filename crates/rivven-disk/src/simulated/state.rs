@@ -5,10 +5,10 @@ use std::{
     io::{self, ErrorKind},
     ops::Range,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
-use rivven_types::internal::SplitMix64;
+use rivven_types::internal::{SplitMix64, lock};
 
 use super::guard::Guard;
 use crate::{Pages, descriptors::PROCESS_LIMIT, unreadable::UNREADABLE};
@@ -88,11 +88,6 @@ impl Volume {
             false => Ok(()),
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds the lock and has half of a change done.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Numbers of events on a [`SimulatedFiles`](crate::SimulatedFiles). A test that relies on faults should check that

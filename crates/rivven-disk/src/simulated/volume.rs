@@ -5,10 +5,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{
-    disk_of,
-    state::{Volume, lock},
-};
+use rivven_types::internal::lock;
+
+use super::{disk_of, state::Volume};
 
 /// Space and file descriptors that [simulated disks](crate::SimulatedFiles) share, like the directories of one process
 /// on one file system. Space and descriptors are unlimited at first. Clones refer to the same volume.

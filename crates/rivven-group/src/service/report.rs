@@ -15,11 +15,12 @@ use rivven_cluster::{
     Consistency, GroupStatus, PartitionManager, ProblemKind, TopicId,
     services::{self, ServiceBudget, ServiceFinding, ServiceReport},
 };
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use self::rows::{Row, Rows};
 use super::state::{IDLE, LAG, SUMMED_LAG, Service, pause_after_scan};
-use crate::{error::GroupError, groups::scan::GroupScan, lock, types::PartitionId};
+use crate::{error::GroupError, groups::scan::GroupScan, types::PartitionId};
 
 /// A group with members is reported as stalled if one of its offsets has not moved for this long while records are
 /// waiting.

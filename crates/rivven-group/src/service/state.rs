@@ -7,6 +7,7 @@ use std::{
 };
 
 use rivven_cluster::{Kv, NodeId, SingletonRun, WeakCluster, transport::Rejection};
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},
@@ -14,7 +15,6 @@ use tokio::{
 
 use crate::{
     coordinator::{Coordinator, Room, Timers},
-    lock,
     types::TIMEOUTS,
     wire::{Answer, NO_COORDINATOR, Request, Step},
 };

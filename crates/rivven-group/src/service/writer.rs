@@ -11,6 +11,7 @@ use rivven_cluster::{
     Consistency, Kv, KvOp, KvOpResult, NodeId, NodeStatus, PartitionManager, PartitionMap, SingletonRun,
     TopicId,
 };
+use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
@@ -24,7 +25,6 @@ use crate::{
     coordinator::Coordinator,
     error::GroupError,
     groups::scan::GroupScan,
-    lock,
     record::{HEAD, Head, Record, decode, encode, split_key},
     types::TIMEOUTS,
 };

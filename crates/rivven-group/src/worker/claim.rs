@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{shared::Shared, state::Standing};
 use crate::{
     error::{GroupError, require},
-    lock,
     offsets::{MAX_TXN_OPS, puts},
     record::Record,
     types::{Offset, PartitionId},

@@ -2,13 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
 
 use super::state::WorkerState;
-use crate::{error::GroupError, groups::Group, lock, offsets::Committer, types::MemberId};
+use crate::{error::GroupError, groups::Group, offsets::Committer, types::MemberId};
 
 /// State of a worker, its task and its claims.
 #[derive(Debug)]

@@ -10,10 +10,11 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::transport::Router;
+use rivven_types::internal::lock;
 
 use super::{
     overruled::is_unclean_between,
-    state::{Node, Replica, lock},
+    state::{Node, Replica},
 };
 use crate::{
     protocol::{Content, Piece, Storage},

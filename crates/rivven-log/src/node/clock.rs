@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use rivven_cluster::unix_ms;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
-use super::state::{Node, Reading, lock};
+use super::state::{Node, Reading};
 use crate::protocol::CLOCK_MARGIN_MS;
 
 /// Two clocks count as equal if they differ by less than this.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use rivven_cluster::{
     Consistency, KvCompare, KvEntry, KvOp, KvTxn, LeaderEpoch, Position, TopicId, WriteError,
 };
+use rivven_types::internal::lock;
 
-use super::state::{Node, Replica, lock};
+use super::state::{Node, Replica};
 use crate::store::Key;
 
 /// Prefix of the keys that hold the deletion positions. A full key continues with the topic name, the topic id and the

@@ -10,12 +10,13 @@ use std::{
     },
 };
 
+use rivven_types::internal::lock;
 use tokio::{
     sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit},
     time::timeout,
 };
 
-use super::state::{Node, Replica, lock};
+use super::state::{Node, Replica};
 use crate::protocol::Storage;
 
 /// Number of periods into which the stall limit is divided, so that a suspension of the process counts as only one.

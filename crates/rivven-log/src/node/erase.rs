@@ -9,12 +9,13 @@
 
 use std::sync::Arc;
 
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use super::{
     disk::Slot,
     retention::Limits,
-    state::{Node, Replica, lock},
+    state::{Node, Replica},
 };
 
 /// Minimum pause between two erasures of deleted records in the same replica, as a multiple of `upkeep_interval`. With

@@ -5,12 +5,13 @@ use rivven_cluster::{
     PartitionMap, ProblemKind,
     advice::{Action, ActionKind},
 };
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{
     holes::{ACCEPTED_LOSS, accepted_losses, is_accepted},
     service::Advice,
-    state::{Faults, Hole, Node, lock},
+    state::{Faults, Hole, Node},
 };
 use crate::store::Key;
 

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use rivven_cluster::{NodeStatus, disk::FileSystem};
+use rivven_types::internal::lock;
 
 use super::{
     capacity::{Capacity, HiddenLimit},
-    state::{Faults, Node, Replica, lock},
+    state::{Faults, Node, Replica},
 };
 use crate::store::Key;
 

@@ -9,11 +9,12 @@ use rivven_cluster::{
     LeaderEpoch, NodeId, NodeStatus, PartitionMap,
     transport::{CallError, Router},
 };
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use super::{
     metrics::MENDED_RECORDS,
-    state::{Hole, Node, Replica, lock},
+    state::{Hole, Node, Replica},
 };
 use crate::{
     Batch,

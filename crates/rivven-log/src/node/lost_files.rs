@@ -6,7 +6,9 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use super::state::{Condition, Node, Replica, Replicas, lock};
+use rivven_types::internal::lock;
+
+use super::state::{Condition, Node, Replica, Replicas};
 use crate::{protocol::Storage, store::Key};
 
 /// A leader whose files were deleted keeps serving from its open file handles for this many runs of the periodic file

@@ -11,12 +11,13 @@ use rivven_cluster::{
     advice::{Action, ActionKind},
     transport::{CallCtx, Router},
 };
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{
     disk::Slot,
     service::Advice,
-    state::{Condition, FailedAttempt, Node, Replica, ReplicaPlacement, lock},
+    state::{Condition, FailedAttempt, Node, Replica, ReplicaPlacement},
 };
 use crate::{
     SetAside,

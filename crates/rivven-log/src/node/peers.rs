@@ -10,12 +10,13 @@ use rivven_cluster::{
     NodeId,
     transport::{CallCtx, Method},
 };
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{
     metrics::CATCH_UP_BYTES,
     pace::CopyThrottle,
-    state::{Due, Leading, Node, Queues, lock},
+    state::{Due, Leading, Node, Queues},
 };
 use crate::{
     Batch,

@@ -12,13 +12,14 @@ use rivven_cluster::{
     DataPlane, Extent, Failure, Follow, Lead, LeaderEpoch, Position, Release, TopicId, WeakCluster,
     sizes::{ReplicaLoad, StorageLimits},
 };
+use rivven_types::internal::lock;
 use tokio::time::timeout;
 
 use super::{
     adoption,
     disk::Slot,
     holes, overruled, peers, rounds, scrub, serve,
-    state::{Condition, Leading, LogOptions, Node, Replica, ReplicaPlacement, Replicas, lock},
+    state::{Condition, Leading, LogOptions, Node, Replica, ReplicaPlacement, Replicas},
     supervisor, upkeep,
 };
 use crate::{LogStore, protocol::Leader, segments, store::Key};

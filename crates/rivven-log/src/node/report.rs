@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster::{ProblemKind, StoreStatus, TopicStatus, disk::Space};
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
     metrics::{DISK_FREE_BYTES, DISK_SIZE_BYTES, LAG_RECORDS, STORED_BYTES},
     retention::{Limits, SettingNames},
     service::{Advice, traffic::Stored},
-    state::{Node, lock},
+    state::Node,
     warning::{Forecast, TopicSize},
 };
 use crate::store::Key;

@@ -21,6 +21,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::LeaderEpoch;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{OwnedRwLockReadGuard, oneshot},
     time::{Instant, timeout},
@@ -30,7 +31,7 @@ use super::{
     disk::Slot,
     metrics::{APPENDED_BYTES, APPENDED_RECORDS},
     peers,
-    state::{Arrived, Due, HeldPermits, Node, Permits, Replica, State, lock},
+    state::{Arrived, Due, HeldPermits, Node, Permits, Replica, State},
 };
 use crate::{
     Batch,

@@ -7,12 +7,13 @@ mod cursor;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use self::cursor::{Cursor, CursorFile};
 use super::{
     metrics::SCRUBBED_BYTES,
-    state::{Node, Replica, lock},
+    state::{Node, Replica},
 };
 use crate::store::Key;
 

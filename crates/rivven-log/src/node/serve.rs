@@ -12,13 +12,11 @@ use rivven_cluster::{
     Lapsed,
     transport::{Rejection, Router},
 };
+use rivven_types::internal::lock;
 use tokio::time::timeout;
 
 use self::led::{Led, NEW_LEADER_TIMEOUT, Stop, respond};
-use super::{
-    state::{Node, lock},
-    waiting_reads::WaitingReads,
-};
+use super::{state::Node, waiting_reads::WaitingReads};
 use crate::{
     error::Refusal,
     wire::{

@@ -5,7 +5,7 @@ use std::{
     io,
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -15,6 +15,7 @@ use rivven_cluster::{
     Consistency, Kv, Lapsed, Lead, LeaderEpoch, NodeId, PartitionManager, Position, Start, TopicId,
     WeakCluster, raft::DiskReserve, transport::TaskGroup,
 };
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, RwLock, Semaphore, oneshot, watch},
     time::Instant,
@@ -597,9 +598,4 @@ pub(super) struct Watched {
     pub(super) timeout: Option<Instant>,
     pub(super) lease: bool,
     pub(super) report: bool,
-}
-
-/// Locks a mutex whose holders do not panic halfway through a change.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

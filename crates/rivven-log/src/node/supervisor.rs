@@ -4,12 +4,13 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, future::BoxFuture};
 use rivven_cluster::{Lapsed, Lead, NodeStatus, PartitionMap, Start};
+use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,
     time::{sleep, sleep_until},
 };
 
-use super::state::{Leading, Node, Replica, Watched, lock};
+use super::state::{Leading, Node, Replica, Watched};
 use crate::protocol::View;
 
 /// Pause after a report that has failed.

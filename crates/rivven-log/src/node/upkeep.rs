@@ -7,6 +7,7 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::Position;
+use rivven_types::internal::lock;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep, timeout},
@@ -17,7 +18,7 @@ use super::{
     erase,
     report::Report,
     retention::Limits,
-    state::{Node, Replica, lock},
+    state::{Node, Replica},
 };
 use crate::protocol::Expiry;
 

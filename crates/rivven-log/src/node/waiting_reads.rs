@@ -10,9 +10,7 @@ use std::{
 };
 
 use rivven_cluster::{NodeId, transport::PeerIdentity};
-use rivven_types::InstanceId;
-
-use super::state::lock;
+use rivven_types::{InstanceId, internal::lock};
 
 /// Maximum number of reads per caller that may wait for as long as they request. Further reads wait only briefly.
 const MAX_LONG_WAITS: usize = 160;

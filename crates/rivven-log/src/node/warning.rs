@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use rivven_cluster::advice::{Action, ActionKind};
+use rivven_types::internal::rounded_size;
 use tokio::time::Instant;
 
 use super::{
@@ -101,7 +102,7 @@ impl Forecast {
                 format!(
                     "Deleting {} of records has freed little on the volume, so delete no more. A snapshot of the file \
                      system may still hold them: remove such snapshots or other files, or enlarge the volume",
-                    size(bytes)
+                    rounded_size(bytes)
                 ),
                 [Action::new(ActionKind::FreeSpace)],
             ),
@@ -155,25 +156,25 @@ fn advised_limit(capacity: &Capacity, largest: &TopicSize) -> Option<u64> {
 }
 
 fn describe(capacity: &Capacity, time_left: Option<Duration>) -> String {
-    let used = size(capacity.used);
+    let used = rounded_size(capacity.used);
     let figures = match capacity.space.filter(|_| capacity.bytes() < capacity.limit) {
         Some(space) if capacity.hidden_limit.is_some() => format!(
             "its records take {used}, and have room for {} more: a quota or another limit that `df` does not show has \
              {} left, and appends leave {}",
-            size(capacity.room()),
-            size(space.free),
-            size(capacity.reserve)
+            rounded_size(capacity.room()),
+            rounded_size(space.free),
+            rounded_size(capacity.reserve)
         ),
         Some(space) => format!(
             "its records take {used}, and have room for {} more: their volume has {} of {} free, and appends leave {}",
-            size(capacity.room()),
-            size(space.free),
-            size(space.size),
-            size(capacity.reserve)
+            rounded_size(capacity.room()),
+            rounded_size(space.free),
+            rounded_size(space.size),
+            rounded_size(capacity.reserve)
         ),
         None => format!(
             "its records take {used}, and their limit `records.max_size_mib` is {}",
-            size(capacity.limit)
+            rounded_size(capacity.limit)
         ),
     };
     match time_left.map(|time| time.as_secs() / 60 + 1) {
@@ -192,7 +193,7 @@ fn lack_of_inodes() -> Advice {
 fn name_largest(topics: &[TopicSize]) -> String {
     let named = topics.iter().take(NAMED_TOPICS);
     let named: Vec<_> = named
-        .map(|topic| format!("{} {}", topic.name, size(topic.bytes)))
+        .map(|topic| format!("{} {}", topic.name, rounded_size(topic.bytes)))
         .collect();
     match named.is_empty() {
         true => String::new(),
@@ -220,21 +221,13 @@ fn remedy(capacity: &Capacity, retention: Option<(&TopicSize, u64)>) -> Advice {
     if let Some((TopicSize { name, .. }, limit)) = retention {
         let change = Action::new(ActionKind::ChangeTopic)
             .of_topic(name)
-            .setting("retention-size", size(limit).replace(' ', ""));
+            .setting("retention-size", rounded_size(limit).replace(' ', ""));
         let command = change.command().unwrap_or_default();
         advice.message += &format!(". Or give up the oldest records of {name} to make room: `{command}`");
         advice.command = Some(command);
         advice.actions.push(change.as_last_resort());
     }
     advice
-}
-
-/// Formats a size, rounded down, in the largest unit that leaves at least two digits.
-fn size(bytes: u64) -> String {
-    let units = [("GiB", 30), ("MiB", 20)];
-    let mut fitting = units.into_iter().filter(|(_, bits)| bytes >> bits >= 10);
-    let (unit, bits) = fitting.next().unwrap_or(("KiB", 10));
-    format!("{} {unit}", bytes >> bits)
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@ use std::{
 };
 
 use rivven_cluster::disk;
+use rivven_types::internal::lock;
 
 use super::{
     dir::{MODE, Root},
-    log::lock,
     state::{State, check_version},
 };
 

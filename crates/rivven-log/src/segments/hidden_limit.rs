@@ -15,8 +15,7 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, Space};
-
-use super::log::lock;
+use rivven_types::internal::lock;
 
 /// Largest probe. A limit is therefore found while at least half of this amount is left.
 const MAX_PROBE_BYTES: u64 = 512 << 20;

@@ -19,6 +19,7 @@ use std::{
 };
 
 use rivven_cluster::disk;
+use rivven_types::internal::lock;
 
 pub(crate) use self::replay::journaled;
 use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
@@ -26,7 +27,7 @@ use super::{
     dir::{self, Root},
     format::Format,
     frame::Prefix,
-    log::{Log, end_after, lock},
+    log::{Log, end_after},
     reserve::reserved,
     state::State,
 };

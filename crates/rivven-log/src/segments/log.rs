@@ -7,10 +7,11 @@ use std::{
     collections::VecDeque,
     io::{self, ErrorKind},
     ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::Mutex,
 };
 
 use rivven_cluster::disk;
+use rivven_types::internal::lock;
 
 use super::{
     dir::{Dir, MODE, Name},
@@ -356,8 +357,4 @@ fn failed_before() -> io::Error {
 
 fn invalid_input(message: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, message)
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

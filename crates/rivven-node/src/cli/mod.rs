@@ -5,6 +5,7 @@ mod backup;
 mod cert;
 mod cluster;
 mod context;
+mod data_dir;
 mod demo;
 mod failure;
 mod help;
@@ -42,6 +43,10 @@ use self::{
         state::{self, StateCommand},
     },
     context::ContextCommand,
+    data_dir::{
+        check, idle,
+        reset::{self, ResetArgs},
+    },
     failure::Failure,
     kv::{
         KvCommand,
@@ -54,9 +59,8 @@ use self::{
     },
     run::config,
     snapshot::{
-        SnapshotCommand, check, idle,
+        SnapshotCommand,
         recover::{self, RecoverArgs},
-        reset::{self, ResetArgs},
     },
     status::{
         StatusArgs,

@@ -1,11 +1,7 @@
 //! `rivven-node snapshot`: saves and verifies backups, and restores them as a new cluster.
 
-pub(crate) mod check;
-pub(crate) mod idle;
-pub(super) mod owner;
 mod pipe;
 pub(crate) mod recover;
-pub(crate) mod reset;
 pub(crate) mod source;
 pub(crate) mod target;
 

@@ -16,11 +16,11 @@ use rivven_log::{
 use serde_json::json;
 
 use super::{
+    data_dir::owner::become_owner,
     failure::Failure,
     kv::connection::{ConnectArgs, connect},
     output::{Output, joined, table},
     runtime::block_on,
-    snapshot::owner::become_owner,
 };
 
 #[derive(Debug, Subcommand)]

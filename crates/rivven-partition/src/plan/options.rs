@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_types::NodeId;
 
-use crate::{
-    Effective, Node, NodeStatus, PartitionMap, Topic, TopicId, ZoneRule, settings::policy::Liveness,
-};
+use crate::{Effective, Node, NodeStatus, PartitionMap, Topic, TopicId, ZoneRule, policy::Liveness};
 
 /// Options of a rebalance plan: nodes to drain, and partitions to leave unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,10 +33,7 @@ pub(super) enum Role {
 }
 
 pub(super) fn zone_rule(map: &PartitionMap, topic: &Topic, options: &PlanOptions) -> ZoneRule {
-    let effective = Effective {
-        topic: Some(&topic.settings),
-        cluster: map.settings(),
-    };
+    let effective = Effective::new(Some(&topic.settings), map.settings());
     options.zones.unwrap_or_else(|| effective.zones())
 }
 

@@ -1,10 +1,11 @@
 //! [`Need`]: the change that one partition needs, considered in isolation.
 
 use super::view::{Availability, View};
+use rivven_settings::InSyncRule;
+
 use crate::{
     Step,
     cell::{Cell, Replica},
-    settings::policy::InSyncRule,
 };
 
 /// Change that a partition needs.

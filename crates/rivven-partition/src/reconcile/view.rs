@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_settings::InSyncRule;
 use rivven_types::NodeId;
 
 use crate::{
     MAX_FLAPS, MAX_REBUILD_FLAPS, Node, NodeStatus, PartitionMap,
     cell::{Cell, Replica, Slot, condition::Crash},
-    settings::policy::{InSyncRule, Liveness, Policy},
+    policy::{Liveness, Policy},
 };
 
 /// Role that a node can have for its partitions, derived from its liveness, status and weight.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivven_settings::InSyncRule;
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState};
@@ -10,7 +11,6 @@ use crate::{
     RebalanceStatus, Rule, Start, Step, TopicId,
     cell::{Cell, HandOver, Move, Replica, Slot},
     ids::PartitionKey,
-    settings::policy::InSyncRule,
 };
 
 /// Nodes whose current start a command names.

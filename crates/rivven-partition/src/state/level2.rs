@@ -3,13 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Effect, PartitionState};
+use rivven_settings::InSyncRule;
+
 use crate::{
     LEADER_LEASE_MS, MAX_LEADER_LEASE_MS, MAX_NODES, PartitionError, Start, TopicId,
     cell::Cell,
     ids::PartitionKey,
     map::history::Changed,
     node::level2::{LeaderLease, Level2},
-    settings::policy::InSyncRule,
 };
 
 impl PartitionState {

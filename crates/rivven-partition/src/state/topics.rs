@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use rivven_settings::internal::{IN_SYNC, Known, MIN_IN_SYNC};
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState, planned};
@@ -13,10 +14,6 @@ use crate::{
     cell::{Cell, Replica},
     ids::MAX_TOPIC_ID,
     map::history::Changed,
-    settings::{
-        Known,
-        keys::{IN_SYNC, MIN_IN_SYNC},
-    },
     topic::{Cells, check_counts, name::TopicName},
 };
 

@@ -8,10 +8,9 @@ use std::{
 
 use rivven_raft_proto::wire::{CheckRelay, Members, Stay};
 use rivven_transport_rpc::{
-    CallCtx, CallError, PeerStatus, TaskGroup, Transport,
-    internal::{TransportParts as _, lock},
+    CallCtx, CallError, PeerStatus, TaskGroup, Transport, internal::TransportParts as _,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},

@@ -14,8 +14,8 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use rivven_kv::{ChangePosition, KeyRange, Refusal};
 use rivven_raft_proto::watch::wire::{PollPosition, PollWatches, WatchAnswer, WatchPoll, WatchResults};
-use rivven_transport_rpc::{CallCtx, CallError, Transport, internal::lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::{CallCtx, CallError, Transport};
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, sleep_until},

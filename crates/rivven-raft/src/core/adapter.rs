@@ -13,7 +13,7 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use rivven_raft_proto::system::System;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{

@@ -11,8 +11,8 @@ use std::{
 };
 
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
-use rivven_transport_rpc::{FlowControl, FlowPermit, TaskGroup, internal::lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::{FlowControl, FlowPermit, TaskGroup};
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{status::Metrics, types::RaftMetrics};

@@ -21,8 +21,8 @@ use std::{
 };
 
 use openraft::RaftState;
-use rivven_transport_rpc::{internal::lock, methods};
-use rivven_types::NodeId;
+use rivven_transport_rpc::methods;
+use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 
 use crate::{

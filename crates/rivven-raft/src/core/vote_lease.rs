@@ -7,8 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::Instant;
 
 use crate::{

@@ -10,8 +10,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft_rt_tokio::TokioWatchReceiver;
 use rivven_metrics::{Gauge, Histogram, gauge, histogram};
 use rivven_raft_store_impl::LogActivity;
-use rivven_transport_rpc::internal::{Ticks, lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::internal::Ticks;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::Instant;
 
 use super::sync_time::SyncTime;

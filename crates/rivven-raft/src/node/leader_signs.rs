@@ -2,8 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

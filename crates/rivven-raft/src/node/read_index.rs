@@ -6,8 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},

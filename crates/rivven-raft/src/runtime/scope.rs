@@ -11,7 +11,8 @@ use std::{
 
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
-use rivven_transport_rpc::{TaskGroup, internal::lock};
+use rivven_transport_rpc::TaskGroup;
+use rivven_types::internal::lock;
 use tracing::{Dispatch, dispatcher};
 
 use super::log_filter;

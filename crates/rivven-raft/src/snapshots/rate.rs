@@ -57,9 +57,9 @@ impl Bucket {
     }
 }
 
-/// Limit for all snapshots that a node sends, to all peers together.
+/// Limit for all snapshots that a node sends, to all peers together. The images of states have a second one.
 #[derive(Debug)]
-pub(crate) struct SnapshotRate {
+pub struct SnapshotRate {
     /// `None` without a limit. The sender that waits for the bucket holds the lock; the others queue in order.
     bucket: Option<Mutex<Bucket>>,
     piece_bytes: usize,
@@ -67,7 +67,8 @@ pub(crate) struct SnapshotRate {
 
 impl SnapshotRate {
     /// Creates a limit of `limit` bytes per second, or no limit.
-    pub(crate) fn new(limit: Option<NonZeroU64>) -> Self {
+    #[must_use]
+    pub fn new(limit: Option<NonZeroU64>) -> Self {
         let limit = limit.map(|rate| rate.max(MIN_SNAPSHOT_RATE));
         let piece = limit.map_or(u64::MAX, |rate| rate.get() / PIECES_PER_SECOND);
         Self {
@@ -84,7 +85,7 @@ impl SnapshotRate {
     /// Waits until `bytes` may be sent.
     ///
     /// Cancel safety: a dropped call takes no bytes, and loses its place in the queue.
-    pub(crate) async fn admit(&self, bytes: usize) {
+    pub async fn admit(&self, bytes: usize) {
         let Some(bucket) = &self.bucket else { return };
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let mut bucket = bucket.lock().await;

@@ -9,8 +9,7 @@ use rivven_metrics::{counter, gauge};
 use rivven_raft_proto::system::membership::{
     MAX_MEMBERSHIP_EVENTS, MemberCommand, MembershipEvent, MembershipEventKind, Recorded as _,
 };
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 
 use crate::{
     metrics::{MEMBERS_CHANGES, MEMBERS_LEARNERS, MEMBERS_VOTERS},

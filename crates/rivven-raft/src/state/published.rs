@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use rivven_raft_proto::{ClientLimits, system::System};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 /// Numbers as of the last applied batch.
 #[derive(Clone, Copy, Debug, Default)]

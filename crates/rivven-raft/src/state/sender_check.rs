@@ -6,8 +6,8 @@ use std::{
 };
 
 use rivven_raft_proto::system::membership::Records;
-use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role, internal::lock};
-use rivven_types::{InstanceId, NodeId};
+use rivven_transport_rpc::{CallError, Caller, Rejection, identity::Role};
+use rivven_types::{InstanceId, NodeId, internal::lock};
 use tokio::sync::watch;
 
 /// Data directories that members must present, and nodes that are refused. Shared by the client side, the

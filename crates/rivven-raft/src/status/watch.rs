@@ -249,6 +249,8 @@ impl RaftStatus {
             divergence,
             refilling,
             removed,
+            // It changes only together with `stopped`.
+            keeps_entries: _,
             stopped,
         } = self.clone();
         let same_members = voters == before.voters && learners == before.learners;

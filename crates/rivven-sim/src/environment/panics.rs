@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use crate::mutex::lock;
+use rivven_types::internal::lock;
 
 /// Part of the error of every write that the disk of a program refuses.
 pub(crate) const REFUSED: &str = "this task should not run: start it with `Node::spawn`";

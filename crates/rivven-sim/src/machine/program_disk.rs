@@ -10,13 +10,10 @@ use std::{
 };
 
 use rivven_disk::SimulatedFiles;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::task;
 
-use crate::{
-    environment::{Environment, panics::REFUSED},
-    mutex::lock,
-};
+use crate::environment::{Environment, panics::REFUSED};
 
 /// Name of the program's directory.
 const DIR: &str = "program";

@@ -11,7 +11,9 @@ use super::{
     Machine,
     image::{Image, Volume},
 };
-use crate::{Chance, Damage, damage, mutex::lock};
+use rivven_types::internal::lock;
+
+use crate::{Chance, Damage, damage};
 
 impl Machine {
     /// Kills the process, and damages a random file of the node.

@@ -7,10 +7,10 @@ use std::{
 };
 
 use rivven_raft::{DiskPace, SimulatedDisk, TaskGroup};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::timeout;
 
-use crate::{Chance, Trace, environment::panic_text, mutex::lock};
+use crate::{Chance, Trace, environment::panic_text};
 
 /// Time limit for the start of a program, in simulated time.
 const BOOT_TIME: Duration = Duration::from_secs(60);

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use rivven_cluster::transport::random_bytes;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},

@@ -15,8 +15,7 @@ use rivven_cluster::{
     transport::{CallCtx, CallError, Method, Rejection, TaskGroup},
 };
 use rivven_cluster_runtime::bootstrap::Locate;
-use rivven_transport_rpc::internal::lock;
-use rivven_types::internal::Backoff;
+use rivven_types::internal::{Backoff, lock};
 use tokio::time::{Instant, sleep};
 
 use super::type_check::{Half, TypeCheck};

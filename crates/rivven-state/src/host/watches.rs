@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use crate::error::{StateError, StateErrorKind};
 

@@ -20,7 +20,7 @@
 use std::{io, path::PathBuf, sync::Mutex};
 
 use rivven_cluster::{disk, transport::LocalIdentity};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 const FILE: &str = "acknowledged";
 

@@ -8,7 +8,7 @@ use std::{
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rivven_cluster::transport::CallCtx;
 use rivven_cluster_runtime::bootstrap::HostParts;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use crate::wire::AskTime;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use rivven_cluster::{disk, raft::DiskReserve, transport::TaskGroup};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::sleep;
 
 /// Interval between measurements of the free space, while commands arrive or the disk has no room.

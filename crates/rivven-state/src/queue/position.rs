@@ -1,7 +1,7 @@
 //! Methods that count and remove the items of a queue. The model check of the replicas uses them to rebuild an
 //! identical queue.
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use super::Queue;
 

@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster_state::states::StateRecord;
-use rivven_transport_rpc::internal::lock;
-use rivven_types::internal::Backoff;
+use rivven_types::internal::{Backoff, lock};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until},

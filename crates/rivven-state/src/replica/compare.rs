@@ -19,8 +19,7 @@ use std::{
 
 use futures_util::future::join_all;
 use rivven_cluster::{NodeId, transport::TaskGroup};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::internal::Backoff;
+use rivven_types::internal::{Backoff, lock};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},

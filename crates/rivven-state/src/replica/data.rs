@@ -8,14 +8,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_cluster::{NodeId, transport::Offered};
-use rivven_transport_rpc::internal::lock;
+use rivven_cluster::{NodeId, raft::internal::SnapshotRate, transport::Offered};
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, Semaphore, oneshot, watch},
     time::Instant,
 };
 
-use super::{answers::Answers, files, pace::Pace, readers::Readers, size::Size};
+use super::{answers::Answers, files, readers::Readers, size::Size};
 use crate::{
     group::Group,
     image::{ImageWriter, TRAILER_PENDING, Trailer},
@@ -163,11 +163,16 @@ pub(crate) struct Replica {
     /// batch then applies them at once.
     pub(super) demand: Notify,
     pub(super) transfers: Arc<Semaphore>,
-    pub(super) pace: Arc<Pace>,
+    pub(super) pace: Arc<SnapshotRate>,
 }
 
 impl Replica {
-    pub(super) fn new(local: Local, opener: Box<dyn Opener>, program: Program, pace: &Arc<Pace>) -> Self {
+    pub(super) fn new(
+        local: Local,
+        opener: Box<dyn Opener>,
+        program: Program,
+        pace: &Arc<SnapshotRate>,
+    ) -> Self {
         let local = Arc::new(local);
         Self {
             group: Group::new(&local),

@@ -5,7 +5,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use rivven_cluster::raft::Leadership;
 use rivven_cluster_state::states::StateRecord;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use super::{data::Replica, effects, timers};

@@ -24,8 +24,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use rivven_cluster::{NodeId, disk::File, raft::internal::restored_path};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::internal::Backoff;
+use rivven_types::internal::{Backoff, lock};
 use tokio::time::{Instant, sleep};
 
 use super::{

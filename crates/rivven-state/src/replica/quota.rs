@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::data::Replica;

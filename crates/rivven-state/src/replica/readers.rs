@@ -7,7 +7,7 @@ use std::{
 };
 
 use rivven_cluster::transport::TaskGroup;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::sync::oneshot;
 
 /// Normally, at most `THREADS` threads answer queries. If queries are stuck behind slow queries, more threads are

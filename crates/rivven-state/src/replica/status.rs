@@ -6,7 +6,7 @@ use rivven_cluster::{
     monitoring::{StateCondition, StateStatus},
     raft::internal::GroupControl as _,
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 use super::data::{Replica, Unfounded};

@@ -7,7 +7,7 @@ use rivven_cluster::{
     Consistency, Outcome, RaftNode,
     raft::{ProposeError, ProposeOptions},
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -13,7 +13,7 @@ use rivven_cluster::{
     NodeId,
     transport::{CallCtx, Offered, Rejection, TransferCtx},
 };
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,

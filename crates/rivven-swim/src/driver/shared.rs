@@ -6,7 +6,7 @@ use std::{
     vec::Vec,
 };
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, broadcast, oneshot, watch},
     time::Instant,

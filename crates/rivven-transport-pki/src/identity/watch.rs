@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::sync::watch;
 use tracing::{info, warn};
 

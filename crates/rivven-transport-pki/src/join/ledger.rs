@@ -3,8 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 
 use super::TokenId;

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -17,7 +18,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::table::{PermitId, PermitTable};
-use crate::mutex::lock;
 
 pub use self::table::FairShare;
 

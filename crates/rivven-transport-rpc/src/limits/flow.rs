@@ -6,9 +6,8 @@ use std::{
     time::Duration,
 };
 
+use rivven_types::internal::lock;
 use tokio::{sync::oneshot, time::Instant};
-
-use crate::mutex::lock;
 
 /// Bytes that may be in flight even if no message has completed recently.
 const MIN_WINDOW: u64 = 64 << 10;

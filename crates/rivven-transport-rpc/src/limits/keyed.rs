@@ -5,9 +5,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use rivven_types::internal::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::mutex::lock;
 
 /// One semaphore for each key in use.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until, timeout},
@@ -29,7 +29,6 @@ use crate::{
     CallCtx, CallError, Caller, Class, LinkEstimate, LocalIdentity, MethodSpec, Network, PeerIdentity,
     PeerStatus, TransferPipe, TransferSpec,
     call::{failures, limits::CallLimits},
-    mutex::lock,
     router::Dispatch as _,
 };
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep_until},
@@ -19,8 +19,7 @@ use tokio_util::{
 
 use super::limits::MAX_UNDER_WAY;
 use crate::{
-    Caller, LocalIdentity, MethodSpec, Rejection, Router, TaskGroup, identity::Role, mutex::lock,
-    stream::TransferPermits,
+    Caller, LocalIdentity, MethodSpec, Rejection, Router, TaskGroup, identity::Role, stream::TransferPermits,
 };
 
 /// Endpoint of a node on the network.

@@ -3,7 +3,7 @@
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use futures_util::FutureExt;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -12,7 +12,7 @@ use super::{
     hub::SharedHub,
     link::{Frame, Kind, SendResult},
 };
-use crate::{MethodSpec, call::failures, metrics::refused, mutex::lock, router::Dispatch as _};
+use crate::{MethodSpec, call::failures, metrics::refused, router::Dispatch as _};
 
 /// Target of the log lines, which the log filters of operators may name.
 const LOG_TARGET: &str = "rivven_transport::memory::serve";

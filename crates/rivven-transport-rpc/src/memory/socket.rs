@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     limits::MAX_UNDER_WAY,
     link::{Frame, Kind, SendResult},
 };
-use crate::{Class, mutex::lock};
+use crate::Class;
 
 /// Socket of a node for datagrams on a [`MemoryNetwork`](super::MemoryNetwork). The profiles and cuts of the network's
 /// links apply.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rivven_types::{BootEpoch, ClusterId, InstanceId};
+use rivven_types::{BootEpoch, ClusterId, InstanceId, internal::lock};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +13,7 @@ use super::{
     link::{Frame, Kind},
     serve::send,
 };
-use crate::{CallCtx, Class, LocalIdentity, Router, methods, mutex::lock};
+use crate::{CallCtx, Class, LocalIdentity, Router, methods};
 
 methods! {
     /// Answers at once.

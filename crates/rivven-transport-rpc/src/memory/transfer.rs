@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until},
@@ -22,7 +22,6 @@ use super::{
 };
 use crate::{
     Caller, Class, TransferPipe, TransferSpec,
-    mutex::lock,
     router::Dispatch as _,
     stream::{Broken, Frame, FrameReader, FrameWriter, TransferCheck},
 };

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use rivven_metrics::Counter;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until, timeout_at},
@@ -22,7 +22,6 @@ use crate::{
     CallError, Interruption, MAX_CHUNK_BYTES, Rejection, Transfer, TransferCtx, TransferError, Transport,
     call::deadline::{after, later},
     metrics::{Direction, TransferMetrics},
-    mutex::lock,
     stream::{Broken, Frame, FrameReader, FrameWriter, MAX_BODY_BYTES, window::Window},
 };
 

@@ -52,13 +52,14 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::{
     budget::{Budget, Holder, Purpose},
     rates::Rates,
 };
-use crate::{Rejection, identity::Principal, method::declaration::Tier, mutex::lock};
+use crate::{Rejection, identity::Principal, method::declaration::Tier};
 
 pub use self::{budget::MemoryPermit, watches::WatchMemory};
 pub use crate::method::declaration::{Cost, Declaration, Quota};

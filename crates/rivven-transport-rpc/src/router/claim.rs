@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use crate::mutex::lock;
+use rivven_types::internal::lock;
 
 /// Exclusive right to run a service on a transport, from [`Transport::claim`](crate::Transport::claim). Released on
 /// drop.

@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use crate::mutex::lock;
+use rivven_types::internal::lock;
 
 type Job = Box<dyn FnOnce() + Send>;
 

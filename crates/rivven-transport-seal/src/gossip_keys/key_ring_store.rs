@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_transport_rpc::{CallCtx, CallError, Rejection, Router, TaskGroup, Transport, internal::lock};
-use rivven_types::NodeId;
+use rivven_transport_rpc::{CallCtx, CallError, Rejection, Router, TaskGroup, Transport};
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},

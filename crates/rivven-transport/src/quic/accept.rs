@@ -1,5 +1,8 @@
 //! Accepting connections: authenticates and checks the dialling node.
 
+pub(super) mod for_http;
+pub(super) mod over_tcp;
+
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
@@ -76,7 +79,7 @@ async fn accept(shared: &Arc<Shared>, arrival: Arrival) -> Option<Accepted> {
             debug!(%remote, text, "closed a connection");
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
             if let Some(connection) = &begun.connection {
-                connection.close(VarInt::from_u32(super::close::PROTOCOL), text.as_bytes());
+                connection.close(VarInt::from_u32(crate::close::PROTOCOL), text.as_bytes());
             }
         }
     }

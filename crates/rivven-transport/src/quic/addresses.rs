@@ -2,7 +2,7 @@
 
 use rivven_types::PeerAddr;
 
-use super::limits::MAX_PEER_ADDRESSES;
+use crate::limits::MAX_PEER_ADDRESSES;
 
 /// Known addresses of a peer, the most likely first, at most [`MAX_PEER_ADDRESSES`]. Each may be a host name
 /// with several IP addresses.

@@ -18,23 +18,19 @@ use std::{collections::VecDeque, sync::Arc};
 
 use futures_util::FutureExt as _;
 use quinn::{Endpoint, Incoming, ServerConfig};
-use rivven_transport_rpc::{
-    FairLimit, FairPermit, Source,
-    internal::{Dialler, lock},
-    plain_addr,
-};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_transport_rpc::{FairLimit, FairPermit, Source, internal::Dialler, plain_addr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
     accept::{Arrival, serve},
     carrier::Connection,
-    limits::{
-        ADMISSION_INTERVAL, BUSY_HANDSHAKE_TIMEOUT, CLIENT_PACE, HANDSHAKES, HELLO_TIMEOUT,
-        MAX_WAITING_HANDSHAKES, MEMBER_HANDSHAKES, RETRY_ABOVE,
-    },
     shared::Shared,
     source_pace::SourcePace,
+};
+use crate::limits::{
+    ADMISSION_INTERVAL, BUSY_HANDSHAKE_TIMEOUT, CLIENT_PACE, HANDSHAKES, HELLO_TIMEOUT,
+    MAX_WAITING_HANDSHAKES, MEMBER_HANDSHAKES, RETRY_ABOVE,
 };
 
 /// Number of source addresses that use up all handshake permits if each takes its maximum.

@@ -8,7 +8,7 @@ use std::{
 use socket2::SockRef;
 use tracing::warn;
 
-use super::limits;
+use crate::limits;
 
 /// Socket buffers that this machine grants to a QUIC endpoint, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use quinn::VarInt;
 use rivven_transport_rpc::{
     CallCtx, CallError, Class, MethodSpec, Rejection, TaskGroup,
-    internal::{CallLimits, Ticks, failures, lock, max_frame},
+    internal::{CallLimits, Ticks, failures, max_frame},
 };
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -25,11 +25,11 @@ use super::{
     carrier::{Connection, RecvStream, SendStream},
     frame::{Decoder, FrameError, Head, Kind, Part},
     hello::NAMED_CALLS,
-    limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS},
     pending::{Answer, Entered, Pending},
     read::StreamError,
     write::{Outbox, Outgoing},
 };
+use crate::limits::{MAX_QUEUED, MAX_REJECTION, Pace, READ_CHUNKS};
 
 /// Call streams of a connection, one per class.
 pub(super) type CallStreams = Vec<(Class, Arc<CallStream>)>;
@@ -83,7 +83,7 @@ impl CallStream {
                 debug!(%error, "stopped writing calls");
                 // A second close would replace the reason of the first one.
                 if writing.close_reason().is_none() {
-                    writing.close(VarInt::from_u32(super::close::PROTOCOL), b"a call stream ended");
+                    writing.close(VarInt::from_u32(crate::close::PROTOCOL), b"a call stream ended");
                 }
             }
         });
@@ -93,7 +93,7 @@ impl CallStream {
             let ended = reader.read_loop(recv).await;
             if reading.close_reason().is_none() {
                 warn!(peer = node, ?ended, "closing connection: its call stream ended");
-                reading.close(VarInt::from_u32(super::close::PROTOCOL), b"a call stream ended");
+                reading.close(VarInt::from_u32(crate::close::PROTOCOL), b"a call stream ended");
             }
         });
         let monitored = Arc::clone(&stream);

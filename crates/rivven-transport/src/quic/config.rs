@@ -17,20 +17,25 @@ use super::{
     congestion::ShortQueue,
     jumbo::MAX_PACKET,
     keys::QuicKeys,
+    trust::{JOIN_ALPN, Trust},
+};
+use crate::{
+    identity::IdentityWatch,
     limits::{
         BULK_RATE, CLIENT_PACE, CONNECTION_WINDOW, CROWDED_RTT, INITIAL_RTT, LOSS_AFTER_ROUND_TRIPS,
         MAX_HANDSHAKES, MAX_STREAMS, MAX_WAITING_BYTES, MAX_WAITING_HANDSHAKES, MEMBER_PACE, MIN_BULK_WINDOW,
         Pace, RESET_INTERVAL, SEND_WINDOW, STREAM_WINDOW,
     },
-    trust::{JOIN_ALPN, Trust},
 };
-use crate::identity::IdentityWatch;
 
 /// Application protocol (RFC 7301) of nodes and clients. The same in all protocol versions, which the hello negotiates.
 pub(super) const ALPN: &[u8] = b"rivven/0";
 
+/// Application protocol of the HTTP API (RFC 7301).
+pub(crate) const HTTP_ALPN: &[u8] = b"http/1.1";
+
 /// Placeholder that TLS requires. Peers are identified by their certificate, not by a host name.
-pub(super) const SERVER_NAME: &str = "node.rivven.internal";
+pub(crate) const SERVER_NAME: &str = "node.rivven.internal";
 
 /// Configuration of an endpoint.
 pub(super) struct Configs {
@@ -179,7 +184,7 @@ fn dialling_transport(pace: Pace) -> TransportConfig {
     transport
 }
 
-pub(super) fn client_tls(
+pub(crate) fn client_tls(
     verifier: Arc<dyn ServerCertVerifier>,
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     provider: &Provider,

@@ -21,7 +21,8 @@ use quinn::congestion::{Controller, ControllerFactory};
 use quinn_proto::RttEstimator;
 use tokio_util::sync::CancellationToken;
 
-use super::{black_hole::BlackHole, limits::SEND_WINDOW};
+use super::black_hole::BlackHole;
+use crate::limits::SEND_WINDOW;
 
 /// Size of a packet in bytes, for the windows below.
 const PACKET: f64 = 1_452.0;

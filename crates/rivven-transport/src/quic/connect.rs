@@ -9,10 +9,10 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use rivven_transport_rpc::{
-    internal::{Dialler, LinkFault, lock},
+    internal::{Dialler, LinkFault},
     plain_addr,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
@@ -21,16 +21,16 @@ use super::{
     guard::Certified,
     hello::Refusal,
     hello_exchange::{failed, unanswered},
-    limits::{
-        DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
-        QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
-    },
     mtu_probe,
     peer::Peer,
     route::{DialError, Route},
     shared::Shared,
     trust::Side,
     version_probe::{Listens, listens},
+};
+use crate::limits::{
+    DIAL_STAGGER, DIAL_TIMEOUT, FAST_PROBERS, MAX_PEER_ADDRESSES, MAX_PROBE_SLOWDOWN, PROBE_INTERVAL,
+    QUICK_ATTEMPTS, SLOW_PROBE_INTERVAL,
 };
 
 /// Addresses tried in the last attempt.
@@ -219,7 +219,7 @@ async fn falls_silent(shared: &Shared, remote: SocketAddr) {
 }
 
 /// Resolves when a process answers a version probe at `remote`. Never resolves for peers beyond
-/// [`MAX_VERSION_PROBES`](super::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next
+/// [`MAX_VERSION_PROBES`](crate::limits::MAX_VERSION_PROBES): those are found by QUIC's retransmissions or the next
 /// attempt.
 async fn probe(shared: &Shared, remote: SocketAddr, interval: Duration) -> Listens {
     if let Ok(_permit) = shared.version_probes.try_acquire() {

@@ -3,20 +3,18 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_transport_rpc::{
-    FairLimit,
-    internal::{KeyedLimits, lock},
-};
+use rivven_transport_rpc::{FairLimit, internal::KeyedLimits};
+use rivven_types::internal::lock;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
-use super::{
-    join_attempts::JoinAttempts,
+use super::join_attempts::JoinAttempts;
+use crate::{
+    identity::Subject,
     limits::{
         HANDSHAKES, HELLOS, JOINS, MAX_DISCOVERY_CONNECTIONS, MAX_DISCOVERY_CONNECTIONS_PER_NODE,
         MAX_RENEWAL_CONNECTIONS, MAX_RENEWAL_CONNECTIONS_PER_NODE,
     },
 };
-use crate::identity::Subject;
 
 /// Time for which the refusal of a client is reported.
 const REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(30);

@@ -8,8 +8,7 @@ use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 use quinn::{VarInt, WriteError};
 use rivven_crypto::random_bytes;
 use rivven_transport_pki::internal::TlsCredentials as _;
-use rivven_transport_rpc::internal::lock;
-use rivven_types::NodeId;
+use rivven_types::{NodeId, internal::lock};
 use tokio::{
     io::AsyncReadExt as _,
     sync::mpsc,
@@ -23,13 +22,15 @@ use super::{
     control_message::{GoAway, LEN, Message},
     crowd::queue_of,
     frame::FrameError,
-    limits::{DRAIN_TIME, MAX_ROUND_TRIP, PING_INTERVAL},
     outbound::{Leave, Outbound},
     ping_check::{Counts, PingAction, PingCheck, tolerated_pings},
     route::{Link, Route},
     shared::Shared,
 };
-use crate::identity::NodeIdentity;
+use crate::{
+    identity::NodeIdentity,
+    limits::{DRAIN_TIME, MAX_ROUND_TRIP, PING_INTERVAL},
+};
 
 /// Maximum number of unsent pongs; further pings are not answered.
 const MAX_QUEUED_PONGS: usize = 4;
@@ -90,7 +91,7 @@ pub(super) async fn control_outbound(
         }
         () = replaced_too_long => {
             debug!(peer, "closing connection: calls on the replaced connection take too long");
-            connection.close(VarInt::from_u32(super::close::DONE), b"replaced for too long");
+            connection.close(VarInt::from_u32(crate::close::DONE), b"replaced for too long");
         }
     }
 }
@@ -123,7 +124,7 @@ async fn send_pings(
             biased;
             why = outbound.drained(), if !done => {
                 if why == Leave::Replaced {
-                    connection.close(VarInt::from_u32(super::close::DONE), b"replaced");
+                    connection.close(VarInt::from_u32(crate::close::DONE), b"replaced");
                     return Ok(());
                 }
                 done = true;
@@ -163,7 +164,7 @@ async fn send_pings(
                     "closing connection: the peer does not answer pings"
                 );
                 outbound.fail("the peer fell silent: it answered no ping");
-                connection.close(VarInt::from_u32(super::close::SILENT), b"pings were not answered");
+                connection.close(VarInt::from_u32(crate::close::SILENT), b"pings were not answered");
                 return Ok(());
             }
         }
@@ -193,7 +194,7 @@ pub(super) async fn control_inbound(
         }
         Message::Done => {
             if is_client {
-                finished.close(VarInt::from_u32(super::close::SHUTDOWN), b"shutting down");
+                finished.close(VarInt::from_u32(crate::close::SHUTDOWN), b"shutting down");
             }
             drop(unfinished.take());
             Ok(())
@@ -278,7 +279,7 @@ fn close_for_dropped_packets(connection: &Connection, peer: NodeId) {
     warn!(peer, "closing connection: {DROPS_FULL_PACKETS}");
     // A new code would not do, because earlier releases take an unknown code for a refusal.
     connection.close(
-        VarInt::from_u32(super::close::DONE),
+        VarInt::from_u32(crate::close::DONE),
         DROPS_FULL_PACKETS.as_bytes(),
     );
 }
@@ -288,7 +289,7 @@ fn violated(connection: &Connection, peer: NodeId, error: &str) {
     if connection.close_reason().is_none() {
         warn!(peer, error, "closing connection: its control stream ended");
         connection.close(
-            VarInt::from_u32(super::close::PROTOCOL),
+            VarInt::from_u32(crate::close::PROTOCOL),
             b"the control stream ended",
         );
     }

@@ -1,5 +1,7 @@
 //! Dialling: single attempts, and the task that keeps a connection to a peer while calls need one.
 
+pub(super) mod over_tcp;
+
 use std::{mem, sync::Arc, time::Duration};
 
 use quinn::{ConnectionError, VarInt};
@@ -20,17 +22,18 @@ use super::{
     explain::explain,
     hello::Purpose,
     hello_exchange::{Dialled, greet_until},
-    limits::{
-        ANSWER_TIMEOUT, BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER,
-        TCP_BACKOFF_STEPS,
-    },
     outbound::Outbound,
     peer::Peer,
     route::{DialError, Link},
     shared::Shared,
-    tcp_dial,
 };
-use crate::identity::NodeIdentity;
+use crate::{
+    identity::NodeIdentity,
+    limits::{
+        ANSWER_TIMEOUT, BUSY_HANDSHAKE_TIMEOUT, HELLO_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, STABLE_AFTER,
+        TCP_BACKOFF_STEPS,
+    },
+};
 
 /// Starts the task that dials `peer` for `purpose`, unless it runs already.
 pub(super) fn keep_connected(shared: &Arc<Shared>, peer: &Arc<Peer>, purpose: Purpose) {
@@ -137,7 +140,7 @@ async fn connect(
 ) -> Result<(), DialError> {
     let own = shared.trust.watch().current();
     let connection = match &shared.tcp_client {
-        Some(client) => tcp_dial::reach_peer(shared, client, peer, peer.route(purpose)).await?,
+        Some(client) => over_tcp::reach_peer(shared, client, peer, peer.route(purpose)).await?,
         None => reach_peer(shared, peer, peer.route(purpose), (attempt, tried)).await?,
     };
     // The node has just answered. A client that gave up now would waste that handshake.
@@ -208,7 +211,7 @@ async fn open_streams(
     let opened = timeout(HELLO_TIMEOUT, opening).await;
     opened.unwrap_or_else(|_| {
         connection.close(
-            VarInt::from_u32(super::close::PROTOCOL),
+            VarInt::from_u32(crate::close::PROTOCOL),
             b"too few streams allowed for calls",
         );
         Err(ConnectionError::LocallyClosed)
@@ -255,15 +258,15 @@ impl Drop for FailOnDrop<'_> {
 /// State of the route after a connection that ended with `error`: failed, unless the peer may still be reachable.
 fn state_after(error: &ConnectionError, cause: String) -> Link {
     let is_revoked = matches!(error, ConnectionError::ApplicationClosed(frame)
-        if frame.error_code == VarInt::from_u32(super::close::REVOKED));
+        if frame.error_code == VarInt::from_u32(crate::close::REVOKED));
     if is_revoked {
         return Link::Failed(DialError::Revoked(cause));
     }
     let orderly = match error {
         ConnectionError::ApplicationClosed(frame) => [
-            super::close::DONE,
-            super::close::SHUTDOWN,
-            super::close::SUPERSEDED,
+            crate::close::DONE,
+            crate::close::SHUTDOWN,
+            crate::close::SUPERSEDED,
         ]
         .map(VarInt::from_u32)
         .contains(&frame.error_code),

@@ -10,16 +10,15 @@ use tokio::time::Instant;
 
 use super::{
     connect::{first_of, reach_until, resolve},
-    dial::adopt,
+    dial::{adopt, over_tcp},
     hello::Purpose,
     hello_exchange::greet_until,
-    limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT},
     peer::Peer,
     port_probe::is_port_closed,
     route::DialError,
     shared::Shared,
-    tcp_dial,
 };
+use crate::limits::{ANSWER_TIMEOUT, DIAL_TIMEOUT, OWN_NAME_TIMEOUT};
 
 /// Returns the identity of the node at `addr`. If a host name has several addresses, the first node that
 /// answers wins.
@@ -76,7 +75,7 @@ async fn ask(
     }
     let own = shared.trust.watch().current();
     let connection = match &shared.tcp_client {
-        Some(client) => tcp_dial::reach_any(shared, client, addr, remote).await?,
+        Some(client) => over_tcp::reach_any(shared, client, addr, remote).await?,
         None => reach_until(until, shared, remote, None).await?,
     };
     // The node has answered, so the hello has its own time: on a long path the handshake has taken most of `until`.
@@ -86,7 +85,7 @@ async fn ask(
     let is_needed = |peer: &Arc<Peer>| purpose == Purpose::Main && peer.route(purpose).current().is_none();
     match shared.peer(identity.node).filter(is_needed) {
         Some(peer) => adopt(shared, &peer, purpose, (connection, dialled, own)).await?,
-        None => connection.close(VarInt::from_u32(super::close::DONE), b"discovered"),
+        None => connection.close(VarInt::from_u32(crate::close::DONE), b"discovered"),
     }
     Ok(identity)
 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::sync::Notify;
 
 /// Task of quinn.

@@ -71,7 +71,7 @@ fn fault(error: &ConnectionError) -> Option<LinkFault> {
             _ => None,
         },
         ConnectionError::ApplicationClosed(frame) => {
-            let is_expired = frame.error_code.into_inner() == u64::from(super::close::EXPIRED);
+            let is_expired = frame.error_code.into_inner() == u64::from(crate::close::EXPIRED);
             is_expired.then_some(LinkFault::CertificateExpired)
         }
         _ => None,
@@ -95,10 +95,10 @@ fn describe(error: &ConnectionError) -> (bool, Cow<'static, str>) {
             None => format!("the peer gave up: {}", quote_bytes(&frame.reason)).into(),
         },
         ConnectionError::ApplicationClosed(frame) => match u32::try_from(frame.error_code.into_inner()) {
-            Ok(super::close::DONE) => "the peer closed the connection".into(),
-            Ok(super::close::SHUTDOWN) => "the peer is shutting down".into(),
-            Ok(super::close::SILENT) => "the peer missed this node's answers to its pings".into(),
-            Ok(super::close::SUPERSEDED) => "superseded by a newer connection".into(),
+            Ok(crate::close::DONE) => "the peer closed the connection".into(),
+            Ok(crate::close::SHUTDOWN) => "the peer is shutting down".into(),
+            Ok(crate::close::SILENT) => "the peer missed this node's answers to its pings".into(),
+            Ok(crate::close::SUPERSEDED) => "superseded by a newer connection".into(),
             Ok(_) | Err(_) => return refused_by_peer(&quote_bytes(&frame.reason)),
         },
         ConnectionError::Reset => "the peer has restarted".into(),

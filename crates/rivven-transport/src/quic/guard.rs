@@ -17,10 +17,12 @@ use tracing::warn;
 use super::{
     carrier::Connection,
     hello::Refusal,
-    limits::{HANDOVER_TIME, RENEWAL_TIME},
     trust::{Side, Trust, end_of},
 };
-use crate::identity::{CertificateName, CertificateRecord, Principal, Revocations, RevokedBy, Subject};
+use crate::{
+    identity::{CertificateName, CertificateRecord, Principal, Revocations, RevokedBy, Subject},
+    limits::{HANDOVER_TIME, RENEWAL_TIME},
+};
 
 /// Longest pause between two checks of a connection.
 ///
@@ -154,7 +156,7 @@ pub(super) async fn guard(connection: Connection, certified: Certified, trust: A
         end = end_of_authorisation(&certified, &trust, refused) => end,
     };
     match end {
-        Some(End::Renewed) => connection.close(VarInt::from_u32(super::close::DONE), b"certificate renewed"),
+        Some(End::Renewed) => connection.close(VarInt::from_u32(crate::close::DONE), b"certificate renewed"),
         Some(End::Refused(refusal)) => {
             let remote = plain_addr(connection.remote_address());
             warn!(%remote, peer = %certified.name.subject, reason = %refusal, "refused connection");

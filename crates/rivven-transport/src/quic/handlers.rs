@@ -19,7 +19,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, task::AtomicWaker};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     task::coop::has_budget_remaining,
     time::{Instant, Sleep, sleep_until},

@@ -13,10 +13,12 @@ use tokio::io::AsyncReadExt as _;
 
 use super::{
     carrier::{RecvStream, SendStream},
-    close,
     early_answers::{self, EarlyAnswers},
 };
-use crate::identity::{RevokedBy, Subject};
+use crate::{
+    close,
+    identity::{RevokedBy, Subject},
+};
 
 /// First bytes of a hello.
 const MAGIC: &[u8; 4] = b"RVVN";

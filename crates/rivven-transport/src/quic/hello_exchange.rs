@@ -54,7 +54,7 @@ pub(super) async fn greet_until(
         Ok(greeted) => greeted.map_err(|error| failed(shared, remote, Some(connection), &error)),
         Err(_) => {
             // The task that monitors the peer's certificate holds another handle, which would keep it open.
-            connection.close(VarInt::from_u32(super::close::PROTOCOL), b"no hello in time");
+            connection.close(VarInt::from_u32(crate::close::PROTOCOL), b"no hello in time");
             Err(unanswered(shared, remote))
         }
     }
@@ -221,13 +221,13 @@ pub(super) fn failed(
     let text = format!("{remote}: {explained}");
     let is_member = shared.is_member();
     match code {
-        Some(super::close::DUPLICATE_NODE) => DialError::Duplicate(text),
-        Some(super::close::STALE_EPOCH) => DialError::Superseded(text),
-        Some(super::close::SHUTDOWN) => DialError::Leaving,
-        Some(super::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
-        Some(super::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
-        Some(super::close::REMOVED) => DialError::Removed(text),
-        Some(super::close::REVOKED) => DialError::Revoked(text),
+        Some(crate::close::DUPLICATE_NODE) => DialError::Duplicate(text),
+        Some(crate::close::STALE_EPOCH) => DialError::Superseded(text),
+        Some(crate::close::SHUTDOWN) => DialError::Leaving,
+        Some(crate::close::TOO_MANY_PEERS) if is_member => DialError::Full(text),
+        Some(crate::close::TOO_MANY_PEERS) => DialError::TooManyClients(text),
+        Some(crate::close::REMOVED) => DialError::Removed(text),
+        Some(crate::close::REVOKED) => DialError::Revoked(text),
         Some(code) if Refusal::is_incompatible(code) => DialError::Incompatible(text),
         Some(_) | None => DialError::unreachable(explained.fault, text),
     }

@@ -144,7 +144,7 @@ impl Served<'_> {
             let Some(class) = expected.map(|at| left.swap_remove(at)) else {
                 let peer = self.caller.node;
                 warn!(peer, "closing connection: unexpected class of a stream");
-                let code = VarInt::from_u32(super::close::PROTOCOL);
+                let code = VarInt::from_u32(crate::close::PROTOCOL);
                 self.connection.close(code, b"unexpected stream");
                 continue;
             };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use rivven_transport_rpc::Source;
 use tokio::time::Instant;
 
-use super::limits::{JOIN_ATTEMPT_INTERVAL, MAX_JOIN_ATTEMPTS, MAX_JOIN_SOURCES};
+use crate::limits::{JOIN_ATTEMPT_INTERVAL, MAX_JOIN_ATTEMPTS, MAX_JOIN_SOURCES};
 
 /// Join attempts by source address. A source may make a few attempts at once, and regains one at fixed
 /// intervals.

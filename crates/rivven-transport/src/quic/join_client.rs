@@ -26,11 +26,11 @@ use super::{
     config::{SERVER_NAME, client_config},
     explain::explain,
     frame::{Head, Kind, PREFIX_LEN, Part},
-    limits::{CLOSE_TIME, JOIN_CALL_TIMEOUT, MAX_REJECTION},
     lookup::Lookups,
     read::Frames,
     trust::{JOIN_ALPN, tls13_signatures},
 };
+use crate::limits::{CLOSE_TIME, JOIN_CALL_TIMEOUT, MAX_REJECTION};
 
 /// Handshake timeout for one address.
 const DIAL_TIME: Duration = Duration::from_secs(3);
@@ -105,7 +105,7 @@ async fn call_at(
     let answered = match connect(&endpoint, remote, &pinned, until.min(deadline)).await {
         Ok(connection) => {
             let answer = timeout_at(deadline, exchange(&connection, method, body)).await;
-            connection.close(VarInt::from_u32(super::close::DONE), b"done");
+            connection.close(VarInt::from_u32(crate::close::DONE), b"done");
             answer.unwrap_or_else(|_| Err(JoinCallError::Interrupted("no answer in time".into())))
         }
         Err(error) => Err(error),
@@ -130,7 +130,7 @@ fn endpoint(remote: SocketAddr, pinned: &Arc<PinnedAuthority>) -> Result<Endpoin
         Arc::clone(pinned) as _,
         None,
         &pinned.provider,
-        (JOIN_ALPN, super::limits::MEMBER_PACE),
+        (JOIN_ALPN, crate::limits::MEMBER_PACE),
     )?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)
@@ -212,7 +212,7 @@ fn was_refused(reason: &ConnectionError) -> bool {
             let code = u32::try_from(frame.error_code.into_inner());
             matches!(
                 code,
-                Ok(super::close::TOO_MANY_PEERS | super::close::THROTTLED | super::close::SHUTDOWN)
+                Ok(crate::close::TOO_MANY_PEERS | crate::close::THROTTLED | crate::close::SHUTDOWN)
             )
         }
         _ => false,

@@ -12,10 +12,10 @@ use rivven_crypto::Negotiated;
 use rivven_transport_pki::internal::{JOINS_FROM, UNAVAILABLE};
 use rivven_transport_rpc::{
     Caller, FairPermit, PeerIdentity, Rejection,
-    internal::{Dialler, Dispatch as _, failures, lock},
+    internal::{Dialler, Dispatch as _, failures},
     plain_addr,
 };
-use rivven_types::{BootEpoch, InstanceId};
+use rivven_types::{BootEpoch, InstanceId, internal::lock};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
@@ -23,11 +23,11 @@ use super::{
     frame::{FrameError, Head, Kind, Part, max_join_frame},
     hello::Refusal,
     inbound::AbortOnDrop,
-    limits::JOIN_CALL_TIMEOUT,
     read::{Frames, StreamError},
     shared::Shared,
     trust::JOIN_ALPN,
 };
+use crate::limits::JOIN_CALL_TIMEOUT;
 
 /// Whether the connection uses the application protocol for joining nodes.
 pub(super) fn is_join(connection: &Connection) -> bool {
@@ -61,11 +61,11 @@ pub(super) async fn serve(shared: Arc<Shared>, connection: Connection) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             debug!(%remote, %error, "a joining node disconnected or violated the protocol");
-            connection.close(VarInt::from_u32(super::close::PROTOCOL), b"protocol error");
+            connection.close(VarInt::from_u32(crate::close::PROTOCOL), b"protocol error");
         }
         Err(_) => debug!(%remote, "a join call timed out"),
     }
-    connection.close(VarInt::from_u32(super::close::DONE), b"done");
+    connection.close(VarInt::from_u32(crate::close::DONE), b"done");
 }
 
 async fn one_call(

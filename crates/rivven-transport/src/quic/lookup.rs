@@ -13,14 +13,14 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::BoxFuture};
-use rivven_transport_rpc::{TaskGroup, internal::lock, plain_addr};
-use rivven_types::PeerAddr;
+use rivven_transport_rpc::{TaskGroup, plain_addr};
+use rivven_types::{PeerAddr, internal::lock};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
-use super::limits::{MAX_ADDRESSES, MAX_LOOKUP_AGE, MAX_NAMES};
+use crate::limits::{MAX_ADDRESSES, MAX_LOOKUP_AGE, MAX_NAMES};
 
 /// Result of a query: addresses without a port, or an error for people.
 type Found = Result<Arc<[SocketAddr]>, Arc<str>>;

@@ -12,28 +12,30 @@ use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
     PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, Dispatch as _, LinkFault, failures, lock, max_frame},
+    internal::{AcceptTls as _, Dispatch as _, LinkFault, failures, max_frame},
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
+    accept::for_http::EndpointTls,
     call_stream::StreamCallError,
     class::purpose,
     dial::keep_connected,
     discover::{discover, discover_all},
     frame::MAX_HEAD,
     hello::{Purpose, Refusal},
-    limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
     outbound::Outbound,
     peer::Peer,
     route::DialError,
     runtime::IoRuntime,
     shared::Shared,
-    tls_server::EndpointTls,
     transfer,
 };
-use crate::identity::{PresentedCertificate, Revocations, Subject};
+use crate::{
+    identity::{PresentedCertificate, Revocations, Subject},
+    limits::{CLIENT_CLOSE_TIME, CLOSE_TIME},
+};
 
 /// Longest wait for peers to confirm the last answers.
 const LINGER: Duration = Duration::from_millis(100);

@@ -7,7 +7,8 @@ use std::sync::{
 
 use bytes::Bytes;
 use rivven_transport_pki::internal::TlsCredentials as _;
-use rivven_transport_rpc::{Class, internal::lock};
+use rivven_transport_rpc::Class;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},

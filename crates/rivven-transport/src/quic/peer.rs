@@ -7,20 +7,18 @@ use std::{
 
 use quinn::VarInt;
 use rivven_transport_rpc::{
-    LinkEstimate, PathStats, PeerIdentity, PeerStatus,
-    internal::{Dialler, lock},
-    plain_addr,
+    LinkEstimate, PathStats, PeerIdentity, PeerStatus, internal::Dialler, plain_addr,
 };
-use rivven_types::{NodeId, PeerAddr};
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 
 use super::{
     addresses::Addresses,
     carrier::Connection,
     hello::{Purpose, Refusal},
-    limits::{MAX_PEER_CONNECTIONS, MAX_ROUND_TRIP},
     port_probe::PortProbe,
     route::Route,
 };
+use crate::limits::{MAX_PEER_CONNECTIONS, MAX_ROUND_TRIP};
 
 /// Peer.
 pub(super) struct Peer {
@@ -168,7 +166,7 @@ impl Peer {
     pub(super) fn close(&self) {
         for (_, connection) in std::mem::take(&mut lock(&self.known).connections) {
             // Dropping the last handle would close the connection without a reason.
-            connection.close(VarInt::from_u32(super::close::SHUTDOWN), b"shutting down");
+            connection.close(VarInt::from_u32(crate::close::SHUTDOWN), b"shutting down");
         }
         for route in [&self.main, &self.bulk] {
             route.close("this node is shut down");
@@ -253,7 +251,7 @@ impl Known {
 }
 
 fn supersede(connection: &Connection) {
-    let code = VarInt::from_u32(super::close::SUPERSEDED);
+    let code = VarInt::from_u32(crate::close::SUPERSEDED);
     connection.close(code, b"superseded by a newer connection");
 }
 

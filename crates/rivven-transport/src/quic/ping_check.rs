@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::limits::{MAX_MISSED_PINGS, PING_INTERVAL, Pace};
+use crate::limits::{MAX_MISSED_PINGS, PING_INTERVAL, Pace};
 
 /// Factor between the time that a call has waited and the pause before the next ping, with [`Pace::backs_off`].
 const BACK_OFF: u32 = 4;
@@ -146,7 +146,7 @@ impl PingCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quic::limits::{CLIENT_PACE, MEMBER_PACE};
+    use crate::limits::{CLIENT_PACE, MEMBER_PACE};
 
     /// Runs a check for a minute, with a peer that answers calls and pings at once until it dies. `calls` gives the
     /// calls started and waiting by each millisecond. Returns the number of pings, and the last action with its time.

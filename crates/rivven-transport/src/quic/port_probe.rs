@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::limits::PORT_REPORT_TTL;
+use crate::limits::PORT_REPORT_TTL;
 
 /// Probe packet. Too short for a QUIC endpoint to answer or to keep state for.
 const PACKET: &[u8] = &[0];

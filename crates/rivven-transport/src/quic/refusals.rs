@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use tokio::time::Instant;
 
-use super::limits::{MAX_REFUSAL_KEYS, REFUSAL_LOG_INTERVAL};
+use crate::limits::{MAX_REFUSAL_KEYS, REFUSAL_LOG_INTERVAL};
 
 /// Address without port, and the cause of a refusal: its label in metrics, and the code in the close frame. The port
 /// changes with every attempt.

@@ -10,10 +10,8 @@ use std::{
 };
 
 use quinn::Endpoint;
-use rivven_transport_rpc::{
-    TaskGroup,
-    internal::{Ticks, lock},
-};
+use rivven_transport_rpc::{TaskGroup, internal::Ticks};
+use rivven_types::internal::lock;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     time::timeout,
@@ -27,9 +25,9 @@ use tracing::{
 use super::{
     callers_runtime::CallersRuntime,
     inbound::AbortOnDrop,
-    limits::{CLOSE_TIME, MAX_CLIENT_LOOKUPS, MAX_LOOKUPS},
     standby::{self, Standby},
 };
+use crate::limits::{CLOSE_TIME, MAX_CLIENT_LOOKUPS, MAX_LOOKUPS};
 
 /// Longest wait for the runtime's threads to stop, after all connections are closed.
 const STOP_TIME: Duration = Duration::from_secs(1);

@@ -27,13 +27,15 @@ use super::{
     driver::send_now,
     frame::{Decoder, FrameError, Head, Kind, Part},
     handlers::{Ended, Handlers},
-    limits::READ_CHUNKS,
     read::StreamError,
     served_limits::{ServedLimits, ServedPermit},
     shared::Shared,
     write::{Outbox, Outgoing},
 };
-use crate::identity::{Principal, Role};
+use crate::{
+    identity::{Principal, Role},
+    limits::READ_CHUNKS,
+};
 
 /// Answering side of a call stream.
 pub(super) struct ServedStream {
@@ -138,7 +140,7 @@ impl ServedStream {
                 b"an answer stream ended"
             }
         };
-        connection.close(VarInt::from_u32(super::close::PROTOCOL), reason);
+        connection.close(VarInt::from_u32(crate::close::PROTOCOL), reason);
     }
 
     async fn read_loop(&self, mut stream: RecvStream, calls: &mut Calls) -> Result<(), Broken> {

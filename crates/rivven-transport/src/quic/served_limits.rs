@@ -6,7 +6,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use rivven_transport_rpc::internal::{CallLimits, lock};
+use rivven_transport_rpc::internal::CallLimits;
+use rivven_types::internal::lock;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// Limits of the calls on one call stream: all that a caller may have in flight.

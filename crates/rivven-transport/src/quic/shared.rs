@@ -12,10 +12,10 @@ use quinn::{Endpoint, VarInt};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
     LocalIdentity, Router, TaskGroup, bind_udp,
-    internal::{PauseLimit, Ticks, lock},
+    internal::{PauseLimit, Ticks},
     plain_addr,
 };
-use rivven_types::{AddrScope, ClusterId, NodeId};
+use rivven_types::{AddrScope, ClusterId, NodeId, internal::lock};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
@@ -33,16 +33,18 @@ use super::{
     guard::{Certified, Denied, Refused, Revoked, guard},
     hello::{Hello, Purpose, Refusal, Versions},
     jumbo::largest_packet,
-    limits::{HELLO_TIMEOUT, MAX_PEERS, Pace},
     lookup::Lookups,
     peer::Peer,
     presented::Presented,
     refusals::RefusalLog,
     standby::Standby,
-    tcp::connection::TcpConnections,
     trust::{Side, Trust},
 };
-use crate::identity::{CertificateName, Subject};
+use crate::{
+    identity::{CertificateName, Subject},
+    limits::{HELLO_TIMEOUT, MAX_PEERS, Pace},
+    tcp::connection::TcpConnections,
+};
 
 /// State of an endpoint.
 pub(super) struct Shared {
@@ -107,7 +109,7 @@ pub(super) struct TcpClient {
     pub(super) tls: TlsConnector,
     /// Addresses at which a node was discovered, the latest first.
     pub(super) entries: Mutex<Addresses>,
-    pub(super) held: super::tcp_hold::Held,
+    pub(super) held: crate::tcp::hold::Held,
 }
 
 impl Shared {
@@ -122,9 +124,9 @@ impl Shared {
     /// Closes all connections, and returns the endpoint that sends the last packets of QUIC.
     pub(super) fn close_connections(&self) -> Option<Endpoint> {
         let reason = b"shutting down";
-        self.tcp.close_all(super::close::SHUTDOWN, reason);
+        self.tcp.close_all(crate::close::SHUTDOWN, reason);
         let endpoint = lock(&self.endpoint).take()?;
-        endpoint.close(VarInt::from_u32(super::close::SHUTDOWN), reason);
+        endpoint.close(VarInt::from_u32(crate::close::SHUTDOWN), reason);
         Some(endpoint)
     }
 
@@ -257,7 +259,7 @@ impl Shared {
         let connection = connection.clone();
         self.tasks.spawn(async move {
             sleep(HELLO_TIMEOUT).await;
-            connection.close(VarInt::from_u32(super::close::DONE), b"discovered");
+            connection.close(VarInt::from_u32(crate::close::DONE), b"discovered");
         });
         Ok(permit)
     }

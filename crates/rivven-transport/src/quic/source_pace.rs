@@ -15,7 +15,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{Source, internal::lock};
+use rivven_transport_rpc::Source;
+use rivven_types::internal::lock;
 use tokio::time::Instant;
 
 /// Maximum number of concurrent handshakes of a source address that has recently completed a handshake.

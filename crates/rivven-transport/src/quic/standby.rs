@@ -17,7 +17,8 @@ use std::{
 };
 
 use quinn::AsyncUdpSocket;
-use rivven_transport_rpc::internal::{Ticks, lock};
+use rivven_transport_rpc::internal::Ticks;
+use rivven_types::internal::lock;
 use tokio::{
     runtime::Handle,
     sync::Notify,

@@ -16,11 +16,13 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::{
     carrier::{RecvStream, SendStream},
     class::TRANSFER_BYTE,
-    limits::{HELLO_TIMEOUT, TRANSFER_PERMIT_TIMEOUT},
     outbound::Outbound,
     shared::Shared,
 };
-use crate::identity::Role;
+use crate::{
+    identity::Role,
+    limits::{HELLO_TIMEOUT, TRANSFER_PERMIT_TIMEOUT},
+};
 
 /// Sending half of a transfer. Resets the stream on drop, unless it was finished.
 struct Writer {

@@ -41,7 +41,7 @@ pub(super) enum Side {
 /// Accepts a peer if the cluster's authority signed its certificate, whatever the host name. The node id in
 /// the certificate is checked after the handshake, when a refusal can be explained to the peer; no data is
 /// exchanged before that check.
-pub(super) struct Trust {
+pub(crate) struct Trust {
     provider: Provider,
     watch: IdentityWatch,
     router: Router,
@@ -98,7 +98,7 @@ impl Trust {
     ///
     /// While `router` has a method for them, it also accepts certificates of peers that connect to this node for
     /// `renewable_for` after their expiry.
-    pub(super) fn new(
+    pub(crate) fn new(
         watch: IdentityWatch,
         router: Router,
         renewable_for: Duration,

@@ -13,15 +13,15 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
 use quinn::WriteError;
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 
 use super::{
     carrier::SendStream,
     driver::send_now,
     frame::{Head, Kind, MAX_HEAD},
-    limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES},
     served_limits::ServedPermit,
 };
+use crate::limits::{COPY_BELOW, MAX_BATCH, MAX_BATCH_BYTES};
 
 /// Frame to be written.
 #[derive(Debug)]

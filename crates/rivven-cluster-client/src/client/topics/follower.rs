@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, future::select_all};
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
 use rivven_transport::{CallCtx, CallError};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},

@@ -6,7 +6,8 @@ use rivven_cluster_state::machine::ClusterState;
 use rivven_disk::File;
 use rivven_raft::RaftNode;
 use rivven_transport::TaskGroup;
-use rivven_transport_rpc::internal::{Ticks, lock};
+use rivven_transport_rpc::internal::Ticks;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep};
 
 use super::{DiskWatch, Probed};

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::note::{BackupKind, BackupNote};
-use crate::{Problem, ProblemKind, catalogue::span::span, shell_quoted};
+use rivven_types::internal::span;
+
+use crate::{Problem, ProblemKind, shell_quoted};
 
 /// The notes of a cluster's backups, and what follows from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]

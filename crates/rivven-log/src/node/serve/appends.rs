@@ -8,6 +8,7 @@ use rivven_cluster::{
     identity::Rights,
     transport::{CallError, Rejection},
 };
+use rivven_types::internal::lock;
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, timeout, timeout_at},
@@ -20,7 +21,7 @@ use crate::{
     node::{
         arrivals::Arrival,
         rounds,
-        state::{Leading, Node, Permits, Queued, Replica, Resignation, lock},
+        state::{Leading, Node, Permits, Queued, Replica, Resignation},
     },
     protocol::{Accepted, Proposal},
     record::{count_records, has_attributes},

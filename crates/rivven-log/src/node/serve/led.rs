@@ -4,13 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use rivven_cluster::{Lapsed, Lead, transport::Rejection};
+use rivven_types::internal::lock;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     error::Refusal,
     node::{
         backups::restoring_message,
-        state::{Node, Replica, Status, lock},
+        state::{Node, Replica, Status},
     },
     protocol::Watermark,
     wire::{NOT_RESTORING, RESTORING, Target},

@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use rivven_cluster::PartitionMap;
+use rivven_types::internal::lock;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -11,7 +12,7 @@ use tokio::{
 use crate::{
     node::{
         rounds,
-        state::{Arrived, Node, Replica, lock},
+        state::{Arrived, Node, Replica},
     },
     protocol::{Answer, Content},
     wire::{Addressed, MAX_PIECES},

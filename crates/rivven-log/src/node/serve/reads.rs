@@ -7,13 +7,14 @@ use futures_util::{
     stream::{self, FuturesUnordered},
 };
 use rivven_cluster::{Lapsed, identity::Rights, transport::admission::idle};
+use rivven_types::internal::lock;
 use tokio::time::timeout;
 
 use super::led::{Led, NEW_LEADER_TIMEOUT, Stop};
 use crate::{
     Batch,
     error::Refusal,
-    node::state::{Node, lock},
+    node::state::Node,
     protocol::Storage,
     wire::{
         MAX_PIECES, MAX_READ_BYTES, READS_AT_ONCE, ReadManyRequest, ReadManyResponse, ReadRequest,

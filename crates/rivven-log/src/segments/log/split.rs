@@ -17,8 +17,9 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, File};
+use rivven_types::internal::lock;
 
-use super::{Log, MIN_SEGMENT_BYTES, lock};
+use super::{Log, MIN_SEGMENT_BYTES};
 use crate::{
     Retention, StoredLog as _,
     segments::{

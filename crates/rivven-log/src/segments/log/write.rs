@@ -6,8 +6,9 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, File};
+use rivven_types::internal::lock;
 
-use super::{Durability, Log, end_after, failed_before, lock};
+use super::{Durability, Log, end_after, failed_before};
 use crate::{
     Batch, StoredLog as _,
     segments::{

@@ -60,7 +60,7 @@ pub(crate) fn run(args: RecoverArgs, out: &mut Output) -> Result<(), Failure> {
     };
     let configured_dir = || configured.as_ref().and_then(|config| config.effective().data_dir);
     let data_dir = args.data_dir.or_else(configured_dir).unwrap_or_default();
-    let _root_files = super::owner::become_owner(&data_dir)?;
+    let _root_files = crate::cli::data_dir::owner::become_owner(&data_dir)?;
     let plan = offline::plan_recovery(&data_dir)?;
     show(&plan, out);
     if data_dir.join("states").exists() {

@@ -8,9 +8,9 @@ use rivven_cluster::{
     offline::{self, BackupReport, BackupSignature, OfflineError, Refounding, Restored},
 };
 
-use super::owner::Handover;
 use crate::cli::{
     args::{LogFormat, RunArgs, origin::OriginArgs},
+    data_dir::owner::Handover,
     failure::Failure,
     output::Output,
     run::{config, log},

@@ -12,7 +12,7 @@ use crate::{
     ids::PartitionKey,
     place::quota::spread_level,
     plan::options::{PlanOptions, Role, role, zone_rule},
-    settings::policy::Liveness,
+    policy::Liveness,
 };
 
 /// Number of partitions of each topic that are prefetched into the CPU cache. The hardware prefetcher loads the rest.

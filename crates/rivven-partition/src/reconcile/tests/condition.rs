@@ -3,10 +3,11 @@
 mod model;
 
 use super::*;
+use rivven_settings::InSyncRule;
+
 use crate::{
     InSyncReport, LeaderEpoch, PartitionError, REBUILD_HOLD_MS, Rule, Start, TopicId,
     cell::condition::ReplicaCommand, ids::position::Position, map::partition::Partition,
-    settings::policy::InSyncRule,
 };
 
 const POLICY: Policy = Policy {

@@ -1,10 +1,11 @@
 //! Reported in-sync replicas: the controller waits for leases, asks leaders to release partitions, and distinguishes
 //! disks.
 
+use rivven_settings::InSyncRule;
 use rivven_types::InstanceId;
 
 use super::*;
-use crate::{InSyncReport, Start, UncleanElection, settings::policy::InSyncRule};
+use crate::{InSyncReport, Start, UncleanElection};
 
 const POLICY: Policy = Policy {
     in_sync: InSyncRule::Reported,

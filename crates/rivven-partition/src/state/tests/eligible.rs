@@ -1,12 +1,13 @@
 //! Model test of eligible replicas: after random kills, lost disks, reports and elections, each leader has every
 //! acknowledged record.
 
+use rivven_settings::InSyncRule;
 use rivven_types::internal::SplitMix64;
 
 use super::*;
 use crate::{
     InSyncReport, LeaderEpoch, Reconciler, Start,
-    settings::policy::{InSyncRule, Liveness, Policy},
+    policy::{Liveness, Policy},
 };
 
 const POLICY: Policy = Policy {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{RPCTypes, async_runtime::watch::WatchReceiver as _, errors::NetworkError};
-use rivven_transport_rpc::{CallError, internal::lock};
+use rivven_transport_rpc::CallError;
+use rivven_types::internal::lock;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Peer, RpcResult, link::heartbeat_timeout};

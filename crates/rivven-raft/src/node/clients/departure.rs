@@ -2,7 +2,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep, timeout},

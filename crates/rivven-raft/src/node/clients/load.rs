@@ -8,7 +8,7 @@ use std::{
 
 use rivven_kv::Refusal;
 use rivven_raft_proto::{ClientLimits, limits::ProposalLimits};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout_at},

@@ -22,11 +22,11 @@ use rivven_raft_proto::{
         },
     },
 };
-use rivven_transport_rpc::{
-    CallCtx, Transport,
-    internal::{TransportParts as _, lock},
+use rivven_transport_rpc::{CallCtx, Transport, internal::TransportParts as _};
+use rivven_types::{
+    NodeId,
+    internal::{Backoff, lock},
 };
-use rivven_types::{NodeId, internal::Backoff};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{

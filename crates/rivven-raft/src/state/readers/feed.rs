@@ -12,7 +12,8 @@ use std::{
 };
 
 use rivven_kv::{KeyRange, KvEvent, KvStore, internal::Answers as _};
-use rivven_transport_rpc::{admission::WatchMemory, internal::lock};
+use rivven_transport_rpc::admission::WatchMemory;
+use rivven_types::internal::lock;
 use tokio::sync::Notify;
 
 use super::{range_index::RangeIndex, size::event_bytes};

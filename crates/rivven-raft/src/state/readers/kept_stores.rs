@@ -20,7 +20,8 @@ use std::{
 };
 
 use rivven_kv::{KeyRange, KvEntry, KvQuery, KvStore, internal::Answers as _};
-use rivven_transport_rpc::{admission::WatchMemory, internal::lock};
+use rivven_transport_rpc::admission::WatchMemory;
+use rivven_types::internal::lock;
 use tokio::{sync::Notify, time::Instant};
 
 use super::size::{entry_bytes, event_bytes};

@@ -8,7 +8,7 @@ use std::{
 
 use rivven_kv::{ChangePosition, KvAnswer, KvQuery, KvStore, Refusal, internal::Answers as _};
 use rivven_raft_proto::watch::wire::{Wanted, WatchPoll, WatchResults};
-use rivven_transport_rpc::internal::lock;
+use rivven_types::internal::lock;
 use tokio::{sync::watch, time::Instant};
 
 use super::{

@@ -20,9 +20,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use rivven_types::internal::lock;
 use tokio::sync::oneshot;
 
-use crate::{method::declaration::Tier, mutex::lock};
+use crate::method::declaration::Tier;
 
 /// Purpose for which memory is reserved.
 ///

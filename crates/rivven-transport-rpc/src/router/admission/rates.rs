@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
+use rivven_types::internal::lock;
 use tokio::time::Instant;
-
-use crate::mutex::lock;
 
 /// Limits the size of a burst. A client that has been idle may make `rate * BURST` calls at once.
 const BURST: Duration = Duration::from_secs(1);

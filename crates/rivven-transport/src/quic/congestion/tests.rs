@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rivven_types::internal::SplitMix64;
 
 use super::*;
-use crate::quic::limits::LOSS_AFTER_ROUND_TRIPS;
+use crate::limits::LOSS_AFTER_ROUND_TRIPS;
 
 const RUN: Duration = Duration::from_secs(30);
 

@@ -4,11 +4,13 @@ use quinn::{ConnectionError, VarInt};
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
-use crate::quic::{
-    carrier::Connection,
+use crate::{
     close::PROTOCOL,
-    frame::{Head, Kind},
-    hello::{Hello, Purpose, read_hello, write_hello},
+    quic::{
+        carrier::Connection,
+        frame::{Head, Kind},
+        hello::{Hello, Purpose, read_hello, write_hello},
+    },
 };
 
 /// QUIC endpoint of a member without the transport.

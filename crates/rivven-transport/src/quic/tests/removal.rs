@@ -1,7 +1,7 @@
 //! Tests of what a node releases when a peer is removed.
 
 use super::*;
-use crate::quic::limits::MAX_PEERS;
+use crate::limits::MAX_PEERS;
 
 #[tokio::test]
 async fn a_denied_peer_keeps_no_task_and_no_socket_and_can_return() {

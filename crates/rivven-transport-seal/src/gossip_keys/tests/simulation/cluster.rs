@@ -6,8 +6,11 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{LinkProfile, MemoryNetwork, Router, TaskGroup, Transport, internal::lock};
-use rivven_types::{NodeId, internal::SplitMix64};
+use rivven_transport_rpc::{LinkProfile, MemoryNetwork, Router, TaskGroup, Transport};
+use rivven_types::{
+    NodeId,
+    internal::{SplitMix64, lock},
+};
 use tokio::time::{Instant, sleep};
 
 use super::{

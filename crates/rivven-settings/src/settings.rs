@@ -1,26 +1,19 @@
 //! Settings of the cluster, which topics can override.
 
-pub(crate) mod keys;
-pub(super) mod policy;
-pub(crate) mod quotas;
-pub(crate) mod units;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use self::{
+use crate::{
+    LEADER_IMBALANCE_PERCENT, LEADER_RETURN_HOLD_MS, MAX_OWN_SETTINGS, MAX_SETTING_KEY_LEN,
+    MAX_SETTING_VALUE_LEN, MOVES_IN_FLIGHT, MOVES_IN_FLIGHT_PER_NODE, REBUILD_HOLD_MS,
     keys::{
         CLIENT_APPENDS, COPY_RATE, GROUP_RETENTION, IMBALANCE, IN_FLIGHT, IN_FLIGHT_PER_NODE, IN_SYNC, Key,
         LEADER_LEASE, MIN_IN_SYNC, REBUILD, REBUILD_HOLD, RETENTION_SIZE, RETENTION_TIME, RETURN_HOLD,
         STATE_SIZE, Scope, ZONES,
     },
-    policy::InSyncRule,
-};
-use crate::{
-    LEADER_IMBALANCE_PERCENT, LEADER_RETURN_HOLD_MS, MAX_OWN_SETTINGS, MAX_SETTING_KEY_LEN,
-    MAX_SETTING_VALUE_LEN, MOVES_IN_FLIGHT, MOVES_IN_FLIGHT_PER_NODE, REBUILD_HOLD_MS,
+    units,
 };
 
 /// Explicit settings of one level: the cluster or a topic. A topic inherits missing keys from the cluster, and the
@@ -33,13 +26,13 @@ pub struct Settings(Option<Arc<BTreeMap<String, String>>>);
 
 /// Keys that a command can set.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Known {
+pub struct Known {
     /// Whether the map has a lease, with which the keys of level 2 begin.
-    pub(crate) level2: bool,
+    pub level2: bool,
     /// Whether the command is that of level 4.
-    pub(crate) level4: bool,
+    pub level4: bool,
     /// Finalised feature level, which decides for all other keys.
-    pub(crate) finalized: u32,
+    pub finalized: u32,
 }
 
 impl Known {
@@ -64,13 +57,23 @@ impl Known {
 
 /// Setting that makes a new topic a set of shards, with its only value. It is in no table of settings, because nobody can
 /// set it for the cluster, or change it later.
-pub(crate) const SHARDS: (&str, &str) = ("shards", "true");
+const SHARDS: (&str, &str) = ("shards", "true");
 
 /// Level of the feature `rivven` from which on [`SHARDS`] is known.
 const SHARDS_LEVEL: u32 = 9;
 
 /// Prefix of application-defined keys.
 const OWN: &str = "x-";
+
+/// Source of the in-sync replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum InSyncRule {
+    /// Replicas hold only metadata: every live assigned replica counts as in sync.
+    #[default]
+    LiveReplica,
+    /// Leaders report the in-sync replicas. The controller only removes failed nodes.
+    Reported,
+}
 
 /// Rule for replicas of a partition in the same zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -166,7 +169,11 @@ impl Settings {
     }
 
     /// Same as [`Self::with`]. Keys that are not in `known` are unknown, as in earlier releases.
-    pub(crate) fn with_keys(
+    ///
+    /// # Errors
+    /// [`SettingError`].
+    #[doc(hidden)]
+    pub fn with_keys(
         &self,
         scope: Scope,
         changes: &BTreeMap<String, Option<String>>,
@@ -191,7 +198,9 @@ impl Settings {
     }
 
     /// Whether commands can have led to these settings.
-    pub(crate) fn is_sound(&self, scope: Scope, level2: bool) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_sound(&self, scope: Scope, level2: bool) -> bool {
         let known = Known { level2, ..Known::ALL };
         let mut own = 0;
         let sound = self.iter().all(|(key, value)| {
@@ -212,7 +221,10 @@ impl Settings {
         }
     }
 
-    pub(crate) fn has_shards(&self) -> bool {
+    /// Whether these are the settings of a set of shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_shards(&self) -> bool {
         self.get(SHARDS.0).is_some()
     }
 
@@ -221,7 +233,9 @@ impl Settings {
     }
 
     /// Lease of partition leaders in ms that an operator has set; 0 if none.
-    pub(crate) fn leader_lease_ms(&self) -> u64 {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_lease_ms(&self) -> u64 {
         self.number(LEADER_LEASE).unwrap_or(0)
     }
 }
@@ -255,11 +269,18 @@ fn check(scope: Scope, key: &str, value: &str, known: Known) -> Result<(), Setti
 /// Effective settings of a topic or the cluster: explicit ones, then inherited ones, then defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct Effective<'a> {
-    pub(crate) topic: Option<&'a Settings>,
-    pub(crate) cluster: &'a Settings,
+    topic: Option<&'a Settings>,
+    cluster: &'a Settings,
 }
 
 impl<'a> Effective<'a> {
+    /// Settings of a `topic` in a `cluster`, or of the cluster itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(topic: Option<&'a Settings>, cluster: &'a Settings) -> Self {
+        Self { topic, cluster }
+    }
+
     /// Effective value of a key; `None` for an unknown key that is not set.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&'a str> {

@@ -1,5 +1,7 @@
 //! Mutexes that stay usable after a panic.
 
+extern crate std;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex whose content is consistent even after a panic.

@@ -6,12 +6,13 @@ use rivven_transport_rpc::{ByteStream, Router};
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-use super::{
-    config::{SERVER_NAME, client_tls},
-    tls_server::HTTP_ALPN,
-    trust::Trust,
+use crate::{
+    identity::NodeIdentity,
+    quic::{
+        config::{HTTP_ALPN, SERVER_NAME, client_tls},
+        trust::Trust,
+    },
 };
-use crate::identity::NodeIdentity;
 
 /// Opens TLS 1.3 connections to the HTTP API of nodes, with a client certificate.
 ///

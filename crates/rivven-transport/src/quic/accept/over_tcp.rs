@@ -25,17 +25,22 @@ use tokio::{
 use tokio_rustls::server::StartHandshake;
 use tracing::{debug, error, warn};
 
-use super::{
-    accept::{self, Arrival},
-    carrier::Connection,
-    connect::{first_of, resolve},
+use super::Arrival;
+use crate::{
+    identity::dns_name,
     limits::{BUSY_HANDSHAKE_TIMEOUT, CLIENT_PACE, DIAL_TIMEOUT},
-    route::DialError,
-    shared::Shared,
-    tcp::connection::connection_error,
-    tcp_options::prepare_for_client,
+    quic::{
+        accept,
+        carrier::Connection,
+        connect::{first_of, resolve},
+        route::DialError,
+        shared::Shared,
+    },
+    tcp::{connection::connection_error, options::prepare_for_client},
 };
-use crate::identity::dns_name;
+
+/// Target of the log lines, which the log filters of operators may name.
+const LOG_TARGET: &str = "rivven_transport::quic::tcp_listener";
 
 /// Length of the operating system's listen queue. Connections wait in that queue until the node admits their
 /// handshakes, in order of arrival.
@@ -66,7 +71,7 @@ struct ProxyHeader;
 /// Size of one read of a relay.
 const RELAY_BYTES: usize = 64 << 10;
 
-pub(super) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
+pub(in crate::quic) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         socket.set_only_v6(false)?;
@@ -82,10 +87,14 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
 
 /// Accepts connections until the node shuts down. Then closes the port, so that a load balancer sends new clients to
 /// other nodes.
-pub(super) async fn listen(shared: Arc<Shared>, socket: std::net::TcpListener, tls: rustls::ServerConfig) {
+pub(in crate::quic) async fn listen(
+    shared: Arc<Shared>,
+    socket: std::net::TcpListener,
+    tls: rustls::ServerConfig,
+) {
     let socket = match TcpListener::from_std(socket) {
         Ok(socket) => socket,
-        Err(error) => return error!(%error, "cannot accept clients over TCP"),
+        Err(error) => return error!(target: LOG_TARGET, %error, "cannot accept clients over TCP"),
     };
     let budget = shared.connection_limits.tcp;
     // Set no separate limit per source address, because all clients behind a load balancer share one address.
@@ -109,7 +118,7 @@ pub(super) async fn listen(shared: Arc<Shared>, socket: std::net::TcpListener, t
                         .spawn(Arc::clone(&listener).begin(stream, plain_addr(remote), permit));
                 }
                 Err(error) => {
-                    debug!(%error, "cannot accept a client over TCP");
+                    debug!(target: LOG_TARGET, %error, "cannot accept a client over TCP");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -136,12 +145,12 @@ impl Listener {
             Ok(None) => return,
             Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ProxyHeader>()) => {
                 if let Some(suppressed) = self.shared.should_log(remote, "proxy-header", 0) {
-                    warn!(%remote, reason = %error, suppressed, "refused connection");
+                    warn!(target: LOG_TARGET, %remote, reason = %error, suppressed, "refused connection");
                 }
                 return;
             }
             // Log only at debug level, because the health checks of load balancers also cause this error.
-            Err(error) => return debug!(%remote, %error, "no connection over TCP"),
+            Err(error) => return debug!(target: LOG_TARGET, %remote, %error, "no connection over TCP"),
         };
         let shared = Arc::clone(&self.shared);
         let handshake = async move {

@@ -20,7 +20,8 @@ use std::{
 use bytes::Bytes;
 use quinn::{ConnectionClose, ConnectionError, ReadError, Side, TransportErrorCode, WriteError};
 use quinn_proto::TransportError;
-use rivven_transport_rpc::{TaskGroup, internal::lock, plain_addr};
+use rivven_transport_rpc::{TaskGroup, plain_addr};
+use rivven_types::internal::lock;
 use rustls::AlertDescription;
 use rustls_pki_types::CertificateDer;
 use tokio::{
@@ -34,7 +35,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{frame::Kind, mux::Mux};
-use crate::quic::{
+use crate::{
     close::{DONE, PROTOCOL},
     limits::CLIENT_PACE,
 };
@@ -49,12 +50,12 @@ const LINGER: Duration = Duration::from_millis(500);
 
 /// Connections of one endpoint.
 #[derive(Default)]
-pub(in crate::quic) struct TcpConnections(Arc<Mutex<BTreeMap<usize, Weak<Inner>>>>);
+pub(crate) struct TcpConnections(Arc<Mutex<BTreeMap<usize, Weak<Inner>>>>);
 
 impl TcpConnections {
     /// Takes over a socket whose TLS handshake is complete. Spawns a task in `tasks` that reads the socket, on the
     /// runtime of that task group.
-    pub(in crate::quic) fn adopt(
+    pub(crate) fn adopt(
         &self,
         socket: TcpStream,
         tls: rustls::Connection,
@@ -85,7 +86,7 @@ impl TcpConnections {
         Ok(TcpConnection(Arc::new(CloseOnDrop(inner))))
     }
 
-    pub(in crate::quic) fn close_all(&self, code: u32, reason: &[u8]) {
+    pub(crate) fn close_all(&self, code: u32, reason: &[u8]) {
         let all: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
         all.iter().for_each(|inner| inner.close(code, reason));
     }
@@ -93,7 +94,7 @@ impl TcpConnections {
 
 /// Handle to a connection. The connection is closed once all its handles and all its streams are dropped.
 #[derive(Clone)]
-pub(in crate::quic) struct TcpConnection(Arc<CloseOnDrop>);
+pub(crate) struct TcpConnection(Arc<CloseOnDrop>);
 
 struct CloseOnDrop(Arc<Inner>);
 
@@ -112,48 +113,48 @@ impl fmt::Debug for TcpConnection {
 }
 
 impl TcpConnection {
-    pub(in crate::quic) fn open(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
+    pub(crate) fn open(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
         // Do not flush here. The `Open` frame is sent together with the first bytes of the stream.
         let id = lock(&self.inner().state).mux.open()?;
         Ok(self.halves(id))
     }
 
-    pub(in crate::quic) async fn accept(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
+    pub(crate) async fn accept(&self) -> Result<(TcpSend, TcpRecv), ConnectionError> {
         let id = poll_fn(|cx| self.with(|mux| mux.poll_accept(cx.waker()))).await?;
         Ok(self.halves(id))
     }
 
-    pub(in crate::quic) fn close(&self, code: u32, reason: &[u8]) {
+    pub(crate) fn close(&self, code: u32, reason: &[u8]) {
         self.inner().close(code, reason);
     }
 
-    pub(in crate::quic) async fn closed(&self) -> ConnectionError {
+    pub(crate) async fn closed(&self) -> ConnectionError {
         self.inner().closed.cancelled().await;
         self.close_reason().unwrap_or(ConnectionError::LocallyClosed)
     }
 
-    pub(in crate::quic) fn close_reason(&self) -> Option<ConnectionError> {
+    pub(crate) fn close_reason(&self) -> Option<ConnectionError> {
         lock(&self.inner().state).mux.closed.clone()
     }
 
-    pub(in crate::quic) fn remote_address(&self) -> SocketAddr {
+    pub(crate) fn remote_address(&self) -> SocketAddr {
         self.inner().remote
     }
 
-    pub(in crate::quic) fn id(&self) -> usize {
+    pub(crate) fn id(&self) -> usize {
         self.inner().id()
     }
 
-    pub(in crate::quic) fn round_trip(&self) -> Duration {
+    pub(crate) fn round_trip(&self) -> Duration {
         lock(&self.inner().state).mux.round_trip()
     }
 
     /// Number of reads that have returned bytes.
-    pub(in crate::quic) fn reads(&self) -> u64 {
+    pub(crate) fn reads(&self) -> u64 {
         lock(&self.inner().state).reads
     }
 
-    pub(in crate::quic) fn peer_chain(&self) -> Option<Vec<CertificateDer<'static>>> {
+    pub(crate) fn peer_chain(&self) -> Option<Vec<CertificateDer<'static>>> {
         lock(&self.inner().state)
             .tls
             .peer_certificates()
@@ -184,13 +185,13 @@ impl TcpConnection {
 
 /// Sending half of a stream. Dropping it finishes the stream.
 #[derive(Debug)]
-pub(in crate::quic) struct TcpSend {
+pub(crate) struct TcpSend {
     connection: TcpConnection,
     id: u32,
 }
 
 impl TcpSend {
-    pub(in crate::quic) fn poll_write(
+    pub(crate) fn poll_write(
         &self,
         cx: &Context<'_>,
         chunks: &mut [Bytes],
@@ -199,15 +200,15 @@ impl TcpSend {
             .with(|mux| mux.poll_write(Instant::now(), self.id, chunks, cx.waker()))
     }
 
-    pub(in crate::quic) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.connection.with(|mux| mux.end(self.id, Kind::Finish));
     }
 
-    pub(in crate::quic) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.connection.with(|mux| mux.end(self.id, Kind::Reset));
     }
 
-    pub(in crate::quic) fn stopped(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let connection = self.connection.clone();
         let id = self.id;
         poll_fn(move |cx| connection.with(|mux| mux.poll_stopped(id, cx.waker())))
@@ -222,17 +223,13 @@ impl Drop for TcpSend {
 
 /// Receiving half of a stream. Dropping it stops the stream.
 #[derive(Debug)]
-pub(in crate::quic) struct TcpRecv {
+pub(crate) struct TcpRecv {
     connection: TcpConnection,
     id: u32,
 }
 
 impl TcpRecv {
-    pub(in crate::quic) fn poll_read(
-        &self,
-        cx: &Context<'_>,
-        max: usize,
-    ) -> Poll<Result<Option<Bytes>, ReadError>> {
+    pub(crate) fn poll_read(&self, cx: &Context<'_>, max: usize) -> Poll<Result<Option<Bytes>, ReadError>> {
         self.connection
             .with(|mux| mux.poll_read(self.id, max, cx.waker()))
     }
@@ -467,7 +464,7 @@ impl Drop for Driver {
 }
 
 /// Converts a TCP or TLS error to the error that QUIC would report in the same case.
-pub(in crate::quic) fn connection_error(error: &io::Error) -> ConnectionError {
+pub(crate) fn connection_error(error: &io::Error) -> ConnectionError {
     let of_alert = |alert: AlertDescription| TransportErrorCode::crypto(alert.into());
     let reason = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::AlertReceived(alert)) => {

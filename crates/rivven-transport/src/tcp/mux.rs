@@ -15,7 +15,7 @@ use quinn::{ApplicationClose, ConnectionError, ReadError, Side, VarInt, WriteErr
 use tokio::time::Instant;
 
 use super::frame::{HEAD_LEN, Head, Kind};
-use crate::quic::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
+use crate::limits::{INITIAL_RTT, MAX_STREAMS, STREAM_WINDOW};
 
 /// A write to a stream waits while the connection has at least this many unsent bytes.
 const MAX_UNSENT: usize = 64 << 10;

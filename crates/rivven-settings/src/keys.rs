@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::units;
-use crate::MAX_REPLICATION_FACTOR;
+use crate::{MAX_REPLICATION_FACTOR, units};
 
 /// Where a setting applies: only to the whole cluster, or also to single topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,8 +46,10 @@ pub const LEVEL_2_KEYS: [Key; 1] = rows(KEYS.len());
 /// Settings that level 4 of the feature `rivven` adds. At lower levels, they are refused as unknown.
 pub const LEVEL_4_KEYS: [Key; 8] = rows(KEYS.len() + LEVEL_2_KEYS.len());
 
-pub(crate) const IN_SYNC: &str = "in-sync";
-pub(crate) const MIN_IN_SYNC: &str = "min-in-sync-replicas";
+/// Name of the setting for the source of the in-sync replicas.
+pub const IN_SYNC: &str = "in-sync";
+/// Name of the setting for the least number of in-sync replicas.
+pub const MIN_IN_SYNC: &str = "min-in-sync-replicas";
 pub(super) const ZONES: &str = "zones";
 pub(super) const REBUILD: &str = "rebuild";
 pub(super) const REBUILD_HOLD: &str = "rebuild-hold-ms";

@@ -1,6 +1,6 @@
 //! Quotas: what clients may use of the cluster.
 
-use super::{
+use crate::{
     Effective,
     keys::{
         CLIENT_BYTES, CLIENT_KEYS, CLIENT_LEASES, CLIENT_REQUESTS, CLIENT_SESSIONS, CLIENT_WATCHES,

@@ -1,5 +1,6 @@
 //! Input of the controller's decisions: [`Liveness`] of the nodes, and [`Policy`] for the partitions.
 
+use rivven_settings::InSyncRule;
 use serde::{Deserialize, Serialize};
 
 /// Liveness of a node, as seen by the controller.
@@ -17,16 +18,6 @@ pub enum Liveness {
     /// The node was never seen, as after a restart of the controller. Treated like [`Self::Suspect`]; the caller
     /// changes it to [`Self::Dead`] once the node has had enough time to appear.
     Unknown,
-}
-
-/// Source of the in-sync replicas.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum InSyncRule {
-    /// Replicas hold only metadata: every live assigned replica counts as in sync.
-    #[default]
-    LiveReplica,
-    /// Leaders report the in-sync replicas. The controller only removes failed nodes.
-    Reported,
 }
 
 /// Parameters of partitions with data.

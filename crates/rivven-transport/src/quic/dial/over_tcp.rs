@@ -18,30 +18,31 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use quinn::VarInt;
-use rivven_transport_rpc::internal::{Dialler, lock};
-use rivven_types::{NodeId, PeerAddr};
+use rivven_transport_rpc::internal::Dialler;
+use rivven_types::{NodeId, PeerAddr, internal::lock};
 use rustls_pki_types::ServerName;
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{
-    carrier::Connection,
+use crate::{
     close,
-    config::{ALPN, SERVER_NAME},
-    connect::{expect_node, first_of, resolve},
-    guard::Certified,
-    hello_exchange::failed,
+    identity::dns_name,
     limits::{BUSY_HANDSHAKE_TIMEOUT, DIAL_STAGGER, DIAL_TIMEOUT},
-    peer::Peer,
-    route::{DialError, Route},
-    shared::{Shared, TcpClient},
-    tcp::connection::connection_error,
-    tcp_hold::Hanging,
-    trust::Side,
+    quic::{
+        carrier::Connection,
+        config::{ALPN, SERVER_NAME},
+        connect::{expect_node, first_of, resolve},
+        guard::Certified,
+        hello_exchange::failed,
+        peer::Peer,
+        route::{DialError, Route},
+        shared::{Shared, TcpClient},
+        trust::Side,
+    },
+    tcp::{connection::connection_error, hold::Hanging},
 };
-use crate::identity::dns_name;
 
 /// Extra delay before the client tries the next address, if the current address has accepted the TCP connection but has
 /// not finished the handshake.
@@ -82,7 +83,7 @@ impl<A: Clone> Repeats<A> {
     }
 }
 
-pub(super) async fn reach_peer(
+pub(in crate::quic) async fn reach_peer(
     shared: &Shared,
     client: &TcpClient,
     peer: &Peer,
@@ -137,7 +138,7 @@ pub(super) async fn reach_peer(
 }
 
 /// Connects to whichever node answers at `remote`, to which `addr` resolves.
-pub(super) async fn reach_any(
+pub(in crate::quic) async fn reach_any(
     shared: &Shared,
     client: &TcpClient,
     addr: &PeerAddr,

@@ -17,14 +17,6 @@ pub(super) fn bytes(text: &str) -> Option<u64> {
     parse(text, SIZES)
 }
 
-/// Formats a size for a message, rounded down. Uses GiB from 10 GiB on, MiB from 10 MiB on, and KiB below that.
-#[must_use]
-pub fn rounded_size(bytes: u64) -> String {
-    let mut units = [("GiB", 30), ("MiB", 20)].into_iter();
-    let (unit, bits) = units.find(|(_, bits)| bytes >> bits >= 10).unwrap_or(("KiB", 10));
-    format!("{} {unit}", bytes >> bits)
-}
-
 fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     if text == "unlimited" {
         return Some(u64::MAX);

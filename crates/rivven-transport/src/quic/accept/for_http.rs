@@ -20,7 +20,8 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::{
+use crate::quic::{
+    config::HTTP_ALPN,
     guard::{Certified, End, end_of_authorisation},
     hello::Refusal,
     hello_exchange::report_refused,
@@ -28,11 +29,8 @@ use super::{
     trust::{Side, Trust},
 };
 
-/// Application protocol of the HTTP API (RFC 7301).
-pub(super) const HTTP_ALPN: &[u8] = b"http/1.1";
-
 /// TLS over TCP with the identity of a QUIC endpoint.
-pub(super) struct EndpointTls(pub(super) Arc<Shared>);
+pub(in crate::quic) struct EndpointTls(pub(in crate::quic) Arc<Shared>);
 
 impl AcceptTls for EndpointTls {
     fn accept(

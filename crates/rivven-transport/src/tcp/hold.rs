@@ -12,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{TaskGroup, internal::lock};
+use rivven_transport_rpc::TaskGroup;
+use rivven_types::internal::lock;
 use socket2::{SockRef, Socket};
 use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
 
@@ -23,7 +24,7 @@ const MAX_HELD: usize = 16;
 const HOLD_TIME: Duration = Duration::from_secs(60);
 
 /// Connections that a client holds.
-pub(super) struct Held(Arc<Semaphore>);
+pub(crate) struct Held(Arc<Semaphore>);
 
 impl Default for Held {
     fn default() -> Self {
@@ -33,7 +34,7 @@ impl Default for Held {
 
 impl Held {
     /// Holds each connection in `hanging` on a task of `tasks`.
-    pub(super) fn hold(&self, hanging: &Hanging, tasks: &TaskGroup) {
+    pub(crate) fn hold(&self, hanging: &Hanging, tasks: &TaskGroup) {
         for socket in lock(&hanging.0).drain(..).flatten() {
             let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
                 return;
@@ -50,11 +51,11 @@ impl Held {
 
 /// Second handles of the connections of one dial whose handshakes have not ended.
 #[derive(Default)]
-pub(super) struct Hanging(Mutex<Vec<Option<Socket>>>);
+pub(crate) struct Hanging(Mutex<Vec<Option<Socket>>>);
 
 impl Hanging {
     /// Runs `handshake` on `socket`. If the future is dropped, the connection stays open for as long as `self` lives.
-    pub(super) async fn during<F: Future>(
+    pub(crate) async fn during<F: Future>(
         &self,
         socket: TcpStream,
         handshake: impl FnOnce(TcpStream) -> F,

@@ -11,7 +11,7 @@ use super::{
     frame::{Head, Kind},
     mux::Mux,
 };
-use crate::quic::limits::{MAX_STREAMS, STREAM_WINDOW};
+use crate::limits::{MAX_STREAMS, STREAM_WINDOW};
 
 /// Client with `streams` open streams, and a node.
 fn pair(streams: u32) -> [Mux; 2] {
