@@ -4,7 +4,7 @@ use std::{
     env, fmt,
     io::{self, Write as _},
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Once,
     time::Duration,
 };
@@ -214,15 +214,20 @@ impl ServerArgs {
     /// with `--dev` on this machine, which must answer within `timeout`.
     ///
     /// That node is found as by the commands that use HTTP: the node at [`LOCAL_ADMIN`] names its token file. The
-    /// client certificate is beside that file. A node without `--dev` issues none.
-    pub(crate) async fn config_or_dev(mut self, timeout: Duration) -> Result<ClientConfig, Failure> {
+    /// certificate is beside that file, in the first of `dirs` that exists. A node without `--dev` issues none.
+    pub(crate) async fn config_or_dev(
+        mut self,
+        dirs: &[fn(&Path) -> PathBuf],
+        timeout: Duration,
+    ) -> Result<ClientConfig, Failure> {
         if let Some(config) = self.config()? {
             return Ok(config);
         }
         let local = AdminClient::new(LOCAL_ADMIN).with_timeout(timeout);
         let token_file = local.token_file().await.ok().flatten();
-        let dir = token_file.and_then(|file| file.parent().map(dev::client_dir));
-        self.tls_dir = dir.filter(|dir| dir.is_dir());
+        let data_dir = token_file.as_deref().and_then(Path::parent);
+        let mut dirs = dirs.iter().filter_map(|dir| data_dir.map(dir));
+        self.tls_dir = dirs.find(|dir| dir.is_dir());
         self.config()?.ok_or_else(|| {
             let message = format!(
                 "no certificate is named, and no node that this user has started with --dev is ready at \

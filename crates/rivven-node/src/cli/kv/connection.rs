@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use rivven_cluster::{Client, Kv, PeerAddr, ReadError, WriteError, raft};
+use rivven_cluster::{Client, ClientConfig, Kv, PeerAddr, ReadError, WriteError, raft};
 
 use crate::cli::{
     args::{duration, server::ServerArgs},
     failure::{Failure, not_connected},
+    run::dev,
     typed::trimmed,
 };
 
@@ -75,7 +76,18 @@ pub(super) async fn write_once<T>(
 
 /// Connects to the chosen cluster, or else to the node that runs with `--dev` on this machine.
 pub(crate) async fn connect(connection: &ConnectArgs) -> Result<Client, Failure> {
-    let mut config = connection.server().config_or_dev(connection.timeout).await?;
+    let config = connection
+        .server()
+        .config_or_dev(&[dev::client_dir], connection.timeout)
+        .await?;
+    connect_with(config, connection).await
+}
+
+/// Like [`connect`], with a configuration that the caller has chosen.
+pub(crate) async fn connect_with(
+    mut config: ClientConfig,
+    connection: &ConnectArgs,
+) -> Result<Client, Failure> {
     config.connect_timeout = connection.timeout;
     let carrier = config.carrier;
     let connected = Client::connect(config).await;

@@ -14,7 +14,7 @@ use crate::cli::failure::Failure;
 /// Directory of the certificate authority that `--dev` creates, in the data directory.
 const DEV_TLS: &str = "dev-tls";
 
-/// Name of the client that `--dev` issues a certificate to.
+/// Name of the client and of the operator that `--dev` issues certificates to.
 const CLIENT: &str = "dev";
 
 /// Configuration of node 1 on loopback, with the default ports.
@@ -60,13 +60,14 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
         if !node_dir.exists() {
             write_cluster(&data_dir.join(DEV_TLS), &[config.node_id])?;
         }
-        if !client_dir(&data_dir).exists() {
-            let client = Label::new(CLIENT).map_err(|error| Failure::runtime("failed", error))?;
-            issue_to(
-                &data_dir.join(DEV_TLS),
-                &Subject::Client(client),
-                &SanTemplate::default(),
-            )?;
+        let name = Label::new(CLIENT).map_err(|error| Failure::runtime("failed", error))?;
+        for (dir, subject) in [
+            (client_dir(&data_dir), Subject::Client(name.clone())),
+            (admin_dir(&data_dir), Subject::Operator(name)),
+        ] {
+            if !dir.exists() {
+                issue_to(&data_dir.join(DEV_TLS), &subject, &SanTemplate::default())?;
+            }
         }
         config.tls_dir = Some(node_dir);
     }
@@ -76,6 +77,11 @@ pub(crate) fn prepare(config: &mut ClusterConfig) -> Result<Option<TempDir>, Fai
 /// Directory of the client certificate with which commands reach the node in `data_dir`.
 pub(crate) fn client_dir(data_dir: &Path) -> std::path::PathBuf {
     data_dir.join(DEV_TLS).join(format!("client-{CLIENT}"))
+}
+
+/// Like [`client_dir`], for the commands that a client may not run, such as a restore.
+pub(crate) fn admin_dir(data_dir: &Path) -> std::path::PathBuf {
+    data_dir.join(DEV_TLS).join(format!("operator-{CLIENT}"))
 }
 
 fn tls_dir(data_dir: &Path, node_id: rivven_cluster::NodeId) -> std::path::PathBuf {

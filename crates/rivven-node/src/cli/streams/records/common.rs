@@ -23,8 +23,9 @@ use crate::{
     cli::{
         args::ChangeArgs,
         failure::Failure,
-        kv::connection::{ConnectArgs, connect},
+        kv::connection::{ConnectArgs, connect_with},
         output::{Output, printable, sizes::size, table},
+        run::dev,
         runtime::block_on,
     },
     client::AdminClient,
@@ -87,10 +88,16 @@ impl Session {
         work: impl AsyncFnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         block_on(Box::pin(async {
-            let client = connect(connection).await?;
-            let config = connection.server().config_or_dev(connection.timeout).await?;
+            // A node of an earlier release has only the certificate of a client.
+            let dev_dirs = [dev::admin_dir, dev::client_dir];
+            let config = connection
+                .server()
+                .config_or_dev(&dev_dirs, connection.timeout)
+                .await?;
+            let signer = config.identity().ok();
+            let client = connect_with(config, connection).await?;
             let mut session = Self {
-                signer: config.identity().ok(),
+                signer,
                 admin: ChangeArgs::of(connection.server()).client().await?,
                 backups: Backups::from(&client).with_timeout(connection.timeout),
                 client,
