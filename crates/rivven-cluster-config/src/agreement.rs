@@ -4,20 +4,13 @@ use std::collections::BTreeMap;
 
 use rivven_transport::issuer::RENEWABLE_FOR;
 
-use crate::{ClusterConfig, schema, yaml::value::Written};
+use crate::{
+    ClusterConfig,
+    schema::{self, Agreement},
+    yaml::value::Written,
+};
 
 const DAY_S: u64 = 24 * 3_600;
-
-/// Whether all nodes of a cluster need the same value of a setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Agreement {
-    /// Each node may have its own value.
-    Free,
-    /// Different values work, but the behaviour then depends on which node leads or is asked.
-    Advised,
-    /// With different values, some nodes refuse what others allow.
-    Required,
-}
 
 /// Value of a setting that the nodes compare.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! family, which require exactly this version, and may change in any release.
 #![cfg_attr(doctest, doc = include_str!("../README.md"))]
 
-pub mod agreement;
+mod agreement;
 mod check;
 mod dev;
 mod error;
@@ -17,8 +17,10 @@ mod tests;
 pub mod validate;
 mod yaml;
 
+pub use agreement::Compared;
 pub use error::{ConfigError, ConfigErrorKind};
 pub use load::MAX_CONFIG_BYTES;
+pub use schema::Agreement;
 pub use settings::{
     AdminSection, ClusterConfig, GossipSection, IssuerSection, PartitioningSection, Profile, RaftSection,
     Renewal, TlsSection,

@@ -1,15 +1,26 @@
 //! Schema of the configuration: reading, writing and suggestions all visit this one list of keys.
 
+use self::Agreement::{Advised, Free, Required};
 use super::{
     error::ConfigError,
     settings::{AdminSection, ClusterConfig},
 };
 use crate::{
     Admit, AnonymousAccess, ApiAccessSection, AuditSection, BackupSection, Found, RecordsSection,
-    agreement::Agreement::{self, Advised, Free, Required},
     check::node_id::OwnId,
     yaml::value::{Value, Written},
 };
+
+/// Whether all nodes of a cluster need the same value of a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Agreement {
+    /// Each node may have its own value.
+    Free,
+    /// Different values work, but the behaviour then depends on which node leads or is asked.
+    Advised,
+    /// With different values, some nodes refuse what others allow.
+    Required,
+}
 
 /// Visitor of the keys, in order.
 pub(super) trait Visit {

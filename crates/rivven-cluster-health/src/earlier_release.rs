@@ -2,7 +2,7 @@
 //!
 //! No other code may decide by the words of a message. The phrases here are those of the released nodes, so they never change.
 
-use rivven_transport_rpc::internal::LinkFault;
+use rivven_transport_rpc::LinkFault;
 
 use crate::cluster_health::{Causes, NodeReport};
 

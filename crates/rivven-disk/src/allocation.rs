@@ -53,7 +53,7 @@ pub(crate) fn try_allocate(dir: &Path, bytes: u64) -> io::Result<u64> {
 
     // A file above this limit would end the process with a signal.
     let max_file_bytes = getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX);
-    if crate::is_simulated(dir) || bytes > max_file_bytes || crate::file_system::is_in_memory(dir) {
+    if crate::is_simulated(dir) || bytes > max_file_bytes || is_in_memory(dir) {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let file = match unnamed_file(dir) {
@@ -75,6 +75,12 @@ pub(crate) fn try_allocate(dir: &Path, bytes: u64) -> io::Result<u64> {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn try_allocate(_: &Path, _: u64) -> io::Result<u64> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
+fn is_in_memory(dir: &Path) -> bool {
+    const TMPFS: i128 = 0x0102_1994;
+    rustix::fs::statfs(dir).is_ok_and(|system| i128::from(system.f_type) == TMPFS)
 }
 
 /// Creates a file that has no name, so that a crash leaves nothing behind.

@@ -83,6 +83,10 @@ impl File {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
         #[cfg(not(unix))]
         let _ = mode;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "only a real disk gets here, on a thread that may block"
+        )]
         for pause_ms in CREATION_PAUSES_MS {
             match options.open(path) {
                 Err(error) if is_full(&error) => thread::sleep(Duration::from_millis(pause_ms)),

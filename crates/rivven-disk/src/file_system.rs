@@ -38,11 +38,6 @@ pub fn read_only_remedy(error: &io::Error) -> Option<&'static str> {
 }
 
 #[cfg(target_os = "linux")]
-pub(crate) fn is_in_memory(dir: &Path) -> bool {
-    linux::name(dir) == Some("tmpfs")
-}
-
-#[cfg(target_os = "linux")]
 mod linux {
     use std::path::Path;
 

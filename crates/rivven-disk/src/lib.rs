@@ -20,7 +20,6 @@ mod ballast;
 mod descriptors;
 mod file;
 mod file_system;
-mod invariant;
 mod names;
 #[cfg(unix)]
 mod owner;
@@ -43,7 +42,6 @@ pub use self::{
     descriptors::{is_out_of_descriptors, max_open_files},
     file::{File, is_full, write_anew},
     file_system::{FileSystem, read_only_remedy},
-    invariant::ensure_invariant,
     names::{create_dir, exists, is_dir, is_writable, names, remove, remove_dir, rename, sync_dir},
     paced::{PacedSync, PacedWriter},
     pages::Pages,

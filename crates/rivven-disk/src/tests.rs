@@ -360,8 +360,8 @@ fn only_a_bad_sector_counts_as_lost_bytes() {
 #[test]
 fn a_directory_that_cannot_be_synced_is_no_error() {
     let unsyncable = Path::new("/proc");
-    let refusal = fs::File::open(unsyncable).unwrap().sync_all().unwrap_err();
-    assert_eq!(refusal.kind(), io::ErrorKind::InvalidInput);
+    let refusal = std::fs::File::open(unsyncable).unwrap().sync_all().unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
     sync_dir(unsyncable).unwrap();
     assert!(sync_dir(&unsyncable.join("missing")).is_err());
 }

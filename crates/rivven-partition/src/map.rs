@@ -7,6 +7,7 @@ pub(crate) mod usage;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
+use rivven_settings::StoredSettings as _;
 use rivven_types::NodeId;
 
 use self::{

@@ -15,7 +15,7 @@ mod topics;
 
 use std::sync::Arc;
 
-use rivven_settings::internal::Known;
+use rivven_settings::Known;
 
 use crate::{
     Applied, LeaderEpoch, PartitionCommand, PartitionError, PartitionMap, PartitionResponse, TopicId,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rivven_hashring::TopicKey;
+use rivven_settings::StoredSettings as _;
 use serde::{Deserialize, Serialize};
 
 use self::name::TopicName;

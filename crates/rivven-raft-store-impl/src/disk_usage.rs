@@ -3,8 +3,8 @@
 use std::{fs, io, path::Path};
 
 use crate::{
-    log::journal_path,
-    node_dir::{LOG_FILE, SNAPSHOTS_DIR},
+    log::{LOG_FILE, journal_path},
+    node_dir::SNAPSHOTS_DIR,
 };
 
 /// Disk space of a data directory and its file system, in bytes.

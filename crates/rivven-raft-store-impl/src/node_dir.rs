@@ -22,11 +22,9 @@ use self::identity::{Identity, Source};
 pub use self::{error::NodeDirError, partial::PartialDir};
 use crate::{
     EntryCodec, LogOptions, LogOwner, RedbLogStore, SimulatedDisk, SnapshotError, SnapshotStore, StoreError,
-    log::{journal_path, progress_path},
+    log::{LOG_FILE, progress_path},
 };
 
-/// Names of the files in the directory.
-pub(crate) const LOG_FILE: &str = "log.redb";
 pub(crate) const SNAPSHOTS_DIR: &str = "snapshots";
 const IDENTITY_FILE: &str = "identity.json";
 const PROBE_FILE: &str = "room.probe";
@@ -341,7 +339,7 @@ impl NodeDir {
     /// Size of the log's journal; 0 without one. Opening the log can take as much space again. Blocks.
     #[must_use]
     pub fn journal_bytes(&self) -> u64 {
-        journal_bytes(&self.path)
+        ballast::journal_bytes(&self.path)
     }
 
     /// Owner of the log, as recorded in the log file.
@@ -401,11 +399,6 @@ impl NodeDir {
     pub const fn boot_epoch(&self) -> BootEpoch {
         self.boot_epoch
     }
-}
-
-fn journal_bytes(dir: &Path) -> u64 {
-    let journal = File::open(&journal_path(&dir.join(LOG_FILE)));
-    journal.and_then(|file| file.size()).unwrap_or(0)
 }
 
 /// Creates the directory if necessary, and locks it.

@@ -168,12 +168,47 @@ impl Settings {
         self.with_keys(scope, changes, Known::ALL)
     }
 
-    /// Same as [`Self::with`]. Keys that are not in `known` are unknown, as in earlier releases.
+    /// Explicit value of a setting with units, in milliseconds or bytes; [`u64::MAX`] for `unlimited`. `None` for any
+    /// other key.
+    #[must_use]
+    pub fn quantity(&self, key: &str) -> Option<u64> {
+        match key {
+            RETENTION_TIME | GROUP_RETENTION => units::millis(self.get(key)?),
+            RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE | COPY_RATE => units::bytes(self.get(key)?),
+            _ => None,
+        }
+    }
+
+    fn number(&self, key: &str) -> Option<u64> {
+        self.get(key)?.parse().ok()
+    }
+}
+
+/// Operations of the replicated map that stores [`Settings`].
+pub trait StoredSettings {
+    /// Same as [`Settings::with`]. Keys that are not in `known` are unknown, as in earlier releases.
     ///
     /// # Errors
     /// [`SettingError`].
-    #[doc(hidden)]
-    pub fn with_keys(
+    fn with_keys(
+        &self,
+        scope: Scope,
+        changes: &BTreeMap<String, Option<String>>,
+        known: Known,
+    ) -> Result<Settings, SettingError>;
+
+    /// Whether commands can have led to these settings.
+    fn is_sound(&self, scope: Scope, level2: bool) -> bool;
+
+    /// Whether these are the settings of a set of shards.
+    fn has_shards(&self) -> bool;
+
+    /// Lease of partition leaders in ms that an operator has set; 0 if none.
+    fn leader_lease_ms(&self) -> u64;
+}
+
+impl StoredSettings for Settings {
+    fn with_keys(
         &self,
         scope: Scope,
         changes: &BTreeMap<String, Option<String>>,
@@ -197,10 +232,7 @@ impl Settings {
         Ok(Self((!map.is_empty()).then(|| Arc::new(map))))
     }
 
-    /// Whether commands can have led to these settings.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_sound(&self, scope: Scope, level2: bool) -> bool {
+    fn is_sound(&self, scope: Scope, level2: bool) -> bool {
         let known = Known { level2, ..Known::ALL };
         let mut own = 0;
         let sound = self.iter().all(|(key, value)| {
@@ -210,32 +242,11 @@ impl Settings {
         sound && own <= MAX_OWN_SETTINGS && self.0.as_ref().is_none_or(|map| !map.is_empty())
     }
 
-    /// Explicit value of a setting with units, in milliseconds or bytes; [`u64::MAX`] for `unlimited`. `None` for any
-    /// other key.
-    #[must_use]
-    pub fn quantity(&self, key: &str) -> Option<u64> {
-        match key {
-            RETENTION_TIME | GROUP_RETENTION => units::millis(self.get(key)?),
-            RETENTION_SIZE | CLIENT_APPENDS | STATE_SIZE | COPY_RATE => units::bytes(self.get(key)?),
-            _ => None,
-        }
-    }
-
-    /// Whether these are the settings of a set of shards.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_shards(&self) -> bool {
+    fn has_shards(&self) -> bool {
         self.get(SHARDS.0).is_some()
     }
 
-    fn number(&self, key: &str) -> Option<u64> {
-        self.get(key)?.parse().ok()
-    }
-
-    /// Lease of partition leaders in ms that an operator has set; 0 if none.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn leader_lease_ms(&self) -> u64 {
+    fn leader_lease_ms(&self) -> u64 {
         self.number(LEADER_LEASE).unwrap_or(0)
     }
 }
@@ -275,7 +286,6 @@ pub struct Effective<'a> {
 
 impl<'a> Effective<'a> {
     /// Settings of a `topic` in a `cluster`, or of the cluster itself.
-    #[doc(hidden)]
     #[must_use]
     pub const fn new(topic: Option<&'a Settings>, cluster: &'a Settings) -> Self {
         Self { topic, cluster }

@@ -9,7 +9,7 @@ pub use crate::{
     limits::{IDLE_TIMEOUT, MAX_IN_FLIGHT, MAX_WAITING, keyed::KeyedLimits, pause::PauseLimit},
     method::max_frame,
     metrics::{CallMetrics, CallSide, MAX_LABELLED_PEERS, OpenMetrics, SealMetrics, events::Dialler},
-    network::{TransportParts, link_fault::LinkFault, tls::AcceptTls},
+    network::{TransportParts, tls::AcceptTls},
     router::Dispatch,
     stream::{
         frame::Frame,

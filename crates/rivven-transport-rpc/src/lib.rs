@@ -30,6 +30,7 @@ pub use method::{Class, Method, MethodSpec, decode, max_body, rejection::Rejecti
 pub use metrics::METRICS;
 pub use network::{
     AddressAnswer, MAX_PRESENTED, Network, PeerStatus, Transport,
+    link_fault::LinkFault,
     tls::{ByteStream, TLS_HANDSHAKE_TIMEOUT, TlsAccepted, TlsClientState, TlsPeer, TlsServer},
 };
 pub use peer::{LinkEstimate, LocalIdentity, PathStats, PeerIdentity};

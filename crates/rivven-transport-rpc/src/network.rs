@@ -139,7 +139,6 @@ pub trait Network: Send + Sync + 'static {
     }
 
     /// Cause for which the last attempt to connect to `node` has failed, unless a later one has succeeded.
-    #[doc(hidden)]
     fn link_fault(&self, _node: NodeId) -> Option<LinkFault> {
         None
     }

@@ -8,6 +8,8 @@ extern crate alloc;
 mod addr;
 mod backoff;
 mod id;
+#[cfg(feature = "std")]
+mod invariant;
 mod metric;
 #[cfg(feature = "std")]
 mod mutex;
@@ -24,8 +26,6 @@ pub use scope::AddrScope;
 /// Parts for the other crates of this workspace. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    #[cfg(feature = "std")]
-    pub use crate::mutex::lock;
     pub use crate::{
         addr::with_port,
         backoff::Backoff,
@@ -33,6 +33,8 @@ pub mod internal {
         random::SplitMix64,
         text::{rounded_size, span},
     };
+    #[cfg(feature = "std")]
+    pub use crate::{invariant::ensure_invariant, mutex::lock};
 }
 
 /// Version that a node reports: that of these crates, with the commit if cargo has fetched them from git, as in

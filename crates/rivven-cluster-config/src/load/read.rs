@@ -2,9 +2,8 @@
 
 use crate::{
     ClusterConfig, ConfigError, ConfigErrorKind,
-    agreement::Agreement,
     error::origin::{Origin, Origins},
-    schema::{self, Visit},
+    schema::{self, Agreement, Visit},
     yaml::{
         document::{Content, Document, Entry, Node},
         value::{Mistake, PEER_ADDRESS, Value},

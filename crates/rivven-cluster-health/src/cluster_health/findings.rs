@@ -1,7 +1,7 @@
 //! Findings of a survey: what is wrong, and the command that resolves it.
 
 use rivven_cluster_runtime::{HealthState, ProblemKind, founding::Starts};
-use rivven_transport_rpc::internal::LinkFault;
+use rivven_transport_rpc::LinkFault;
 use rivven_types::NodeId;
 
 use super::{

@@ -22,7 +22,7 @@ use rivven_transport::{
     internal::{AuthorityRecord, IdentityDetails as _},
     methods,
 };
-use rivven_transport_rpc::internal::{LinkFault, TransportParts as _};
+use rivven_transport_rpc::{LinkFault, internal::TransportParts as _};
 use rivven_types::{NodeId, internal::lock};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::timeout};

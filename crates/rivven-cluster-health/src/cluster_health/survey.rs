@@ -7,13 +7,13 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use rivven_cluster_config::agreement::Agreement;
+use rivven_cluster_config::Agreement;
 use rivven_cluster_peers::contacts::{Clock, call_repeatedly, learner_pause};
 use rivven_cluster_runtime::{ProblemKind, ServiceFinding};
 use rivven_partition::{NodeProgress, NodeStatus, PlanSizes};
 use rivven_raft::RaftNode;
 use rivven_transport::{CallError, Transport};
-use rivven_transport_rpc::internal::{LinkFault, TransportParts as _};
+use rivven_transport_rpc::{LinkFault, internal::TransportParts as _};
 use rivven_types::NodeId;
 use tokio::time::sleep;
 

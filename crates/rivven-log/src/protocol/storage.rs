@@ -7,7 +7,8 @@ pub(super) mod restore;
 use std::{io, ops::Range};
 
 use bytes::Bytes;
-use rivven_cluster::{LeaderEpoch, Position, disk};
+use rivven_cluster::{LeaderEpoch, Position};
+use rivven_types::internal::ensure_invariant;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -293,7 +294,7 @@ impl Storage {
             Content::Restart(index) => self.restart(index)?,
         };
         if let Answer::Matched(end) = answer {
-            disk::ensure_invariant(
+            ensure_invariant(
                 end <= self.index.epochs.end(),
                 "a follower confirms only records that it has",
             )?;
@@ -536,7 +537,7 @@ impl Storage {
         if offset == self.index.epochs.end() {
             return Ok(());
         }
-        disk::ensure_invariant(
+        ensure_invariant(
             (self.index.epochs.start()..self.index.epochs.end()).contains(&offset),
             "a truncation must begin within the log",
         )?;
@@ -555,7 +556,7 @@ impl Storage {
         if offset < self.saved.end {
             self.save(index.clone())?;
         }
-        disk::ensure_invariant(
+        ensure_invariant(
             self.saved.end <= offset,
             "the checkpoint must not cover batches that are about to be removed",
         )?;

@@ -18,8 +18,7 @@ use std::{
     },
 };
 
-use rivven_cluster::disk;
-use rivven_types::internal::lock;
+use rivven_types::internal::{ensure_invariant, lock};
 
 pub(crate) use self::replay::journaled;
 use self::{file::Entry, replay::Replayed, tails::Tails, writer::Writer};
@@ -224,7 +223,7 @@ impl Journal {
         if tails.is_durable(key) {
             return Ok(());
         }
-        disk::ensure_invariant(
+        ensure_invariant(
             tails.file == writer.current.number,
             "entries must be noted under the file that they are written to",
         )?;
@@ -386,7 +385,7 @@ impl Journal {
         // copying to the newest journal file, and then failed before they were synced.
         self.sync(None)?;
         let is_unneeded = lock(&self.tails).needing(file).is_empty();
-        disk::ensure_invariant(
+        ensure_invariant(
             is_unneeded,
             "a file with the only copy of a batch must not be removed",
         )?;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use rivven_settings::StoredSettings as _;
+
 use super::{PartitionState, nodes::check_registration, planned};
 use crate::{
     MAX_INSTANCES_PER_NODE, MAX_LEADER_LEASE_MS, MAX_NODES, MAX_PARTITIONS, MAX_REPLICATION_FACTOR,

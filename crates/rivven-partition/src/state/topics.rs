@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use rivven_settings::internal::{IN_SYNC, Known, MIN_IN_SYNC};
+use rivven_settings::{IN_SYNC, Known, MIN_IN_SYNC, StoredSettings as _};
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState, planned};

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, thread::JoinHandle};
 
 use openraft::RaftTypeConfig;
-use rivven_disk::ensure_invariant;
+use rivven_types::internal::ensure_invariant;
 use tokio::time::Instant;
 
 use super::{

@@ -11,7 +11,7 @@ mod file;
 
 use std::{collections::VecDeque, io, ops::Range, path::Path, sync::Arc};
 
-use rivven_disk::ensure_invariant;
+use rivven_types::internal::ensure_invariant;
 
 use self::file::{BLOCK, blocks_of};
 pub(super) use self::file::{FIRST_BLOCKS, JournalFile, Position};

@@ -5,6 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// Name of the log in a data directory.
+pub(crate) const LOG_FILE: &str = "log.redb";
+
 /// Path of the journal of the log at `path`.
 pub(crate) fn journal_path(path: &Path) -> PathBuf {
     path.with_extension("journal")

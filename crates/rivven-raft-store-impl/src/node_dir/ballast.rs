@@ -6,10 +6,9 @@
 
 use std::{io, path::Path};
 
-use rivven_disk::{Ballast, FileSystem, Space, is_full};
+use rivven_disk::{Ballast, File, FileSystem, Space, is_full};
 
-use super::journal_bytes;
-use crate::log::{SMALL_JOURNAL_BYTES, max_journal_bytes};
+use crate::log::{LOG_FILE, SMALL_JOURNAL_BYTES, journal_path, max_journal_bytes};
 
 /// Log target, under the name of the crate that users depend on.
 const LOG_TARGET: &str = "rivven_raft_store::node_dir::ballast";
@@ -73,6 +72,12 @@ pub(super) fn release_for_start(dir: &Path) {
 /// Deletes the ballast file, because the node cannot go on otherwise. Returns whether any space was freed.
 pub(super) fn release_all(dir: &Path) -> bool {
     release(dir, 0)
+}
+
+/// Size of the journal in the data directory `dir`; 0 without one.
+pub(super) fn journal_bytes(dir: &Path) -> u64 {
+    let journal = File::open(&journal_path(&dir.join(LOG_FILE)));
+    journal.and_then(|file| file.size()).unwrap_or(0)
 }
 
 fn kept_for_next_start(held: u64) -> u64 {

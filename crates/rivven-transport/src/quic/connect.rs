@@ -8,10 +8,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use rivven_transport_rpc::{
-    internal::{Dialler, LinkFault},
-    plain_addr,
-};
+use rivven_transport_rpc::{LinkFault, internal::Dialler, plain_addr};
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

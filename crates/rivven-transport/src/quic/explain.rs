@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, time::Duration};
 use der::DateTime;
 use quinn::{ConnectionError, TransportErrorCode};
 use rivven_transport_pki::internal::WallClock;
-use rivven_transport_rpc::internal::LinkFault;
+use rivven_transport_rpc::LinkFault;
 
 /// Longest text from a peer that is quoted in a message, in characters.
 const MAX_QUOTE: usize = 400;

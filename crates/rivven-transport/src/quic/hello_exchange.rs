@@ -4,8 +4,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 use quinn::{ConnectionError, VarInt};
 use rivven_transport_rpc::{
-    PeerIdentity,
-    internal::{Dialler, Dispatch as _, LinkFault},
+    LinkFault, PeerIdentity,
+    internal::{Dialler, Dispatch as _},
     plain_addr,
 };
 use tokio::time::{Instant, timeout_at};

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use rivven_transport_pki::internal::WallClock;
 use rivven_transport_rpc::{
-    AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LocalIdentity, MethodSpec, Network, PathStats,
-    PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
-    internal::{AcceptTls as _, Dispatch as _, LinkFault, failures, max_frame},
+    AddressAnswer, CallCtx, CallError, Caller, LinkEstimate, LinkFault, LocalIdentity, MethodSpec, Network,
+    PathStats, PeerIdentity, PeerStatus, TlsServer, TransferPipe, TransferSpec,
+    internal::{AcceptTls as _, Dispatch as _, failures, max_frame},
 };
 use rivven_types::{NodeId, PeerAddr, internal::lock};
 use tokio::time::{Instant, timeout, timeout_at};

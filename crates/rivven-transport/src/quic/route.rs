@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use rivven_transport_rpc::{
-    CallError,
-    internal::{LinkFault, Waiting},
-};
+use rivven_transport_rpc::{CallError, LinkFault, internal::Waiting};
 use rivven_types::NodeId;
 use tokio::{
     sync::{Notify, watch},

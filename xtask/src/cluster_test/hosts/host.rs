@@ -80,6 +80,13 @@ impl Host {
         &self.port
     }
 
+    /// `port` at the first IPv4 address of the host.
+    pub(crate) fn ipv4_address(&self, port: u16) -> std::io::Result<std::net::SocketAddr> {
+        let ip = self.addresses().into_iter().find(IpAddr::is_ipv4);
+        let ip = ip.ok_or_else(|| std::io::Error::other("a host has no IPv4 address"))?;
+        Ok((ip, port).into())
+    }
+
     /// Addresses of the host in the simulated network.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         self.addresses

@@ -113,7 +113,7 @@ impl Balancer {
     pub(super) fn start(context: &Context<'_>, spread: Spread) -> Result<Self> {
         let haproxy = match spread {
             Spread::InTurn => None,
-            Spread::ByHaproxy => Some(Haproxy::start(context)?),
+            Spread::ByHaproxy => Some(Haproxy::start(context, NODE_PORT)?),
         };
         let mut nodes = BTreeMap::new();
         for node in context.harness.ids() {
@@ -122,11 +122,11 @@ impl Balancer {
                 Ok(())
             })?;
             let host = context.host(node)?;
-            let own = ipv4_address(&host, NODE_PORT)?;
+            let own = host.ipv4_address(NODE_PORT)?;
             nodes.insert(node, haproxy.as_ref().map_or(own, |haproxy| haproxy.address));
         }
         let host = context.network()?.add_host("balancer")?;
-        let address = ipv4_address(&host, PORT)?;
+        let address = host.ipv4_address(PORT)?;
         let listener = host.inside(|| std::net::TcpListener::bind(address))?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
@@ -190,11 +190,6 @@ impl Balancer {
         })
         .await
     }
-}
-
-pub(super) fn ipv4_address(host: &Host, port: u16) -> Result<SocketAddr> {
-    let ip = host.addresses().into_iter().find(IpAddr::is_ipv4);
-    Ok(SocketAddr::new(ip.context("a host has no IPv4 address")?, port))
 }
 
 async fn accept(listener: TcpListener, host: Arc<Host>, shared: Arc<Shared>) {

@@ -7,7 +7,6 @@ use std::{
 
 use anyhow::{Result, ensure};
 
-use super::balancer::{NODE_PORT, ipv4_address};
 use crate::{
     cluster_test::{context::Context, hosts::Lasting},
     program::{self, packages},
@@ -33,7 +32,7 @@ pub(super) struct Haproxy {
 
 impl Haproxy {
     /// Adds the host, and starts HAProxy on it. The nodes must not have started yet.
-    pub(super) fn start(context: &Context<'_>) -> Result<Self> {
+    pub(super) fn start(context: &Context<'_>, node_port: u16) -> Result<Self> {
         ensure!(
             context.harness.ids().len() == 3,
             "haproxy.cfg lists three nodes; omit --nodes"
@@ -44,7 +43,7 @@ impl Haproxy {
                 config.admin.health_address = (Ipv4Addr::UNSPECIFIED, HEALTH_PORT).into();
                 Ok(())
             })?;
-            let address = ipv4_address(&*context.host(node)?, NODE_PORT)?;
+            let address = context.host(node)?.ipv4_address(node_port)?;
             context
                 .network()?
                 .set_alias(&format!("node{node}"), &[address.ip()])?;
@@ -60,7 +59,7 @@ impl Haproxy {
         let line = "env LD_LIBRARY_PATH=\"$0/lib:$0/lib/$(uname -m)-linux-gnu\" \"$0/sbin/haproxy\" -db -f haproxy.cfg \
                     >haproxy.log 2>&1";
         Ok(Self {
-            address: ipv4_address(&host, NODE_PORT)?,
+            address: host.ipv4_address(node_port)?,
             _server: host.serve(&dir, line, &installed.join("debian/usr"))?,
         })
     }

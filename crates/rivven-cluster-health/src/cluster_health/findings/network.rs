@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivven_cluster_runtime::{HealthState, ProblemKind};
-use rivven_transport_rpc::internal::LinkFault;
+use rivven_transport_rpc::LinkFault;
 use rivven_types::NodeId;
 
 use super::speed::slowness;

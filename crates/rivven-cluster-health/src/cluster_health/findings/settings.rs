@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivven_cluster_config::agreement::Agreement;
+use rivven_cluster_config::Agreement;
 use rivven_cluster_runtime::{HealthState, ProblemKind};
 use rivven_types::NodeId;
 

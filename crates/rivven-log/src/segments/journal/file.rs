@@ -10,6 +10,7 @@ use rivven_cluster::{
     TopicId,
     disk::{self, File},
 };
+use rivven_types::internal::ensure_invariant;
 
 use crate::{
     Batch,
@@ -179,7 +180,7 @@ impl Content {
             Ending::Clean => scan.end,
             Ending::TornWrite { at } => at,
         };
-        disk::ensure_invariant(scan.synced_end <= end, "recovery must keep all synced bytes")?;
+        ensure_invariant(scan.synced_end <= end, "recovery must keep all synced bytes")?;
         let kept = scan.parts.into_iter().filter(|part| part.at < end);
         // The bytes after `synced_end` may exist only in the page cache. Return them, so that the caller can write them
         // again and sync them.

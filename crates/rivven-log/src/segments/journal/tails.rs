@@ -5,7 +5,7 @@ use std::{
     io,
 };
 
-use rivven_cluster::disk;
+use rivven_types::internal::ensure_invariant;
 
 use super::file::Entry;
 use crate::{Batch, store::Key};
@@ -122,7 +122,7 @@ impl Tails {
     /// is called.
     pub(super) fn begin_commit(&mut self) -> io::Result<Vec<Entry>> {
         let is_complete = self.durable + self.staged.len() as u64 == self.count;
-        disk::ensure_invariant(is_complete, "each entry is either durable or queued for a commit")?;
+        ensure_invariant(is_complete, "each entry is either durable or queued for a commit")?;
         for Entry { key, batch } in &self.staged {
             let tail = self.tails.entry(*key).or_default();
             tail.last_file = self.file;

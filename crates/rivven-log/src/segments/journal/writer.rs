@@ -6,6 +6,7 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, File};
+use rivven_types::internal::ensure_invariant;
 
 use super::{
     file::{Entry, Name},
@@ -106,7 +107,7 @@ impl Writer {
         let Some(name) = self.ends.keys().next().copied() else {
             return Ok(None);
         };
-        disk::ensure_invariant(
+        ensure_invariant(
             name.number < self.current.number,
             "the file that takes commits must not be removed",
         )?;

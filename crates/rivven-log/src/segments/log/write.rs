@@ -6,7 +6,7 @@ use std::{
 };
 
 use rivven_cluster::disk::{self, File};
-use rivven_types::internal::lock;
+use rivven_types::internal::{ensure_invariant, lock};
 
 use super::{Durability, Log, end_after, failed_before};
 use crate::{
@@ -87,7 +87,7 @@ impl Log {
     pub(super) fn write(&mut self, batches: &[Batch]) -> io::Result<()> {
         let old = self.layout.state;
         let continues = end_after(old.end.offset, batches).is_some();
-        disk::ensure_invariant(continues, "batches must continue the log without a gap")?;
+        ensure_invariant(continues, "batches must continue the log without a gap")?;
         let segment = Name::Segment(old.active);
         let (since, file) = match &*lock(&self.durability) {
             Durability::Failed => return Err(failed_before()),
@@ -139,7 +139,7 @@ impl Log {
             batches,
         );
         let fits = end.position + bytes.len() as u64 <= hole.frames.end.position;
-        disk::ensure_invariant(fits, "a patch must not overwrite intact frames")?;
+        ensure_invariant(fits, "a patch must not overwrite intact frames")?;
         write_blocks(&file, &bytes, end.position - start.position)?;
         file.sync_data().map_err(|error| self.fail(error))?;
         if self.layout.state.sealed == self.layout.sealed.len() as u64 {

@@ -137,7 +137,8 @@ fn a_defect_of_the_caller_stops_the_journal_before_it_loses_a_frame() {
     assert_eq!(fill(&mut journal), 127);
     let moved = journal.frames(Share::OldestPart);
     journal.free(moved).unwrap();
-    let defects: [&dyn Fn(&mut Journal) -> io::Result<()>; 4] = [
+    type Defect<'a> = &'a dyn Fn(&mut Journal) -> io::Result<()>;
+    let defects: [Defect<'_>; 4] = [
         &|journal| journal.free(moved),
         &|journal| journal.skip(&mut batch(0, 400), None).map(drop),
         &|journal| journal.check_place(32..34),

@@ -140,13 +140,14 @@ async fn rights_hold_in_a_task_that_the_handler_spawns() {
     let node = Node::new();
     node.router
         .register_with_rights::<Change, _, _>(async |_, rights, _| {
-            let check = tokio::spawn(async move {
+            let tasks = crate::TaskGroup::current();
+            let check = tasks.spawn(async move {
                 let name = rights
                     .scope(async { Principal::current().unwrap().name.clone() })
                     .await;
                 format!("{name} {}", rights.allows_keys("files/foreign", false))
             });
-            Ok(check.await.unwrap())
+            Ok(check.await.unwrap().unwrap())
         });
     let answer = node.call::<Change>("a", 1).await.unwrap();
     assert_eq!(postcard::from_bytes::<String>(&answer).unwrap(), "a false");

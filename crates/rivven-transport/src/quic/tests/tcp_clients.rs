@@ -318,11 +318,13 @@ async fn a_connection_to_a_frozen_node_stays_open_until_that_node_answers() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let addr = listener.local_addr().unwrap();
     let to = one.local_addr().unwrap();
-    let balancing = tokio::spawn(async move {
+    let tasks = TaskGroup::current();
+    let relays = tasks.clone();
+    let balancing = tasks.spawn(async move {
         let (frozen, _) = listener.accept().await.unwrap();
         let (mut passed, _) = listener.accept().await.unwrap();
         let mut node = TcpStream::connect(to).await.unwrap();
-        TaskGroup::current().spawn(async move {
+        relays.spawn(async move {
             drop(tokio::io::copy_bidirectional(&mut passed, &mut node).await);
         });
         frozen
@@ -331,7 +333,7 @@ async fn a_connection_to_a_frozen_node_stays_open_until_that_node_answers() {
     let client = client.start().unwrap();
     client.discover(addr.into(), ctx(8_000)).await.unwrap();
 
-    let mut frozen = balancing.await.unwrap();
+    let mut frozen = balancing.await.unwrap().unwrap();
     let mut hello = Vec::new();
     let closing = tokio::time::timeout(Duration::from_millis(300), frozen.read_to_end(&mut hello));
     assert!(closing.await.is_err(), "the client has closed it");

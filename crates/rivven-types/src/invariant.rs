@@ -1,6 +1,8 @@
 //! [`ensure_invariant`]: stops a writer before a defect of its own damages stored data.
 
-use std::io;
+extern crate std;
+
+use std::{format, io};
 
 /// Checks a `rule` that holds unless the caller has a defect. Call it before the write that depends on the rule.
 ///
@@ -9,7 +11,6 @@ use std::io;
 ///
 /// # Panics
 /// In place of the error, in a build with debug assertions. A test would otherwise take the defect for a disk fault.
-#[doc(hidden)]
 #[inline]
 #[track_caller]
 pub fn ensure_invariant(holds: bool, rule: &'static str) -> io::Result<()> {
