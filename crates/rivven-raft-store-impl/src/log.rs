@@ -67,7 +67,7 @@ pub use self::{
 };
 pub(crate) use self::{
     journal::{SMALL_JOURNAL_BYTES, max_journal_bytes},
-    paths::journal_path,
+    paths::{LOG_FILE, journal_path},
     progress::progress_path,
 };
 

@@ -4,7 +4,6 @@
 //! that it gets, and all members need the setting.
 
 use rivven_cluster_state::published::Published;
-use rivven_partition::NodeStatus;
 use rivven_transport::Rejection;
 use rivven_types::NodeId;
 
@@ -15,17 +14,15 @@ pub(super) const JOIN_METHOD: &str = "raft.membership";
 
 /// Refuses `node`, unless it is a founder, a member, or awaited after `member add`.
 ///
-/// The nodes of a restored backup count as named too, because a restore keeps their partitions for them.
+/// The members from before a restore or a recovery count as named too. They return with empty disks, and the partition map
+/// has marked them as removed by then, or has already forgotten them.
 pub(super) async fn check_named(
     node: NodeId,
     founding: &Founding,
     raft: &RaftHandle,
     published: &Published,
 ) -> Result<(), Rejection> {
-    let is_registered = published.read(|state| {
-        let known = state.map().node(node);
-        known.is_some_and(|known| known.status != NodeStatus::Removed)
-    });
+    let is_registered = published.read(|state| state.map().node(node).is_some());
     if is_registered || founding.founders.contains_key(&node) {
         return Ok(());
     }
@@ -34,6 +31,10 @@ pub(super) async fn check_named(
         Rejection::new("no-leader", message)
     };
     let raft = raft.founded().map_err(|error| unknown(error.to_string()))?;
+    let newest_refounding = raft.refoundings().await.into_iter().next();
+    if newest_refounding.is_some_and(|newest| newest.voters.contains(&node)) {
+        return Ok(());
+    }
     let view = raft
         .membership()
         .await

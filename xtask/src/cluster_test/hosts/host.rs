@@ -81,9 +81,9 @@ impl Host {
     }
 
     /// `port` at the first IPv4 address of the host.
-    pub(crate) fn ipv4_address(&self, port: u16) -> std::io::Result<std::net::SocketAddr> {
+    pub(crate) fn ipv4_address(&self, port: u16) -> io::Result<SocketAddr> {
         let ip = self.addresses().into_iter().find(IpAddr::is_ipv4);
-        let ip = ip.ok_or_else(|| std::io::Error::other("a host has no IPv4 address"))?;
+        let ip = ip.ok_or_else(|| io::Error::other("a host has no IPv4 address"))?;
         Ok((ip, port).into())
     }
 

@@ -12,12 +12,12 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use rivven_cluster::NodeId;
 use rivven_node::harness::{Machine as _, until};
 use rivven_types::internal::SplitMix64;

@@ -18,7 +18,6 @@ use crate::{
         context::Contexts,
         failure::Failure,
         output::{joined, printable},
-        run::dev,
         typed::trimmed,
     },
     client::AdminClient,
@@ -318,7 +317,7 @@ mod tests {
             CONTEXT_VARIABLE => value("env.context"),
             _ => None,
         });
-        let load = || Contexts::parse(file, std::path::Path::new("/home/contexts.yaml"));
+        let load = || Contexts::parse(file, Path::new("/home/contexts.yaml"));
         let stated = environment.and_then(|environment| args.choose(environment, load));
         let stated = stated.map_err(|failure| failure.code().to_owned())?;
         Ok(stated.map_or("nothing".to_owned(), |stated| {
