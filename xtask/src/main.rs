@@ -94,7 +94,7 @@ enum Command {
     Providers(providers::Args),
     /// Write the checks that keep the public API of a released commit, into tests/released.
     ReleasedApi(released_api::Args),
-    /// Fuzz all code that reads untrusted data.
+    /// Fuzz the code that reads untrusted data, with coverage guidance. Needs a C++ compiler.
     Fuzz(fuzz::Args),
     #[cfg(unix)]
     #[command(flatten)]
@@ -127,7 +127,7 @@ fn main() -> ExitCode {
         Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
         Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
-        Command::Fuzz(args) => fuzz::main(&args),
+        Command::Fuzz(args) => fuzz::main(root, &args),
         #[cfg(unix)]
         Command::Unix(command) => unix::main(root, command),
         #[cfg(not(unix))]

@@ -67,6 +67,7 @@ const LONG: &[(Queue, Part)] = &[
     (Background, ("minimum-rust", Plain, None, &[&[MINIMUM_RUST]])),
     (Background, ("operator-seeds", Plain, None, &[&[DEFECTS, OPERATOR_SEEDS, EXHAUSTION_SEEDS]])),
     (Background, ("transaction-time", Plain, None, &[&[TRANSACTION_TIME]])),
+    (Background, ("fuzz", Plain, None, &[&[FUZZ]])),
     (Background, ("other-systems", Plain, None, &[MACOS_WINDOWS])),
 ];
 
@@ -105,6 +106,7 @@ const LINTS: &[Row] = &[
     ("swim-no-tls", "check -p rivven-swim"),
     ("porcupine-format", "fmt --manifest-path xtask/porcupine/Cargo.toml --check"),
     ("hiqlite-format", "fmt --manifest-path xtask/hiqlite/Cargo.toml --check"),
+    ("libfuzzer-format", "fmt --manifest-path xtask/libfuzzer/Cargo.toml --check"),
     ("porcupine-test", "test --manifest-path xtask/porcupine/Cargo.toml --target-dir target/porcupine"),
     ("porcupine-clippy", "clippy --manifest-path xtask/porcupine/Cargo.toml -- --deny warnings"),
 ];
@@ -172,6 +174,7 @@ const PROGRAMS: &[Row] = &[
     ("example-jobs", "run --example jobs"),
     ("example-telemetry", "run --example telemetry --features telemetry"),
     ("example-python", "xtask python-example"),
+    ("fuzz-corpus", "xtask fuzz --replay"),
 ];
 
 #[rustfmt::skip]
@@ -241,6 +244,7 @@ const EXHAUSTION: Row = ("all-exhaustions", "xtask cluster-test --require-hosts 
 const FILE_SYSTEMS: Row = ("all-file-systems", "test --workspace --test node -- --ignored the_advice_works_on_every_file_system");
 const LONG_CENSUS: Row = ("long-census", "xtask census --rounds 20");
 const SOAK: Row = ("soak", "xtask cluster-test --require-hosts soak");
+const FUZZ: Row = ("fuzz", "xtask fuzz --seconds 30");
 const DEFECTS: Row = ("defects", "xtask sim --defects");
 const ALL_MISTAKES: Row = ("all-mistakes", "xtask cluster-test --require-hosts all-mistakes");
 
@@ -280,7 +284,6 @@ const PEERS: &[Row] = &[
     ("hiqlite-clippy", "clippy --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- --deny warnings"),
     ("openapi", "xtask openapi --require"),
     ("generated-clients", "xtask generated-clients"),
-    ("fuzz", "xtask fuzz --seconds 10"),
 ];
 
 const BENCHMARKS: &[Row] = &[

@@ -1,136 +1,130 @@
-//! `cargo xtask fuzz`: random and damaged input for all code that reads untrusted data.
+//! `cargo xtask fuzz`: coverage-guided fuzzing of the code that reads bytes from the network, a disk, a backup or a user.
 //!
-//! Mutates a corpus of valid input, in this process and without coverage guidance, so that it needs only a Rust
-//! compiler. The printed seed reproduces the inputs, except for random parts of the valid input, such as tokens and
-//! the first counter of a sealer.
+//! libFuzzer mutates the valid input of a target and its [`corpus`], and keeps each input that reaches new code. An input
+//! fails if it causes a panic, a hang or an allocation above 64 MiB, or violates a property of the target.
+//!
+//! libFuzzer needs a C++ compiler, so its program is a package outside the workspace. `--replay` feeds the
+//! corpus without it, for every change. To add a target, add a variant to [`TargetName`], and run this command for it with `--save`.
 
-mod mutate;
-mod recording;
+mod corpus;
+mod libfuzzer;
 mod targets;
 
 use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    time::Duration,
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
 };
 
-use anyhow::Result;
-use tokio::time::Instant;
+use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum as _;
+use data_encoding::HEXLOWER;
 
-use mutate::Mutator;
-use targets::{TargetName, interface::Target};
+use self::{libfuzzer::LibFuzzer, targets::TargetName};
 
-/// Target and duration of the fuzzing.
+/// Targets and duration of the fuzzing.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Target to fuzz. Default: all, one after the other.
+    /// Targets to fuzz. Default: all, one after the other.
     #[arg(value_name = "TARGET")]
-    target: Option<TargetName>,
-    /// Duration for each target, in seconds.
+    targets: Vec<TargetName>,
+    /// Duration for each target, in seconds. Use 600 before a release. Targets with files are many times faster if TMPDIR
+    /// is in memory.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     /// Seed of the mutations.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    seed: u32,
+    /// Replace the corpus of each target in xtask/libfuzzer/corpus by a small sample of the inputs of this run.
+    #[arg(long)]
+    save: bool,
+    /// Do not fuzz, but feed each target its valid input and its corpus. Needs no C++ compiler.
+    #[arg(long, conflicts_with = "save")]
+    replay: bool,
+    /// Replay only this file, such as an input that has failed.
+    #[arg(long, value_name = "FILE", requires_all = ["replay", "targets"])]
+    input: Option<PathBuf>,
 }
 
-/// Fuzzes the targets. Returns `false` if an input caused a panic or violated a property of its target.
-pub(crate) fn main(args: &Args) -> Result<bool> {
-    let names = args
-        .target
-        .map_or_else(|| TargetName::ALL.to_vec(), |name| vec![name]);
-    let mut clean = true;
-    for name in names {
-        println!("{name:?}: {} s, --seed {}", args.seconds, args.seed);
-        let mut target = name.start()?;
-        let before = peak_kib();
-        let found = run(&mut *target, args.seed, Duration::from_secs(args.seconds));
-        match found {
-            Ok(inputs) => println!("{name:?}: {inputs} inputs, nothing found"),
-            Err((number, input)) => {
-                let hex: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
-                println!("{name:?}: input {number} of seed {} failed: {hex}", args.seed);
-                clean = false;
-            }
-        }
-        let grown = before.zip(peak_kib()).map(|(before, after)| after - before);
-        if let Some(grown) = grown.filter(|grown| *grown > MAX_GROWTH_KIB) {
-            println!("{name:?}: an input made the process ask for {grown} KiB more; find it with a debugger");
-            clean = false;
+/// Fuzzes the targets. Returns `false` if an input has failed.
+pub(crate) fn main(root: &Path, args: &Args) -> Result<bool> {
+    let targets = match &args.targets[..] {
+        [] => TargetName::value_variants(),
+        named => named,
+    };
+    let fuzzer = (!args.replay).then(|| LibFuzzer::build(root)).transpose()?;
+    let mut has_passed = true;
+    for &target in targets {
+        let result = match &fuzzer {
+            Some(fuzzer) => fuzz(root, fuzzer, target, args),
+            None => replay(root, target, args.input.as_deref()),
+        };
+        has_passed &= result.is_ok();
+        match result {
+            Ok(summary) => println!("ok    {:<14} {summary}", name(target)),
+            Err(error) => println!("FAIL  {:<14} {error:#}", name(target)),
         }
     }
-    Ok(clean)
+    Ok(has_passed)
 }
 
-/// Maximum growth of the process's peak address space, for inputs of at most 4 KiB.
-///
-/// The largest frame has 8 MiB, for which no memory may be reserved before the data has arrived; the rest is a
-/// reserve for the allocator. Trusting a length field would allocate up to 4 GiB.
-const MAX_GROWTH_KIB: u64 = 64 << 10;
-
-/// Peak address space of this process, if the operating system reports it. Unlike other figures, it includes memory
-/// that was allocated and never used.
-fn peak_kib() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:"))?;
-    line.split_whitespace().next()?.parse().ok()
-}
-
-/// Feeds mutated inputs to a target until the time is over. Returns the number and the bytes of the first failing
-/// input.
-fn run(target: &mut dyn Target, seed: u64, time: Duration) -> Result<u64, (u64, Vec<u8>)> {
-    let mut mutator = Mutator::new(seed, target.corpus());
-    let end = Instant::now() + time;
-    let mut number = 0;
-    // The clock is read rarely, because that takes longer than many inputs.
-    while number % 256 != 0 || Instant::now() < end {
-        let input = mutator.next();
-        let fed = catch_unwind(AssertUnwindSafe(|| target.feed(&input)));
-        if !matches!(fed, Ok(true)) {
-            return Err((number, input));
-        }
-        number += 1;
-    }
-    Ok(number)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Target that fails if the first byte is 0x42: with a panic, or by returning `false`.
-    struct Broken(bool);
-
-    impl Target for Broken {
-        fn corpus(&self) -> Vec<Vec<u8>> {
-            vec![vec![0x41, 0x41]]
-        }
-
-        fn feed(&mut self, input: &[u8]) -> bool {
-            let hit = input.first() == Some(&0x42);
-            assert!(!(hit && self.0), "found");
-            !hit
-        }
-    }
-
-    #[test]
-    fn a_broken_target_is_found_at_the_same_input_each_time() {
-        let time = Duration::from_secs(20);
-        let found = [true, false, false].map(|panics| run(&mut Broken(panics), 7, time).unwrap_err());
-        assert_eq!(found[0], found[1]);
-        assert_eq!(found[1], found[2]);
-        assert_eq!(found[0].1[0], 0x42);
-    }
-
-    #[test]
-    fn every_target_survives_a_moment() {
-        for name in TargetName::ALL {
-            let mut target = name.start().unwrap();
-            let corpus = target.corpus();
-            assert!(!corpus.is_empty());
-            assert!(
-                run(&mut *target, 1, Duration::from_millis(100)).is_ok(),
-                "{name:?}"
+/// Feeds one target the content of `file`, or else its valid input and its corpus. Returns a summary.
+fn replay(root: &Path, target: TargetName, file: Option<&Path>) -> Result<String> {
+    let name = name(target);
+    let mut target = target.start()?;
+    let inputs = match file {
+        Some(file) => vec![fs::read(file).with_context(|| format!("cannot read {}", file.display()))?],
+        None => {
+            let saved = corpus::read(root, &name)?;
+            ensure!(
+                !saved.is_empty(),
+                "there is no corpus; run `cargo xtask fuzz {name} --save`"
             );
+            [target.corpus(), saved].concat()
         }
+    };
+    for input in &inputs {
+        ensure!(
+            target.feed(input),
+            "this input violates a property: {}",
+            HEXLOWER.encode(input)
+        );
     }
+    Ok(format!("{} inputs", inputs.len()))
+}
+
+/// Fuzzes one target, and returns a summary.
+fn fuzz(root: &Path, fuzzer: &LibFuzzer, target: TargetName, args: &Args) -> Result<String> {
+    let name = name(target);
+    let found = tempfile::tempdir()?;
+    let valid = tempfile::tempdir()?;
+    for (number, input) in corpus::read(root, &name)?.iter().enumerate() {
+        fs::write(found.path().join(number.to_string()), input)?;
+    }
+    let progress = fuzzer.fuzz(&name, args.seconds, args.seed, found.path(), valid.path())?;
+    let summary = format!("{} s  {progress}", args.seconds);
+    if !args.save {
+        return Ok(summary);
+    }
+    let fewest = tempfile::tempdir()?;
+    fuzzer.minimise(&name, found.path(), fewest.path())?;
+    // Some targets draw new keys in each process. An input that was signed or sealed in another one is a forgery to them.
+    let mut inputs = Vec::from_iter(&read_inputs(fewest.path())? - &read_inputs(valid.path())?);
+    let mut with_other_keys = target.start()?;
+    inputs.retain(|input| with_other_keys.feed(input));
+    Ok(format!(
+        "{summary}; saved {}",
+        corpus::write(root, &name, inputs)?
+    ))
+}
+
+fn read_inputs(dir: &Path) -> Result<BTreeSet<Vec<u8>>> {
+    fs::read_dir(dir)?
+        .map(|entry| Ok(fs::read(entry?.path())?))
+        .collect()
+}
+
+fn name(target: TargetName) -> String {
+    let value = target.to_possible_value();
+    value.map_or_else(String::new, |value| value.get_name().to_owned())
 }

@@ -1,7 +1,7 @@
 //! Interface between the fuzzer and its targets.
 
 /// Code that reads untrusted bytes.
-pub(in crate::fuzz) trait Target {
+pub(crate) trait Target {
     /// Valid inputs, which are mutated.
     fn corpus(&self) -> Vec<Vec<u8>>;
 

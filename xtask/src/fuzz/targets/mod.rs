@@ -1,4 +1,6 @@
 //! Fuzz targets, with their valid input and the properties that must hold for any other input.
+//!
+//! `xtask/libfuzzer` compiles this module too, so it must import nothing else of `xtask`.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -9,17 +11,23 @@ use rivven_swim::{Identity, Settings, StreamEvent, Swim, SwimConfig, Time, Trans
 use rivven_transport::{BootEpoch, CallCtx, Caller, InstanceId, MemoryNetwork, PeerIdentity, Router};
 use tokio::runtime::Runtime;
 
-use self::{identity::local, interface::Target};
-use super::recording::raft_bodies;
+use self::{identity::local, interface::Target, recording::raft_bodies};
 
+mod files;
+mod golden;
 mod gossip;
 mod identity;
-pub(super) mod interface;
+pub(crate) mod interface;
+mod node;
+mod recording;
+mod records;
+mod replicated;
+mod user_files;
 mod wire;
 
 /// Name of a target on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum TargetName {
+pub(crate) enum TargetName {
     /// Sealed datagrams during key rotation: a modified datagram must not open.
     Datagram,
     /// Payloads of the membership protocol, from an authenticated but malicious member.
@@ -42,24 +50,36 @@ pub(super) enum TargetName {
     Ring,
     /// Frames of a bulk transfer.
     Transfer,
+    /// Calls of a client to a running node: keys, records, groups and states.
+    ClientCalls,
+    /// HTTP requests with a client's token, to a running node.
+    Http,
+    /// Commands in the cluster's log, which are applied and then saved in a snapshot.
+    Commands,
+    /// Content of a snapshot of the cluster, as on disk, between nodes and in a backup.
+    Snapshot,
+    /// A batch of records, as on disk, between nodes and in a backup.
+    Batch,
+    /// Files of the cluster in a data directory: identity, founding, log, journal and snapshot.
+    RaftFiles,
+    /// Files of the states in a data directory.
+    StateFiles,
+    /// Files of a store of records.
+    RecordFiles,
+    /// The file of a backup of keys and states.
+    KeyBackup,
+    /// A directory with backups of records: manifests and batches.
+    RecordBackup,
+    /// A backup of records as a stream.
+    RecordStream,
+    /// Certificates and private keys.
+    Certificates,
+    /// Input of `kv import`: exports of this program, of etcd and of Consul.
+    Import,
 }
 
 impl TargetName {
-    pub(super) const ALL: [Self; 11] = [
-        Self::Datagram,
-        Self::Swim,
-        Self::Raft,
-        Self::Config,
-        Self::Frames,
-        Self::Hello,
-        Self::Words,
-        Self::Joining,
-        Self::Issuing,
-        Self::Ring,
-        Self::Transfer,
-    ];
-
-    pub(super) fn start(self) -> Result<Box<dyn Target>> {
+    pub(crate) fn start(self) -> Result<Box<dyn Target>> {
         Ok(match self {
             Self::Datagram => Box::new(gossip::Datagram::new()?),
             Self::Swim => Box::new(SwimPayload::new()?),
@@ -72,6 +92,19 @@ impl TargetName {
             Self::Issuing => Box::new(wire::Issuing::new()?),
             Self::Ring => Box::new(gossip::Ring::new()),
             Self::Transfer => Box::new(wire::Transfer),
+            Self::ClientCalls => Box::new(node::ClientCalls::new()?),
+            Self::Http => Box::new(node::Http::new()?),
+            Self::Commands => Box::new(replicated::Commands::new()?),
+            Self::Snapshot => Box::new(replicated::Snapshot::new()?),
+            Self::Batch => Box::new(records::OneBatch),
+            Self::RaftFiles => Box::new(files::Files::of_raft()?),
+            Self::StateFiles => Box::new(files::Files::of_states()?),
+            Self::RecordFiles => Box::new(files::Files::of_records()?),
+            Self::KeyBackup => Box::new(files::Files::of_key_backup()?),
+            Self::RecordBackup => Box::new(files::Files::of_record_backup()?),
+            Self::RecordStream => Box::new(records::Stream),
+            Self::Certificates => Box::new(user_files::Certificates::new()?),
+            Self::Import => Box::new(user_files::Import),
         })
     }
 }
@@ -243,7 +276,7 @@ struct Config;
 
 impl Target for Config {
     fn corpus(&self) -> Vec<Vec<u8>> {
-        let whole = include_str!("../../../tests/promises/config.yaml");
+        let whole = include_str!("../../../../tests/promises/config.yaml");
         vec![whole.into(), b"cluster:\n  node_id: 1\n".to_vec()]
     }
 
