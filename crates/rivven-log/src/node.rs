@@ -28,6 +28,7 @@ mod service;
 mod state;
 mod supervisor;
 mod upkeep;
+mod vain_deletions;
 mod waiting_reads;
 mod warning;
 

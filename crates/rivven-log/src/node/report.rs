@@ -12,6 +12,7 @@ use super::{
     retention::{Limits, SettingNames},
     service::{Advice, traffic::Stored},
     state::Node,
+    vain_deletions::Baseline,
     warning::{Forecast, TopicSize},
 };
 use crate::store::Key;
@@ -23,7 +24,9 @@ const LOG_TARGET: &str = "rivven_log::node::upkeep";
 pub(super) struct Report {
     topics: Vec<String>,
     ignored: Option<String>,
-    forecast: Forecast,
+    pub(super) forecast: Forecast,
+    /// Content of the file of [`Baseline`].
+    pub(super) saved_baseline: Option<Baseline>,
     /// Replicas that were in sync at the last report.
     synced: BTreeSet<Key>,
     /// Total size of the replicas that were out of sync at the last report.

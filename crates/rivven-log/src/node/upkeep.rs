@@ -19,6 +19,8 @@ use super::{
     report::Report,
     retention::Limits,
     state::{Node, Replica},
+    vain_deletions::Baseline,
+    warning::Forecast,
 };
 use crate::protocol::Expiry;
 
@@ -75,7 +77,7 @@ pub(super) async fn await_level(node: Arc<Node>) {
 /// Runs until the node stops.
 pub(super) async fn run(node: Arc<Node>) {
     let [mut files, mut set_aside, mut space] = <[Review; 3]>::default();
-    let report = Arc::default();
+    let report = Arc::new(Mutex::new(first_report(&node).await));
     node.tasks.spawn(erase::run(Arc::clone(&node)));
     loop {
         space
@@ -98,6 +100,40 @@ async fn review_space(node: Arc<Node>, report: Arc<Mutex<Report>>) {
         node.review_refusals(&capacity);
         node.give_up_full_replicas(&capacity);
         lock(&report).publish(&node, &capacity);
+        save_baseline(&node, &report).await;
+    }
+}
+
+/// Returns the first report, which knows whether deletions had freed nothing before the restart.
+async fn first_report(node: &Node) -> Report {
+    let replicas = Arc::clone(&node.replicas);
+    let read = node.tasks.blocking(move || Baseline::read(replicas.store.dir()?));
+    let baseline = timeout(node.options.stall_limit, read)
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .flatten();
+    let mut report = Report::default();
+    report.forecast = Forecast::after(baseline);
+    report.saved_baseline = baseline;
+    report
+}
+
+/// Updates the file of [`Baseline`]. If that fails, the next review tries again.
+async fn save_baseline(node: &Node, report: &Mutex<Report>) {
+    let baseline = lock(report).forecast.vain_deletions();
+    if baseline == lock(report).saved_baseline {
+        return;
+    }
+    let replicas = Arc::clone(&node.replicas);
+    let write = move || {
+        replicas
+            .store
+            .dir()
+            .map_or(Ok(()), |dir| Baseline::write(dir, baseline))
+    };
+    if matches!(node.tasks.blocking(write).await, Ok(Ok(()))) {
+        lock(report).saved_baseline = baseline;
     }
 }
 

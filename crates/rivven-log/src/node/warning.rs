@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::{
     capacity::{Capacity, HiddenLimit},
     service::Advice,
+    vain_deletions::Baseline,
 };
 
 /// The forecast warns if the store will be full within this time.
@@ -40,8 +41,10 @@ pub(super) struct TopicSize {
 pub(super) struct Forecast {
     /// Recent samples of a store's free capacity, oldest first. Each run of the periodic maintenance adds one sample.
     samples: VecDeque<Sample>,
-    /// Capacity before the deletions that have not yet freed their space.
-    before_deletions: Option<Capacity>,
+    /// Sizes before the deletions that have not yet freed their space.
+    before_deletions: Option<Baseline>,
+    /// Whether those deletions are large enough to count as in vain.
+    are_deletions_vain: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +54,19 @@ struct Sample {
 }
 
 impl Forecast {
+    /// Forecast of a node that starts, with the result of [`Self::vain_deletions`] from before its restart.
+    pub(super) fn after(vain_deletions: Option<Baseline>) -> Self {
+        Self {
+            before_deletions: vain_deletions,
+            ..Self::default()
+        }
+    }
+
+    /// Sizes before the deletions, while the warning says that they have freed nothing.
+    pub(super) fn vain_deletions(&self) -> Option<Baseline> {
+        self.before_deletions.filter(|_| self.are_deletions_vain)
+    }
+
     /// Excludes `bytes` from the measured growth of the store. Pass the bytes that were copied from other nodes since
     /// the last sample, to move a replica or to replace its data. Such growth is temporary, so it must not be
     /// extrapolated.
@@ -96,7 +112,9 @@ impl Forecast {
             self.before_deletions = None;
             return Some(lack_of_inodes());
         }
-        let mut advice = match self.deleted_in_vain(capacity) {
+        let deleted_in_vain = self.deleted_in_vain(capacity);
+        self.are_deletions_vain = deleted_in_vain.is_some();
+        let mut advice = match deleted_in_vain {
             None => remedy(capacity, largest.zip(advised)),
             Some(bytes) => Advice::new(
                 format!(
@@ -113,15 +131,19 @@ impl Forecast {
     }
 
     /// Bytes by which the store has shrunk, if that is a tenth of it and the volume has not gained half of them.
-    fn deleted_in_vain(&mut self, now: &Capacity) -> Option<u64> {
-        let before = *self.before_deletions.get_or_insert(*now);
+    fn deleted_in_vain(&mut self, capacity: &Capacity) -> Option<u64> {
+        let now = Baseline {
+            used: capacity.used,
+            free: capacity.space?.free,
+            has_hidden_limit: capacity.hidden_limit.is_some(),
+        };
+        let before = *self.before_deletions.get_or_insert(now);
         let deleted = before.used.saturating_sub(now.used);
-        let freed = now.space?.free.saturating_sub(before.space?.free);
-        // The free space within a hidden limit cannot be compared with that of the volume.
-        let is_comparable = before.hidden_limit == now.hidden_limit;
+        let freed = now.free.saturating_sub(before.free);
+        let is_comparable = before.has_hidden_limit == now.has_hidden_limit;
         // A store at its own limit gains room by any deletion.
-        if freed >= deleted / 2 || now.bytes() == now.limit || !is_comparable {
-            self.before_deletions = Some(*now);
+        if freed >= deleted / 2 || capacity.bytes() == capacity.limit || !is_comparable {
+            self.before_deletions = Some(now);
             return None;
         }
         (deleted >= before.used / 10).then_some(deleted)
@@ -311,6 +333,25 @@ mod tests {
         assert!(!advises_deletion(7_000, 90));
         assert!(!advises_deletion(7_000, 90));
         assert!(advises_deletion(7_000, 1_100));
+    }
+
+    #[test]
+    fn a_restart_does_not_forget_that_a_deletion_has_freed_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let advises_deletion_after_restart = |steps: &[(u64, u64)]| {
+            let mut forecast = Forecast::after(Baseline::read(dir.path()));
+            let advices = steps.iter().map(|&(used, free)| {
+                let (capacity, topics) = figures(used, free, None, None);
+                forecast.warn(Instant::now(), &capacity, topics).unwrap()
+            });
+            let last = Vec::from_iter(advices).pop().unwrap();
+            Baseline::write(dir.path(), forecast.vain_deletions()).unwrap();
+            last.command.is_some()
+        };
+        assert!(!advises_deletion_after_restart(&[(8_000, 100), (7_000, 90)]));
+        assert!(!advises_deletion_after_restart(&[(7_000, 90)]));
+        assert!(advises_deletion_after_restart(&[(7_000, 1_100)]));
+        assert_eq!(Baseline::read(dir.path()), None);
     }
 
     #[test]
