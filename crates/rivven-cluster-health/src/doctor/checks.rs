@@ -159,16 +159,28 @@ impl Measured<'_> {
 
     /// One line for all nodes whose volumes are alike.
     fn file_systems(&self) -> Vec<HealthFinding> {
-        let mut alike = BTreeMap::<String, Vec<NodeId>>::new();
+        let mut alike = BTreeMap::<(String, bool), Vec<NodeId>>::new();
         for (node, measured) in &self.0 {
             for (volume, subject) in measured.volumes.iter().zip(["data directory", "records"]) {
                 let text = format!("{subject} on {}", volume.describe());
-                alike.entry(text).or_default().push(*node);
+                alike
+                    .entry((text, volume.lacks_inodes()))
+                    .or_default()
+                    .push(*node);
             }
         }
-        let line =
-            |(text, ids): (String, Vec<NodeId>)| passed("file-system", format!("{}: {text}", nodes(&ids)));
-        alike.into_iter().map(line).collect()
+        let mut checks = Vec::new();
+        for ((text, lacks_inodes), ids) in alike {
+            let title = format!("{}: {text}", nodes(&ids));
+            checks.push(match lacks_inodes {
+                true => fault("file-system", HealthState::Degraded, &ids, title)
+                    .message("The node can create no further files. Remove other files from the volume, or enlarge it.")
+                    .command("df -i")
+                    .run_on(nodes(&ids)),
+                false => passed("file-system", title),
+            });
+        }
+        checks
     }
 
     fn backup_dirs(&self) -> Vec<HealthFinding> {

@@ -54,6 +54,10 @@ impl Volume {
         }
     }
 
+    pub(super) fn lacks_inodes(&self) -> bool {
+        self.quota == Quota::NoInodes
+    }
+
     /// Name of the file system, followed by what an operator should know about it.
     pub(super) fn describe(&self) -> String {
         let name = self.file_system.as_deref();
