@@ -31,10 +31,10 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         ask: AskArgs,
     },
-    /// Readmit a removed node id, or override the configured role of a new node.
+    /// Name a node that may join, readmit a removed node id, or override the configured role of a new node.
     ///
-    /// A node whose id was never a member joins without this command. Start such a node with a certificate, an empty
-    /// data directory, and the addresses of members in the setting raft.peers.
+    /// Unless the cluster has `raft.admit: named`, a node whose id was never a member joins without this command. Start
+    /// the node with a certificate, an empty data directory, and the addresses of members in the setting raft.peers.
     Add {
         /// Role of the node. Default: the role in its configuration.
         #[arg(long, value_enum)]
