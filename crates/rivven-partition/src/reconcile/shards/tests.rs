@@ -49,9 +49,15 @@ impl World {
             if commands.is_empty() {
                 return;
             }
-            commands
-                .into_iter()
-                .for_each(|command| apply(&mut self.state, command));
+            for command in commands {
+                apply(&mut self.state, command);
+                // A snapshot may be taken after any command.
+                let bytes = postcard::to_allocvec(&self.state).unwrap();
+                assert_eq!(
+                    postcard::from_bytes::<PartitionState>(&bytes).unwrap(),
+                    self.state
+                );
+            }
         }
         panic!("the shards keep moving");
     }
