@@ -1,147 +1,64 @@
-//! Commands that check, test and measure this workspace.
+//! `cargo xtask`: builds the one package that has the command, and runs it.
+//!
+//! This program has no dependencies, so a command waits only for the code that it needs.
 
-#![expect(clippy::print_stdout, reason = "a command-line tool talks to its user")]
-#![cfg_attr(
-    not(unix),
-    allow(dead_code, reason = "some helpers serve only the commands that need Unix")
-)]
+use std::{
+    env,
+    process::{Command, ExitCode},
+};
 
-#[cfg(unix)]
-mod bench;
-#[cfg(unix)]
-mod census;
-mod ci;
-#[cfg(unix)]
-mod cluster_test;
-mod cross;
-mod dist;
-#[cfg(unix)]
-mod drills;
-mod files;
-mod fuzz;
-#[cfg(unix)]
-mod growth;
-mod http_api;
-mod install;
-mod licences;
-mod manifests;
-mod openraft;
-mod program;
-mod providers;
-mod publishing;
-mod python;
-mod released_api;
-#[cfg(unix)]
-mod sim;
-mod site;
-mod tidy;
-#[cfg(unix)]
-mod unix;
-#[cfg(unix)]
-mod usage;
-#[cfg(unix)]
-mod workflows;
+/// Program of all commands that [`PROGRAMS`] lacks. It also reports an unknown command.
+const CHECKS: &str = "xtask-checks";
 
-use std::{path::Path, process::ExitCode};
-
-use clap::{Parser, Subcommand};
-
-/// Check, test and measure this workspace.
-#[derive(Debug, Parser)]
-#[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Run all checks that a change must pass. Modifies no files.
-    Ci(ci::Args),
-    /// Apply all automatic fixes: lints, formatting and `fix-packages`.
-    Fix,
-    /// Copy the licence text into each package, and point the links of its README at the repository.
-    FixPackages,
-    /// Check the conventions of this repository: dependencies between crates, file lengths, links, error codes.
-    Tidy,
-    /// Build the manual as a site with search, into target/site/html, and check its links. Needs micromamba.
-    Site,
-    /// Check that no dependency needs a C compiler on any supported target, and compile for those that the toolchain
-    /// has.
-    Cross,
-    /// Run cargo with the alpha of openraft, which programs of the released `rivven-raft-store` keep.
-    Alpha(openraft::alpha::Args),
-    /// Check which version of openraft each kind of program gets.
-    Resolutions,
-    /// Build the workspace and its tests with the minimum Rust version. Needs micromamba.
-    MinimumRust,
-    /// Check the licences and the sources of all dependencies with cargo-deny. Needs micromamba.
-    Licences,
-    /// Build static programs for Linux, with checksums and a software bill of materials.
-    Dist(dist::Args),
-    /// Install rivven-node from packages and from git without a C compiler, and build a program that uses the
-    /// library.
-    Install,
-    /// Check the Kubernetes manifests against the schemas of Kubernetes. Skipped without Python.
-    Manifests(python::Args),
-    /// Check the Python files with ruff and mypy. Skipped without Python.
-    Python(python::Args),
-    /// Run docs/examples/leader.py against three nodes, with faults.
-    PythonExample,
-    /// Check a node against its OpenAPI document with Schemathesis. Skipped without Python.
-    Openapi(python::Args),
-    /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
-    Providers(providers::Args),
-    /// Write the checks that keep the public API of a released commit, into tests/released.
-    ReleasedApi(released_api::Args),
-    /// Fuzz the code that reads untrusted data, with coverage guidance. Needs a C++ compiler.
-    Fuzz(fuzz::Args),
-    #[cfg(unix)]
-    #[command(flatten)]
-    Unix(unix::Command),
-    #[cfg(not(unix))]
-    #[command(external_subcommand)]
-    Unix(Vec<String>),
-}
+/// The other programs, with their commands.
+const PROGRAMS: [(&str, &str); 3] = [
+    (
+        "xtask-scenarios",
+        "cluster-test census sim backups kubernetes systemd tutorial python-example openapi generated-clients",
+    ),
+    ("xtask-bench", "bench"),
+    ("xtask-fuzz", "fuzz"),
+];
 
 fn main() -> ExitCode {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .unwrap_or(Path::new("."));
-    let result = match Cli::parse().command {
-        Command::Ci(args) => ci::check(root, &args).map(|()| true),
-        Command::Fix => ci::fix(root).map(|()| true),
-        Command::FixPackages => publishing::fix(root).map(|()| true),
-        Command::Tidy => tidy::report(root),
-        Command::Site => site::main(root).map(|()| true),
-        Command::Cross => cross::main(root).map(|()| true),
-        Command::Alpha(args) => openraft::alpha::main(root, &args).map(|()| true),
-        Command::Resolutions => openraft::resolutions::main(root).map(|()| true),
-        Command::MinimumRust => cross::minimum_rust::main(root).map(|()| true),
-        Command::Licences => licences::main(root).map(|()| true),
-        Command::Dist(args) => dist::main(root, &args).map(|()| true),
-        Command::Install => install::main(root).map(|()| true),
-        Command::Manifests(args) => manifests::main(root, args).map(|()| true),
-        Command::Python(args) => python::check(root, args).map(|()| true),
-        Command::PythonExample => http_api::example::main(root).map(|()| true),
-        Command::Openapi(args) => http_api::openapi::main(root, args).map(|()| true),
-        Command::Providers(args) => providers::main(root, args).map(|()| true),
-        Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
-        Command::Fuzz(args) => fuzz::main(root, &args),
-        #[cfg(unix)]
-        Command::Unix(command) => unix::main(root, command),
-        #[cfg(not(unix))]
-        Command::Unix(words) => Err(anyhow::anyhow!(
-            "`{}` is no command on Windows; those that run clusters or other systems' tools need Linux, such as WSL",
-            words.join(" ")
-        )),
-    };
-    match result {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
+    let arguments = Vec::from_iter(env::args_os().skip(1));
+    let mut words = arguments.iter().filter_map(|argument| argument.to_str());
+    let name = words.find(|word| *word != "help" && !word.starts_with('-'));
+    let mut cargo = Command::new("cargo");
+    // No package is selected, so the features are those of the whole workspace, and the builds of the tests are reused.
+    cargo.args(["run", "--quiet", "--bin", name.map_or(CHECKS, program_of)]);
+    cargo.args(own_profile().iter().flat_map(|profile| ["--profile", profile]));
+    cargo.arg("--").args(&arguments);
+    if name.is_none() {
+        let commands = PROGRAMS.map(|(_, commands)| commands).join(" ");
+        eprintln!("Commands that run nodes, measure or fuzz, each with --help:\n  {commands}\n");
     }
+    run(cargo)
+}
+
+fn program_of(name: &str) -> &'static str {
+    let found = PROGRAMS
+        .iter()
+        .find(|(_, commands)| commands.split(' ').any(|command| command == name));
+    found.map_or(CHECKS, |(program, _)| program)
+}
+
+/// Profile in which this program was built, unless it is the default.
+fn own_profile() -> Option<String> {
+    let program = env::current_exe().ok()?;
+    let folder = program.parent()?.file_name()?.to_str()?;
+    (folder != "debug").then(|| folder.to_owned())
+}
+
+/// Replaces this process where that is possible, so that signals reach the command.
+fn run(mut cargo: Command) -> ExitCode {
+    #[cfg(unix)]
+    let error = std::os::unix::process::CommandExt::exec(&mut cargo);
+    #[cfg(not(unix))]
+    let error = match cargo.status() {
+        Ok(status) => return ExitCode::from(u8::from(!status.success())),
+        Err(error) => error,
+    };
+    eprintln!("error: cannot run cargo: {error}; is it in PATH?");
+    ExitCode::FAILURE
 }

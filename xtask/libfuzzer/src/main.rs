@@ -4,7 +4,7 @@
 //! written to it before libFuzzer reads its corpus. Only this process can make that input, because it may contain keys.
 #![no_main]
 
-#[path = "../../src/fuzz/targets/mod.rs"]
+#[path = "../../fuzz/src/fuzz/targets/mod.rs"]
 mod targets;
 
 use std::{

@@ -1,4 +1,4 @@
-//! States on real sockets, threads and files. `tests/tests/own_state` has the faults, in simulated time.
+//! States on real sockets, threads and files. `tests/own_state` has the faults, in simulated time.
 
 #![allow(
     clippy::unwrap_used,

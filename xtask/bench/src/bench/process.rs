@@ -1,0 +1,116 @@
+//! Child processes of a benchmark: hidden subcommands of this program, or other programs.
+
+use std::{fs::File, path::Path, process::Stdio, time::Duration};
+
+use anyhow::{Context as _, Result};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{Child, Command},
+    time::timeout,
+};
+use xtask_support::usage;
+
+/// Running process, killed on drop.
+#[derive(Debug)]
+pub(super) struct Process {
+    command: Box<Command>,
+    child: Child,
+    id: u32,
+}
+
+impl Process {
+    /// Starts a hidden subcommand, and waits for its first line of output.
+    pub(super) async fn start(command: &str, args: &[String]) -> Result<(Self, String)> {
+        let mut program = Command::new(std::env::current_exe()?);
+        let mut child = program
+            .arg(command)
+            .args(args)
+            // Kept open: the process ends when its standard input is closed.
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let out = child.stdout.take().context("a process without output")?;
+        let mut line = String::new();
+        BufReader::new(out).read_line(&mut line).await?;
+        let id = child
+            .id()
+            .context("a process ended at once; its message is above")?;
+        let command = Box::new(program);
+        Ok((Self { command, child, id }, line))
+    }
+
+    /// Starts another program, which writes its output to the file `log`.
+    pub(super) fn start_program(program: &Path, args: &[String], log: &Path) -> Result<Self> {
+        let log = File::create(log)?;
+        let mut command = Box::new(Command::new(program));
+        let child = command
+            .args(args)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .kill_on_drop(true)
+            .spawn()
+            .with_context(|| format!("cannot run {}", program.display()))?;
+        let id = child.id().context("a process ended at once")?;
+        Ok(Self { command, child, id })
+    }
+
+    /// Waits for the end of the process, and starts it with the same arguments.
+    pub(super) async fn start_again(&mut self) -> Result<()> {
+        self.child.wait().await?;
+        self.child = self.command.spawn()?;
+        self.id = self.child.id().context("a process ended at once")?;
+        Ok(())
+    }
+
+    /// Sends SIGTERM, and waits up to `grace` for the end of the process.
+    pub(super) async fn terminate(&mut self, grace: Duration) -> Result<()> {
+        kill(Pid::from_raw(i32::try_from(self.id)?), Signal::SIGTERM)?;
+        let ended = timeout(grace, self.child.wait()).await;
+        ended.with_context(|| format!("a process still runs {grace:?} after SIGTERM"))??;
+        Ok(())
+    }
+
+    /// Sends SIGKILL, without waiting for the end of the process.
+    pub(super) fn kill(&mut self) -> Result<()> {
+        Ok(self.child.start_kill()?)
+    }
+
+    /// Waits for the end of the process.
+    pub(super) async fn gone(mut self) -> Result<()> {
+        self.child.wait().await?;
+        Ok(())
+    }
+
+    /// Process id.
+    pub(super) const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// CPU time so far, if the system reports it.
+    pub(super) fn cpu(&self) -> Option<Duration> {
+        usage::cpu_ns_of(self.id).map(Duration::from_nanos)
+    }
+
+    /// Resident memory, if the system reports it.
+    pub(super) fn memory(&self) -> Option<Memory> {
+        let id = self.id.to_string();
+        Some(Memory {
+            resident_kib: usage::status_of(&id, "VmRSS:")?,
+            program_kib: usage::status_of(&id, "RssFile:")?,
+        })
+    }
+}
+
+/// Resident memory of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Memory {
+    pub(super) resident_kib: u64,
+    /// Part that belongs to the program and its libraries, which processes share and the system can reclaim.
+    pub(super) program_kib: u64,
+}

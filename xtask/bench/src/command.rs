@@ -1,0 +1,84 @@
+//! Command line of the benchmarks, and of the processes that they start.
+
+use std::path::Path;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+use xtask_scenarios::cluster_test;
+
+use crate::bench;
+
+/// Measure this workspace.
+#[derive(Debug, Parser)]
+#[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
+enum Command {
+    /// Measure one component against a reference, in the same run.
+    #[command(subcommand)]
+    Bench(Bench),
+    /// Answering process of a benchmark.
+    #[command(hide = true)]
+    BenchPeer(bench::PeerArgs),
+    /// Node of the Raft benchmark.
+    #[command(hide = true)]
+    BenchRaftNode(bench::NodeArgs),
+    /// Process of the Raft benchmark's baseline.
+    #[command(hide = true)]
+    BenchRaftFloor(bench::FloorArgs),
+    /// Node of the benchmark of rivven-log.
+    #[command(hide = true)]
+    BenchLogNode(bench::LogNodeArgs),
+    /// Node with records or states, which the harness starts like `rivven-node run`.
+    #[command(hide = true)]
+    Run(cluster_test::embedding_node::NodeArgs),
+}
+
+#[derive(Debug, Subcommand)]
+enum Bench {
+    /// Calls, bulk transfer and handshakes between two processes on loopback, against raw TCP and quinn.
+    Rpc(bench::RpcArgs),
+    /// Three Raft nodes under external load, against three processes that only sync and send.
+    Raft(bench::RaftArgs),
+    /// Appends, reads and fail-over of rivven-log on three nodes, against NATS JetStream and three synced files.
+    Log(bench::LogArgs),
+    /// Backup and restore of records, against `consume` and `produce`.
+    Backup(bench::backup::Args),
+    /// Lookups, builds and balance of the hash ring, against two ring crates.
+    Ring(bench::CommonArgs),
+    /// Rebalance plans, failover and lookups with a million partitions.
+    Plan(bench::CommonArgs),
+    /// The assignor of groups, and the time until a worker's partitions have moved.
+    Group(bench::CommonArgs),
+    /// Calls to the owner of a key, against direct calls.
+    Shards(bench::CommonArgs),
+    /// Cost of members, clients, watches, locks and partitions on rivven-node processes, against etcd.
+    Scale(Box<bench::ScaleArgs>),
+    /// The bank and the ledger of rivven-state, against our puts, hiqlite and a plain copy.
+    State(bench::StateArgs),
+    /// The Raft log, against bare redb and plain append + fdatasync.
+    Store(bench::StoreArgs),
+    /// Failure detection and gossip in a simulated network, against foca in the same network.
+    Swim(bench::SwimArgs),
+}
+
+/// Runs the command of this process, and returns whether it has passed.
+pub(crate) fn run(root: &Path) -> Result<bool> {
+    match Command::parse() {
+        Command::Bench(Bench::Rpc(args)) => bench::main(root, &args),
+        Command::Bench(Bench::Raft(args)) => bench::raft(root, &args),
+        Command::Bench(Bench::Log(args)) => bench::log(root, &args),
+        Command::Bench(Bench::Backup(args)) => bench::backup(root, &args),
+        Command::Bench(Bench::Ring(args)) => bench::ring(root, &args),
+        Command::Bench(Bench::Plan(args)) => bench::plan(root, &args),
+        Command::Bench(Bench::Group(args)) => bench::group(root, &args),
+        Command::Bench(Bench::Shards(args)) => bench::shards(root, &args),
+        Command::Bench(Bench::Scale(args)) => bench::scale(root, &args),
+        Command::Bench(Bench::State(args)) => bench::state(root, &args),
+        Command::Bench(Bench::Store(args)) => bench::store(root, &args),
+        Command::Bench(Bench::Swim(args)) => bench::swim(root, &args),
+        Command::BenchPeer(args) => bench::peer(&args),
+        Command::BenchRaftNode(args) => bench::raft_node(&args),
+        Command::BenchRaftFloor(args) => bench::raft_floor(&args),
+        Command::BenchLogNode(args) => bench::log_node(&args),
+        Command::Run(args) => cluster_test::embedding_node::main(&args).map(|()| true),
+    }
+}
