@@ -19,7 +19,6 @@ mod types;
 mod users;
 
 pub use self::debug_info::{DebugInfo, NodeDebugInfo, debug_info, serve_config};
-pub(crate) use self::report::{Causes, NodeReport};
 pub use self::types::{
     ClusterHealth, FailureLimit, FailureTolerance, HealthFinding, HealthProblem, NodeHealth, PartitionHealth,
 };

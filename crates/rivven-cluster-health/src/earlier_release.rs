@@ -2,26 +2,9 @@
 //!
 //! No other code may decide by the words of a message. The phrases here are those of the released nodes, so they never change.
 
-use rivven_transport_rpc::LinkFault;
-
-use crate::cluster_health::{Causes, NodeReport};
-
-/// Causes in a report that states none.
-pub(crate) fn causes(report: &NodeReport) -> Causes {
-    let small_mtus = report
-        .silent
-        .iter()
-        .filter(|(_, cause)| cause.contains("the MTU of the path"));
-    let mut messages = report.problems.iter().map(|problem| problem.message.as_str());
-    Causes {
-        are_stated: false,
-        links: small_mtus
-            .map(|(node, _)| (*node, LinkFault::MtuTooSmall))
-            .collect(),
-        keeps_entries: messages.clone().any(keeps_entries),
-        // Only the first words of the remedy, because a large report has shortened messages.
-        is_backup_dir_missing: messages.any(|message| message.contains("create the directory")),
-    }
+/// Whether a node is silent for this `cause` because the MTU of the path to it is too small.
+pub(crate) fn has_small_mtu(cause: &str) -> bool {
+    cause.contains("the MTU of the path")
 }
 
 /// Whether a node that stops for this `reason` keeps committed entries which its leader lacks.
@@ -29,34 +12,7 @@ pub(crate) fn keeps_entries(reason: &str) -> bool {
     reason.contains("This node is intact and stops to keep them")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_causes_in_a_report_of_release_0_1_4_are_found() {
-        let released = r#"{
-            "silent": {"2": "the MTU of the path to 10.0.0.2:9093 is too small", "3": "no node answered at 10.0.0.3:9093"},
-            "problems": [
-                {"code": "raft-stopped", "message": "node 2, the leader, lacks entry 5. This node is intact and stops to keep them."},
-                {"code": "backup-failed", "message": "/backups: not found; create the directory, or mount its disk"}
-            ]
-        }"#;
-        let found = NodeReport::decode(released).unwrap().causes;
-        assert_eq!(found.links, [(2, LinkFault::MtuTooSmall)].into());
-        assert!(found.keeps_entries && found.is_backup_dir_missing);
-        assert_eq!(NodeReport::decode("{}").unwrap().causes, Causes::default());
-    }
-
-    #[test]
-    fn the_words_of_a_report_with_causes_decide_nothing() {
-        let report = r#"{
-            "causes": {"are_stated": true, "links": {"3": "cause-of-a-later-release"}},
-            "silent": {"2": "the MTU of the path"},
-            "problems": [{"code": "state-failed", "message": "create the directory. This node is intact and stops to keep them"}]
-        }"#;
-        let found = NodeReport::decode(report).unwrap().causes;
-        assert_eq!(found.links, [(3, LinkFault::Unknown)].into());
-        assert!(!found.keeps_entries && !found.is_backup_dir_missing);
-    }
+/// Whether a backup with this `failure` has found no directory. A large report has only the first words of the remedy.
+pub(crate) fn lacks_directory(failure: &str) -> bool {
+    failure.contains("create the directory")
 }

@@ -1,13 +1,14 @@
 //! [`PartitionError`]: reasons for refusing a command or a placement.
 
+use rivven_settings::{MAX_REPLICATION_FACTOR, SettingError};
 use rivven_types::{BootEpoch, InstanceId, NodeId, internal::rounded_size};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
     MAX_BOOT_EPOCH, MAX_CHANGES_PER_COMMAND, MAX_ENDPOINT_NAME_LEN, MAX_ENDPOINTS, MAX_INSTANCES_PER_NODE,
-    MAX_NODES, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REASON_LEN, MAX_REPLICATION_FACTOR,
-    MAX_TOPIC_NAME_LEN, MAX_TOPICS, MAX_WEIGHT, MAX_ZONE_LEN, RebalanceStatus, SettingError, TopicId,
+    MAX_NODES, MAX_PARTITIONS, MAX_PARTITIONS_PER_TOPIC, MAX_REASON_LEN, MAX_TOPIC_NAME_LEN, MAX_TOPICS,
+    MAX_WEIGHT, MAX_ZONE_LEN, RebalanceStatus, TopicId,
 };
 
 /// Reason for refusing a command.

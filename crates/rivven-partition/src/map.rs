@@ -7,7 +7,7 @@ pub(crate) mod usage;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
-use rivven_settings::StoredSettings as _;
+use rivven_settings::{Effective, Settings, StoredSettings as _};
 use rivven_types::NodeId;
 
 use self::{
@@ -16,8 +16,7 @@ use self::{
     partition::Partition,
 };
 use crate::{
-    Effective, LEADER_LEASE_MS, LeaderEpoch, Node, Rebalance, Settings, Start, Topic, TopicId,
-    UncleanElection,
+    LEADER_LEASE_MS, LeaderEpoch, Node, Rebalance, Start, Topic, TopicId, UncleanElection,
     ids::PartitionKey,
     node::level2::{LeaderLease, Level2},
     nodes::{Loads, Nodes},

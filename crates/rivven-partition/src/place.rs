@@ -11,13 +11,13 @@ use std::{
 };
 
 use rivven_hashring::{DEFAULT_VIRTUAL_NODES, MAX_TOKENS, Ring, TopicKey};
+use rivven_settings::{Effective, Scope, Settings, ZoneRule};
 use rivven_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use self::quota::{Candidate, Quotas, spread_level};
 use crate::{
-    DEFAULT_REPLICATION_FACTOR, Effective, PartitionCommand, PartitionError, PartitionState, Scope, Settings,
-    Usage, ZoneRule,
+    DEFAULT_REPLICATION_FACTOR, PartitionCommand, PartitionError, PartitionState, Usage,
     map::usage::FILL_PERCENT,
     policy::Liveness,
     topic::{check_counts, name::TopicName},

@@ -8,14 +8,11 @@ use std::{
 };
 
 use rivven_hashring::TopicKey;
-use rivven_settings::StoredSettings as _;
+use rivven_settings::{MAX_REPLICATION_FACTOR, Settings, StoredSettings as _};
 use serde::{Deserialize, Serialize};
 
 use self::name::TopicName;
-use crate::{
-    MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, PartitionError, Settings, TopicId, cell::Cell,
-    ids::PartitionKey,
-};
+use crate::{MAX_PARTITIONS_PER_TOPIC, PartitionError, TopicId, cell::Cell, ids::PartitionKey};
 
 /// Number of partitions that are copied together if one changes while a reader holds them.
 const CHUNK: usize = 256;

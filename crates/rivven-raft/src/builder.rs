@@ -4,6 +4,7 @@ mod start;
 
 use std::{fmt, num::NonZeroU64, sync::Arc, time::Duration};
 
+use rivven_kv::KvStore;
 use rivven_raft_proto::{
     RIVVEN_FEATURE, RaftConfig, StartError, StateMachine,
     system::{Features, membership::Replace},
@@ -13,7 +14,9 @@ use rivven_transport_rpc::{Router, TaskGroup, Transport};
 
 use self::start::Settings;
 use crate::{
-    Fabric, JoinAs, KvStore, RaftNode,
+    RaftNode,
+    fabric::Fabric,
+    node::membership::JoinAs,
     runtime::scope::ClockSpeed,
     snapshots::SnapshotRule,
     state::applied::{Consumer, Shared},

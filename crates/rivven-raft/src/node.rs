@@ -53,7 +53,7 @@ use self::{
     unsynced_appends::UnsyncedAppends,
 };
 use crate::{
-    Fabric, NoLeader, RaftStatus, RaftWatch,
+    RaftStatus,
     core::{
         CoreHandle, CoreSlot,
         factory::{CoreFactory, Disk},
@@ -61,13 +61,14 @@ use crate::{
         vote_lease::VoteLease,
         write_metrics::WriteMetrics,
     },
+    fabric::Fabric,
     runtime::scope::NodeScope,
     snapshots::{SnapshotState, rate::SnapshotRate},
     state::{
         applied::Shared,
         snapshot::{ReceiveSlot, Snapshots},
     },
-    status::{StatusSource, tolerance},
+    status::{NoLeader, RaftWatch, StatusSource, tolerance},
     types::{Member, Vote},
     wire::Ping,
 };

@@ -57,7 +57,7 @@ pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 /// State of a node, and its view of the cluster. Missing fields have their defaults, and unknown ones are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeReport {
+pub(super) struct NodeReport {
     pub(super) version: String,
     pub(super) phase: String,
     /// Id of the accepted founding.
@@ -78,8 +78,8 @@ pub(crate) struct NodeReport {
     pub(super) paths: PathReport,
     /// Values of the settings that the nodes compare.
     pub(super) settings: BTreeMap<String, String>,
-    pub(crate) problems: Vec<HealthProblem>,
-    pub(crate) causes: Causes,
+    pub(super) problems: Vec<HealthProblem>,
+    pub(super) causes: Causes,
     /// `None` before Raft has started.
     pub(super) raft: Option<RaftReport>,
     /// UDP port for gossip.
@@ -89,7 +89,7 @@ pub(crate) struct NodeReport {
     /// Whether members answer this node's gossip only over QUIC.
     pub(super) datagrams_blocked: bool,
     /// Members that do not answer this node, with the causes.
-    pub(crate) silent: BTreeMap<NodeId, String>,
+    pub(super) silent: BTreeMap<NodeId, String>,
     /// Milliseconds since the last answer of each member that this node calls.
     pub(super) unheard_ms: BTreeMap<NodeId, u64>,
     /// View of the members that this node calls; on the controller, of all nodes.
@@ -118,23 +118,39 @@ pub(crate) struct NodeReport {
 /// Causes of a node's problems that change the advice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Causes {
+pub(super) struct Causes {
     /// `false` from an earlier release, whose causes are [taken from its messages](earlier_release).
-    pub(crate) are_stated: bool,
+    pub(super) are_stated: bool,
     /// Known causes for which members are `silent`.
-    pub(crate) links: BTreeMap<NodeId, LinkFault>,
+    pub(super) links: BTreeMap<NodeId, LinkFault>,
     /// See [`RaftStatus::keeps_entries`].
-    pub(crate) keeps_entries: bool,
-    pub(crate) is_backup_dir_missing: bool,
+    pub(super) keeps_entries: bool,
+    pub(super) is_backup_dir_missing: bool,
 }
 
 impl NodeReport {
-    pub(crate) fn decode(text: &str) -> serde_json::Result<Self> {
+    pub(super) fn decode(text: &str) -> serde_json::Result<Self> {
         let mut report: Self = serde_json::from_str(text)?;
         if !report.causes.are_stated {
-            report.causes = earlier_release::causes(&report);
+            report.causes = report.causes_in_messages();
         }
         Ok(report)
+    }
+
+    fn causes_in_messages(&self) -> Causes {
+        let small_mtus = self
+            .silent
+            .iter()
+            .filter(|(_, cause)| earlier_release::has_small_mtu(cause));
+        let messages = || self.problems.iter().map(|problem| problem.message.as_str());
+        Causes {
+            are_stated: false,
+            links: small_mtus
+                .map(|(node, _)| (*node, LinkFault::MtuTooSmall))
+                .collect(),
+            keeps_entries: messages().any(earlier_release::keeps_entries),
+            is_backup_dir_missing: messages().any(earlier_release::lacks_directory),
+        }
     }
 
     /// JSON that fits into a message. Other nodes would take one without a report for failed, so the services give way.

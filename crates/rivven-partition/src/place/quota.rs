@@ -8,10 +8,10 @@
 
 use std::collections::BTreeMap;
 
+use rivven_settings::ZoneRule;
 use rivven_types::NodeId;
 
 use super::apportion::{Part, apportion};
-use crate::ZoneRule;
 
 /// Node that can take replicas.
 #[derive(Clone, Copy, Debug)]

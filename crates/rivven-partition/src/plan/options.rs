@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_settings::{Effective, ZoneRule};
 use rivven_types::NodeId;
 
-use crate::{Effective, Node, NodeStatus, PartitionMap, Topic, TopicId, ZoneRule, policy::Liveness};
+use crate::{Node, NodeStatus, PartitionMap, Topic, TopicId, policy::Liveness};
 
 /// Options of a rebalance plan: nodes to drain, and partitions to leave unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

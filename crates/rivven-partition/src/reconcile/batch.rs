@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::view::View;
+use rivven_settings::InSyncRule;
+
 use crate::{
-    InSyncRule, MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionChange, PartitionCommand, Start, Step,
+    MAX_BATCH_BYTES, MAX_CHANGES_PER_COMMAND, PartitionChange, PartitionCommand, Start, Step,
     cell::{Cell, Slot},
     ids::PartitionKey,
 };

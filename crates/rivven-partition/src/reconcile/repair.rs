@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rivven_settings::ZoneRule;
 use rivven_types::NodeId;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     view::{Availability, View},
 };
 use crate::{
-    FLAP_MEMORY_MS, MovePhase, NodeStatus, RebalanceStatus, Step, Usage, ZoneRule,
+    FLAP_MEMORY_MS, MovePhase, NodeStatus, RebalanceStatus, Step, Usage,
     cell::{Cell, Slot},
     ids::PartitionKey,
     map::usage::{FILL_PERCENT, LAST_RESORT_PERCENT, NEARLY_FULL_PERCENT},

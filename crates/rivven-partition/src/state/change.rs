@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use rivven_settings::InSyncRule;
+use rivven_settings::{InSyncRule, MAX_REPLICATION_FACTOR};
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState};
 use crate::{
-    MAX_CHANGES_PER_COMMAND, MAX_REPLICATION_FACTOR, MovePhase, NodeStatus, PartitionChange, PartitionError,
-    RebalanceStatus, Rule, Start, Step, TopicId,
+    MAX_CHANGES_PER_COMMAND, MovePhase, NodeStatus, PartitionChange, PartitionError, RebalanceStatus, Rule,
+    Start, Step, TopicId,
     cell::{Cell, HandOver, Move, Replica, Slot},
     ids::PartitionKey,
 };

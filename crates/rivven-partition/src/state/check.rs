@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use rivven_settings::StoredSettings as _;
+use rivven_settings::{MAX_REPLICATION_FACTOR, Scope, StoredSettings as _};
 
 use super::{PartitionState, nodes::check_registration, planned};
 use crate::{
-    MAX_INSTANCES_PER_NODE, MAX_LEADER_LEASE_MS, MAX_NODES, MAX_PARTITIONS, MAX_REPLICATION_FACTOR,
-    MAX_TOPICS, MAX_UNCLEAN_RECORDS, MAX_WEIGHT, MovePhase, NodeStatus, PartitionError, RebalanceStatus,
-    Scope, Topic,
+    MAX_INSTANCES_PER_NODE, MAX_LEADER_LEASE_MS, MAX_NODES, MAX_PARTITIONS, MAX_TOPICS, MAX_UNCLEAN_RECORDS,
+    MAX_WEIGHT, MovePhase, NodeStatus, PartitionError, RebalanceStatus, Topic,
     cell::{Cell, MAX_REPLICAS, Slot, all},
     ids::MAX_TOPIC_ID,
     nodes::Loads,

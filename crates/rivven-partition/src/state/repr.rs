@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use rivven_settings::Settings;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{self, SeqAccess, Visitor},
@@ -9,7 +10,7 @@ use serde::{
 
 use super::PartitionState;
 use crate::{
-    Node, PartitionError, PartitionMap, Rebalance, Settings, Topic, TopicId, UncleanElection,
+    Node, PartitionError, PartitionMap, Rebalance, Topic, TopicId, UncleanElection,
     cell::{
         Mark,
         condition::{Crash, FailedLead},

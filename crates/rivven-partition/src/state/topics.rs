@@ -5,12 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use rivven_settings::{IN_SYNC, Known, MIN_IN_SYNC, StoredSettings as _};
+use rivven_settings::{IN_SYNC, Known, MIN_IN_SYNC, Scope, Settings, StoredSettings as _};
 use rivven_types::NodeId;
 
 use super::{Effect, PartitionState, planned};
 use crate::{
-    MAX_PARTITIONS, MAX_TOPICS, NodeStatus, PartitionError, Scope, Settings, Topic, TopicId,
+    MAX_PARTITIONS, MAX_TOPICS, NodeStatus, PartitionError, Topic, TopicId,
     cell::{Cell, Replica},
     ids::MAX_TOPIC_ID,
     map::history::Changed,

@@ -19,14 +19,13 @@ use rivven_types::NodeId;
 use tokio::sync::watch;
 
 use crate::{
-    Fabric,
     core::{
         factory::{CoreConfig, CoreFactory, Disk},
         log_disk::LogDisk,
         version,
         vote_lease::VoteLease,
     },
-    fabric::fabric_addr,
+    fabric::{Fabric, fabric_addr},
     node::{
         Inner, Owner,
         features::finalize_when_agreed,

@@ -20,8 +20,9 @@ use rivven_transport_rpc::{Router, Transport, internal::TransportParts as _};
 use rivven_types::{InstanceId, NodeId, PeerAddr};
 
 use crate::{
-    LogPosition, RaftBuilder, RaftNode,
+    RaftBuilder, RaftNode,
     node::{Inner, leader_exit::stand},
+    offline::LogPosition,
     state::applied::Consumer,
     types::{Member, TypeConfig, codec::LogCodec, vote},
 };

@@ -7,6 +7,7 @@ pub(crate) mod reply_cache;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use rivven_kv::Refusal;
 use rivven_raft_client::submit::Proposal;
 use rivven_raft_proto::{
     StateMachine,
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 
 use self::load::InFlight;
 use crate::{
-    RaftNode, Refusal,
+    RaftNode,
     node::{Inner, cut_off::without_leader},
 };
 

@@ -7,11 +7,12 @@ use std::{
 };
 
 use futures_util::Stream;
+use rivven_kv::{KeyRange, KvEntry, KvEvent, KvReadError, KvStore};
 use rivven_raft_proto::{KvUpdate, KvWatchError, StateMachine, WatchFrom, watch::SNAPSHOT_KEYS};
 use tokio::time::Instant;
 
 use crate::{
-    KeyRange, KvEntry, KvEvent, KvReadError, KvStore, RaftNode,
+    RaftNode,
     node::cut_off::{CutOff, GRACE},
     state::{
         applied::Shared,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use rivven_kv::Refusal;
 use rivven_raft_client::{
     ProposeOptions,
     submit::{Attempt, Attempting, Proposal, Proposer, SUPERSEDED_GRACE},
@@ -20,11 +21,11 @@ use rivven_types::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    RaftNode, Refusal,
+    RaftNode,
     core::{CoreHandle, leader_lease::await_renewal},
-    node::clients::rights_of_handle,
     node::{
         Inner,
+        clients::rights_of_handle,
         features::{MemberLevels, check_members},
         outcomes::End,
     },

@@ -6,8 +6,8 @@ use rivven_crypto::{Provider, Sha256};
 use rivven_raft_store_impl::{SnapshotFile, Trailer};
 use rivven_transport_pki::identity::{MemberSignature, SignatureError, SignerAuthority};
 
-use super::OfflineError;
-use crate::{BackupSignature, backup::sign::SIGNATURE_PURPOSE, types::TypeConfig};
+use super::{BackupSignature, OfflineError};
+use crate::{backup::sign::SIGNATURE_PURPOSE, types::TypeConfig};
 
 pub(super) use rivven_transport_pki::identity::Authorities;
 

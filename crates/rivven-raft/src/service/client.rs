@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use rivven_kv::{KvQuery, Refusal};
 use rivven_raft_client::submit::Proposal;
 use rivven_raft_proto::{
     Consistency, ReadError,
@@ -24,7 +25,6 @@ use tokio::time::{Instant, timeout};
 
 use super::observer::Observer;
 use crate::{
-    KvQuery, Refusal,
     node::{Inner, clients::departure::SHUTTING_DOWN, cut_off::without_leader},
     runtime::scope::entropy,
     service::{

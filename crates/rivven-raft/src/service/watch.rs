@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use rivven_kv::KvAnswer;
+use rivven_kv::{KvAnswer, Refusal};
 use rivven_raft_proto::{
     machine::not_allowed,
     watch::wire::{PollPosition, WatchAnswer, WatchPoll, WatchResults},
@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::observer::Observer;
 use crate::{
-    Refusal,
     node::Inner,
     runtime::scope::entropy,
     service::reject::{malformed, stopped},

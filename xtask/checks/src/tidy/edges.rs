@@ -46,7 +46,13 @@ pub(super) fn check(root: &Path) -> Result<Vec<Finding>> {
             findings.extend(compare(&name, &internal, allowed.get(&name)));
         }
         for (external, owners) in &kept {
-            if used.contains(external) && !owners.contains(&name) {
+            // The table names all packages of `xtask` together.
+            let owner = if name.starts_with("xtask-") {
+                "xtask"
+            } else {
+                &name
+            };
+            if used.contains(external) && !owners.contains(owner) {
                 findings.push(Finding::fatal(format!(
                     "{name} uses {external}, which {DOCUMENT} keeps to {owners:?}"
                 )));

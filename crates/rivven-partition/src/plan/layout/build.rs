@@ -3,11 +3,12 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, hint::black_box, rc::Rc};
 
+use rivven_settings::{MAX_REPLICATION_FACTOR, ZoneRule};
 use rivven_types::NodeId;
 
 use super::{Fixed, Host, Layout, Loads, PREFETCHED_TOPICS, Shape, Span, VACANT, add};
 use crate::{
-    MAX_REPLICATION_FACTOR, NodeStatus, PartitionError, PartitionMap, Topic, ZoneRule,
+    NodeStatus, PartitionError, PartitionMap, Topic,
     cell::{Cell, Replica, Slot},
     ids::PartitionKey,
     place::quota::spread_level,

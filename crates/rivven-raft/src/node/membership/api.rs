@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use rivven_kv::Refusal;
 use rivven_raft_client::submit::{Attempt, may_retry, unless_replaced};
 use rivven_raft_proto::{
     MemberError, MemberOptions, StateMachine,
@@ -18,7 +19,7 @@ use rivven_types::{InstanceId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    RaftNode, Refusal,
+    RaftNode,
     node::Inner,
     wire::{
         joiner::Joiner,

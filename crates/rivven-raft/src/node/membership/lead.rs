@@ -1,5 +1,6 @@
 //! Leader side of membership queries and changes.
 
+use rivven_kv::Refusal;
 use rivven_metrics::counter;
 use rivven_raft_proto::{
     ObservedResult, OwnChange,
@@ -15,7 +16,6 @@ use rivven_types::InstanceId;
 
 use super::driver::{Basis, Driver};
 use crate::{
-    Refusal,
     metrics::MEMBERS_REFUSED,
     wire::membership::{WireAnswer, WireAsk},
 };
