@@ -56,7 +56,10 @@ fn the_programs_shown_are_the_compiled_ones() {
         ),
         (
             "docs/embedding.md",
-            &["crates/rivven-admin/tests/embedded/serve.rs"],
+            &[
+                "tests/examples/production/node.rs",
+                "crates/rivven-admin/tests/embedded/serve.rs",
+            ],
         ),
         (
             "docs/traces.md",

@@ -170,6 +170,7 @@ const PROGRAMS: &[Row] = &[
     ("example-carts", "run --example carts"),
     ("example-counter", "run --example counter"),
     ("example-broker", "run --example broker"),
+    ("example-production", "run --example production"),
     ("example-sales", "run --example sales"),
     ("example-ledger", "run --example ledger"),
     ("example-ledger-again", "run --example ledger"),
