@@ -29,7 +29,7 @@ pub(super) async fn holdings(site: &Site, label: &str) -> Result<Count> {
         let mut count = Count::default();
         count_process(site.pid(WITNESS)?, &mut count)?;
         for node in FOUNDERS {
-            let files = count_files(site.data_dir(node)?, &mut count)?;
+            let files = count_files(site.data_dir(node)?, |_| false, &mut count)?;
             let series = count_series(&text(site, node, "/metrics").await?, &mut count)?;
             let keys = text(site, node, "/v1/kv?prefix=&limit=1000").await?;
             let members = site.admin(node)?.members().await?.members;

@@ -30,8 +30,9 @@ pub(crate) fn count_process(pid: u32, count: &mut Count) -> Result<()> {
     Ok(())
 }
 
-/// Counts the files and directories below `dir`, and returns their list.
-pub(crate) fn count_files(dir: &Path, count: &mut Count) -> Result<String> {
+/// Counts the files and directories below `dir`, and returns their list. Leaves out each relative path that
+/// `is_skipped`, with all below it.
+pub(crate) fn count_files(dir: &Path, is_skipped: fn(&Path) -> bool, count: &mut Count) -> Result<String> {
     let mut sums = Count::default();
     let mut lines = Vec::new();
     let mut unread = vec![PathBuf::new()];
@@ -39,6 +40,9 @@ pub(crate) fn count_files(dir: &Path, count: &mut Count) -> Result<String> {
         for entry in fs::read_dir(dir.join(&parent))? {
             let entry = entry?;
             let path = parent.join(entry.file_name());
+            if is_skipped(&path) {
+                continue;
+            }
             let metadata = entry.metadata()?;
             let bytes = if metadata.is_dir() { 0 } else { metadata.len() };
             sums.add(Figure::Files, 1);

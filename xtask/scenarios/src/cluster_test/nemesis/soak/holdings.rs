@@ -1,6 +1,6 @@
 //! Census of the soak: what the nodes hold after a workload is deleted, early and late in the life of a program.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::time::{Instant, sleep};
@@ -18,9 +18,14 @@ use crate::{
 const REST_LIMIT: Duration = Duration::from_secs(150);
 const COUNTING_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Bytes that a store may keep after all its records are deleted. The checkpoint of each partition has its leader epochs,
+/// and the producers of the last two days. The workload writes as much in two minutes.
+const EMPTY_STORE_BYTES: u64 = 1 << 20;
+
 /// Counts the nodes after their first workload. That count stands for the new cluster and for the young one.
 pub(super) async fn base(context: &Context<'_>) -> Result<Census> {
-    let count = count(context, "base").await?;
+    let mut count = count(context, "base").await?;
+    count.raise(Figure::RecordBytes, EMPTY_STORE_BYTES);
     Ok(Census {
         bounds: Bounds::read(context.root)?,
         new: count.clone(),
@@ -38,10 +43,18 @@ pub(super) async fn check(context: &Context<'_>, census: &Census) -> Result<()> 
     }
     say(census.table(&lowest));
     let grown = census.grown(&lowest);
-    if !grown.is_empty() {
-        say(format_args!("TEMP grown {}", Figure::list(&grown)));
-    }
+    ensure!(
+        grown.is_empty(),
+        "these figures have grown: {}; with `--keep`, the files base-node-N.txt and aged-node-N.txt list what was counted",
+        Figure::list(&grown)
+    );
     Ok(())
+}
+
+/// Whether `path` is the data of a state. It grows by design, because the bank and the ledger cannot close an account.
+fn is_data_of_state(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.starts_with("states") && name.starts_with("data-")
 }
 
 /// Counts the most that any node has of each figure. Lists the files and series in files that begin with `label`.
@@ -50,7 +63,7 @@ async fn count(context: &Context<'_>, label: &str) -> Result<Count> {
     for id in context.harness.ids() {
         let node = context.harness.node(id)?;
         count_process(node.pid().context("a node has ended")?, &mut count)?;
-        let files = count_files(&node.spec().data_dir, &mut count)?;
+        let files = count_files(&node.spec().data_dir, is_data_of_state, &mut count)?;
         let mut admin = node.client();
         count_lists(&mut admin, &mut count).await?;
         count.raise(Figure::GossipMembers, admin.members().await?.members.len() as u64);
