@@ -46,8 +46,8 @@ use crate::{
 /// Duration of the load without `--duration`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(2 * 3_600);
 
-/// Shortest phase, which is long enough for every service to be used.
-const MIN_PHASE: Duration = Duration::from_secs(5);
+/// Shortest phase. The workload needs a job for each second of its life, and takes up to 15 s to finish the last ones.
+const MIN_PHASE: Duration = Duration::from_secs(15);
 
 /// Time under load between the restarts of two nodes.
 const DEPLOY_PAUSE: Duration = Duration::from_secs(2);
