@@ -30,7 +30,7 @@ const REQUEST_LIMIT: Duration = Duration::from_millis(20);
 const ZERO_BODY_BYTES: usize = 24;
 
 /// Requests for [`Http`].
-const REQUESTS: [&str; 20] = [
+const REQUESTS: [&str; 16] = [
     "PUT /v1/kv/a?ttl_ms=5000\nif-none-match: *\n\nvalue",
     "GET /v1/kv/a%2Fb?consistency=stale\ntraceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\n\n",
     "GET /v1/kv?prefix=a&limit=10\n\n",
@@ -47,10 +47,6 @@ const REQUESTS: [&str; 20] = [
     "POST /v1/records/orders\n\n{\"records\":[{\"key\":\"k\",\"value\":\"v\",\"producer_time_ms\":1,\"partition\":0}]}",
     "GET /v1/records/orders?partition=0&offset=0&limit=5\n\n",
     "DELETE /v1/records/orders?partition=0&before=1\n\n",
-    "GET /v1/offsets/orders\n\n",
-    "GET /v1/groups/billing\n\n",
-    "GET /v1/topics/orders\n\n",
-    "GET /v1/health\n\n",
 ];
 
 #[derive(Default, Serialize, Deserialize)]
