@@ -2,6 +2,7 @@
 
 pub(super) mod condition;
 
+use rivven_settings::MAX_REPLICATION_FACTOR;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{LeaderEpoch, PartitionEpoch, ids::position::Position};
@@ -173,7 +174,7 @@ pub(crate) struct Cell {
 const NO_LEADER: u8 = u8::MAX;
 
 /// Maximum number of replicas during a move: the old and the new ones.
-pub(crate) const MAX_REPLICAS: usize = 2 * crate::MAX_REPLICATION_FACTOR as usize;
+pub(crate) const MAX_REPLICAS: usize = 2 * MAX_REPLICATION_FACTOR as usize;
 
 const _: () = assert!(MAX_REPLICAS <= 32, "`in_sync` has a bit for each");
 

@@ -194,7 +194,7 @@ pub fn with_room(
     usage: &Usage,
     replication_factor: u16,
 ) -> BTreeMap<NodeId, Liveness> {
-    let wanted = usize::from(replication_factor.min(crate::MAX_REPLICATION_FACTOR));
+    let wanted = usize::from(replication_factor.min(rivven_settings::MAX_REPLICATION_FACTOR));
     let safety = |members: &BTreeMap<NodeId, Liveness>| {
         let mut zones = BTreeMap::<_, usize>::new();
         for node in state.map().nodes() {

@@ -36,7 +36,7 @@ use rivven_raft_proto::{
     CommandObserver, InitializeError, StartError, StateMachine, TransferError, config::Timing, error::Down,
     limits::ProposalLimits, system::Levels,
 };
-use rivven_raft_store_impl::NodeDir;
+use rivven_raft_store_impl::{LogActivity, NodeDir};
 use rivven_transport_rpc::{CallCtx, PeerStatus, Rejection, Transport};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use tokio::sync::{Semaphore, watch};
@@ -265,7 +265,7 @@ impl<S: StateMachine> RaftNode<S> {
     /// Writes of this node's log in progress, to notice a disk that does not answer. Get it anew for each look: the log
     /// is opened again after a full disk.
     #[must_use]
-    pub fn log_activity(&self) -> crate::LogActivity {
+    pub fn log_activity(&self) -> LogActivity {
         self.inner().write_metrics.log().clone()
     }
 
