@@ -350,6 +350,7 @@ fn certificates_are_named_before_they_expire() {
                 3,
                 "this node refused the peer: invalid peer certificate: UnknownIssuer",
             );
+            survey.answers.get_mut(&3).unwrap().fault = Some(LinkFault::OtherAuthority);
         },
         "DEGRADED · node 3 runs with a certificate of another authority · on the machine with ca.key: rivven-node cert \
          issue --ca DIR --node 3",

@@ -19,6 +19,7 @@ mod jobs;
 #[path = "../../examples/ledger.rs"]
 mod ledger;
 #[cfg(target_os = "linux")]
+#[expect(dead_code, reason = "its images of file systems")]
 #[path = "../../../rivven-node/tests/node/full_disk/volume.rs"]
 mod volume;
 

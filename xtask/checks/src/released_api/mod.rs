@@ -74,7 +74,7 @@ pub(crate) fn main(root: &Path, args: &Args) -> Result<()> {
     for file in fs::read_dir(&folder)? {
         fs::remove_file(file?.path())?;
     }
-    let known = existing_lines(&root.join(DIRECTORY))?;
+    let known = existing_lines(root)?;
     checks.retain(|check| !known.contains(&check.line));
     for check in &mut checks {
         if SUPERSEDED.contains(&(commit, &check.path, check.kind)) {
@@ -124,11 +124,18 @@ fn generate(crates: &[Value], compiler: &Compiler) -> Result<Vec<Check>> {
     Ok(kept)
 }
 
+/// Folder of each release. The files beside them are written by hand.
+fn release_folders(root: &Path) -> Result<Vec<fs::DirEntry>> {
+    let mut entries = fs::read_dir(root.join(DIRECTORY))?.collect::<Result<Vec<_>, _>>()?;
+    entries.retain(|entry| entry.path().is_dir());
+    Ok(entries)
+}
+
 /// Lines of all files of all releases.
-fn existing_lines(directory: &Path) -> Result<BTreeSet<String>> {
+fn existing_lines(root: &Path) -> Result<BTreeSet<String>> {
     let mut lines = BTreeSet::new();
-    for folder in fs::read_dir(directory)? {
-        for file in fs::read_dir(folder?.path())? {
+    for folder in release_folders(root)? {
+        for file in fs::read_dir(folder.path())? {
             lines.extend(fs::read_to_string(file?.path())?.lines().map(str::to_owned));
         }
     }

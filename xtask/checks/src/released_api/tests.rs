@@ -67,11 +67,11 @@ fn each_release_is_compiled_and_keeps_its_features() {
     let test = fs::read_to_string(root.join("tests/released/main.rs")).unwrap();
     let store_test = fs::read_to_string(root.join(STORE_TEST)).unwrap();
     let features = release::features(root).unwrap();
-    for folder in fs::read_dir(root.join(DIRECTORY)).unwrap().flatten() {
+    for folder in release_folders(root).unwrap() {
         let commit = folder.file_name().into_string().unwrap();
         assert!(
-            test.contains(&format!("/{commit}/all.rs")),
-            "released.rs does not include {commit}"
+            test.contains(&format!("{commit}/all.rs")),
+            "tests/released/main.rs does not include {commit}"
         );
         let store = format!("{commit}/{STORE}.rs");
         assert!(
@@ -92,7 +92,7 @@ fn each_release_is_compiled_and_keeps_its_features() {
 fn the_log_targets_of_the_releases_remain() {
     let root = xtask_support::root();
     let targets = log_targets::of(root).unwrap();
-    let folders = fs::read_dir(root.join(DIRECTORY)).unwrap().flatten();
+    let folders = release_folders(root).unwrap().into_iter();
     for folder in folders.filter(|folder| folder.file_name() != "44a43d7") {
         let released = fs::read_to_string(folder.path().join(LOG_TARGETS)).unwrap();
         let lost: Vec<_> = released

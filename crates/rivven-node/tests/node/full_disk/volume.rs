@@ -9,8 +9,6 @@ use std::{
 
 use rivven_cluster::disk;
 
-use crate::support::prints;
-
 pub(crate) const VOLUME_MIB: u64 = 48;
 
 /// File system in memory or in an image. It is mounted in the namespace of a process that ends with its input.
@@ -64,7 +62,9 @@ impl Volume {
         let mut command = Command::new("nsenter");
         command.args(["--mount", "--target", &self.holder.id().to_string()]);
         command.args(["sh", "-c", &format!("cd \"$0\" && {script}")]);
-        prints(command.arg(&self.mount_point));
+        let output = command.arg(&self.mount_point).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{script}: {errors}");
     }
 
     pub(crate) fn free_mib(&self) -> u64 {
