@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -88,6 +88,8 @@ pub(crate) struct LocalNode {
     plane: Mutex<Option<Arc<PlaneHost>>>,
     /// Rows that the deprecated methods have got last.
     pub(crate) forwarded: Arc<Mutex<BuiltInRows>>,
+    /// Names of the replicated states that the program runs.
+    pub(crate) hosted_states: Arc<OnceLock<Vec<String>>>,
     /// Result of the first shutdown.
     report: tokio::sync::Mutex<Option<ShutdownReport>>,
 }
@@ -176,6 +178,7 @@ impl LocalNode {
             starter: Arc::new(starter),
             plane: Mutex::new(plane),
             forwarded: Arc::default(),
+            hosted_states: Arc::default(),
             report: tokio::sync::Mutex::default(),
         };
         Ok((node, check))

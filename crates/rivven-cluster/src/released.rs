@@ -7,20 +7,24 @@
 mod forwards;
 mod state_changes;
 mod state_list;
-mod state_locator;
+pub(crate) mod state_locator;
 
 use std::sync::Arc;
+
+use rivven_cluster_runtime::bootstrap::HostParts;
 
 use self::{forwards::Forwards, state_list::StateList};
 use crate::{StartError, node::LocalNode};
 
-/// Adds the services that every node has. `hosted` names the replicated states that the node's program runs.
-pub(crate) fn add_services(node: &LocalNode, hosted: Vec<String>) -> Result<(), StartError> {
+/// Adds the services that every node has. Returns the parts of the node, which these services keep alive.
+pub(crate) fn add_services(node: &LocalNode) -> Result<Arc<HostParts>, StartError> {
     let services = &node.context.services;
     let parts = Arc::new(node.host_parts());
-    if hosted.is_empty() {
-        state_locator::serve(&parts);
-    }
-    services.add(Arc::new(StateList { node: parts, hosted }), true)?;
-    services.add(Arc::new(Forwards(Arc::clone(&node.forwarded))), false)
+    let state_list = StateList {
+        node: Arc::clone(&parts),
+        hosted: Arc::clone(&node.hosted_states),
+    };
+    services.add(Arc::new(state_list), true)?;
+    services.add(Arc::new(Forwards(Arc::clone(&node.forwarded))), false)?;
+    Ok(parts)
 }

@@ -5,7 +5,6 @@ use std::{any::TypeId, fmt, path::Path, sync::Arc};
 use rivven_cluster::{
     Cluster, DataPlane, StartError, duties::MetadataOnly, lifecycle::ClusterBuilder, services::Service,
 };
-use rivven_cluster_runtime::bootstrap::Hosting as _;
 use rivven_cluster_state::states::StateChange;
 
 use crate::{
@@ -143,11 +142,7 @@ impl<D: DataPlane> StateBuilder<D> {
             effects,
         } = self;
         let states = declare(states, effects).map_err(|message| StartError::InvalidState { message })?;
-        let names = states.iter().map(|state| state.name.clone()).collect();
-        cluster
-            .hosting(names, |node| Host::start(node, states))
-            .start()
-            .await
+        cluster.service(Arc::new(Host::new(states))).start().await
     }
 }
 

@@ -7,17 +7,26 @@ mod replicas;
 mod report;
 mod watches;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt, mem,
+    sync::{Arc, Mutex, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
 use rivven_cluster::{
+    WeakCluster,
     raft::internal::{GroupControl as _, SnapshotRate},
-    services::{BackupPart, Service, ServiceBudget, ServiceReport},
+    services::{BackupPart, Service, ServiceBudget, ServiceNode, ServiceReport},
 };
-use rivven_cluster_runtime::{bootstrap::HostParts, status::Stage};
+use rivven_cluster_runtime::{
+    bootstrap::{HostParts, Hosting as _},
+    status::Stage,
+};
+use rivven_types::internal::lock;
 use tokio::time::timeout;
 
 use self::{redirect::Redirect, replicas::Replicas, watches::Watches};
@@ -34,17 +43,34 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const STOP_TIME: Duration = Duration::from_secs(60);
 
 pub(crate) struct Host {
-    replicas: Arc<Replicas>,
+    /// States of the program, until the service starts them.
+    declared: Mutex<Vec<Declared>>,
+    replicas: OnceLock<Arc<Replicas>>,
 }
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.replicas.all.keys()).finish()
+        let names = self.replicas().map(|replica| &replica.local.name);
+        f.debug_set().entries(names).finish()
     }
 }
 
 impl Host {
-    pub(crate) fn start(node: HostParts, states: Vec<Declared>) -> Arc<Self> {
+    pub(crate) const fn new(states: Vec<Declared>) -> Self {
+        Self {
+            declared: Mutex::new(states),
+            replicas: OnceLock::new(),
+        }
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = &Arc<Replica>> {
+        self.replicas
+            .get()
+            .map(|replicas| replicas.all.values())
+            .unwrap_or_default()
+    }
+
+    fn start_replicas(node: HostParts, states: Vec<Declared>) -> Arc<Replicas> {
         let pace = Arc::new(SnapshotRate::new(node.context.config.max_snapshot_rate));
         let node = Arc::new(node);
         let common = Common {
@@ -67,7 +93,7 @@ impl Host {
         let is_needed = move |member| weak.upgrade().is_some_and(|replicas| replicas.needs(member));
         node.tasks
             .spawn(async move { raft.started().await.delay_removals(Box::new(is_needed)) });
-        Arc::new(Self { replicas })
+        replicas
     }
 }
 
@@ -84,14 +110,23 @@ impl Service for Host {
         budget
     }
 
+    fn start_on(self: Arc<Self>, node: &ServiceNode) -> Result<(), String> {
+        let cluster = WeakCluster::from(node).upgrade().ok_or("the node has stopped")?;
+        let states = mem::take(&mut *lock(&self.declared));
+        let names = states.iter().map(|state| state.name.clone()).collect();
+        let parts = cluster.host_states(names);
+        self.replicas.get_or_init(|| Self::start_replicas(parts, states));
+        Ok(())
+    }
+
     fn report(&self) -> ServiceReport {
-        report::of(self.replicas.all.values())
+        report::of(self.replicas())
     }
 
     fn backup(&self, is_stale: bool) -> BoxFuture<'_, Result<Vec<BackupPart>, String>> {
         async move {
             let mut parts = Vec::new();
-            for replica in self.replicas.all.values() {
+            for replica in self.replicas() {
                 if replica.local.record().is_some_and(|record| record.has_data) {
                     let part = replica.backup_part(is_stale).await;
                     let failed =
@@ -106,11 +141,14 @@ impl Service for Host {
 
     fn hand_over(&self) -> BoxFuture<'_, Vec<String>> {
         async move {
-            let replicas = || self.replicas.all.values();
-            let warnings = join_all(Vec::from_iter(replicas().map(|replica| hand_over(replica)))).await;
-            self.replicas.redirect.begin().await;
+            let warnings = join_all(Vec::from_iter(self.replicas().map(|replica| hand_over(replica)))).await;
+            if let Some(replicas) = self.replicas.get() {
+                replicas.redirect.begin().await;
+            }
             // Without this sync, a replica would have to replay the latest commands after the restart.
-            let syncs = replicas().map(|replica| timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)));
+            let syncs = self
+                .replicas()
+                .map(|replica| timeout(SYNC_TIMEOUT, replica.local.queue.sync(true)));
             join_all(Vec::from_iter(syncs)).await;
             warnings.into_iter().flatten().collect()
         }
@@ -118,7 +156,7 @@ impl Service for Host {
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        let closed = self.replicas.all.values().cloned().map(|replica| async move {
+        let closed = self.replicas().cloned().map(|replica| async move {
             replica.group.stop().await;
             // Store the highest acknowledged command index only in an orderly shutdown. This code also runs when the
             // node is killed, and a killed node must leave its files as a crash would.

@@ -1,5 +1,5 @@
-//! Interface for starting a *hosted* service, such as `rivven-state`. Unlike an ordinary service, a hosted service uses
-//! the internal parts of the node, and the cluster's Raft log refers to its data.
+//! What the service `rivven-state` needs beyond [`ServiceNode`](crate::ServiceNode), because it runs Raft groups of its
+//! own, and the cluster's Raft log lists them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use rivven_transport::{
 };
 use rivven_types::NodeId;
 
-use crate::{Service, context::Context, raft_handle::RaftHandle};
+use crate::{context::Context, raft_handle::RaftHandle};
 
 methods! {
     /// Asks which node runs replicated states. A receiver that runs them answers with its own id. Any other receiver
@@ -22,7 +22,7 @@ methods! {
     };
 }
 
-/// Internal parts of a node that a hosted service, such as replicated states, uses.
+/// Internal parts of a node that the replicated states use.
 #[derive(Debug)]
 pub struct HostParts {
     /// Raft node of the cluster.
@@ -37,14 +37,9 @@ pub struct HostParts {
     pub tasks: TaskGroup,
 }
 
-/// Extends the builder of a node, so that the node can host a service such as replicated states.
+/// Node that can run replicated states.
 pub trait Hosting {
-    /// Makes the node run the service that `start` creates. `names` are the names of the replicated states that this
-    /// service runs.
-    #[must_use]
-    fn hosting(
-        self,
-        names: Vec<String>,
-        start: impl FnOnce(HostParts) -> Arc<dyn Service> + Send + 'static,
-    ) -> Self;
+    /// Records that this node runs the states `names`, and returns the parts that they need. Call it once, in
+    /// [`Service::start_on`](crate::Service::start_on).
+    fn host_states(&self, names: Vec<String>) -> HostParts;
 }

@@ -37,6 +37,9 @@ const MAX_SERVICES: usize = 16;
 
 const MAX_NAME_BYTES: usize = 32;
 
+/// Name of the service that runs the replicated states. The cluster's Raft log refers to its data.
+const STATES_SERVICE: &str = "rivven-state";
+
 /// Maximum number of warnings of one service in the report of a shutdown.
 const MAX_WARNINGS: usize = 32;
 
@@ -142,26 +145,39 @@ impl Services {
         Ok(())
     }
 
-    /// Starts a service of the program, and adds it. `cluster` is the `WeakCluster` of the node.
+    /// Starts services of the program, and adds them. `cluster` is the `WeakCluster` of the node.
     ///
     /// # Errors
-    /// As [`Self::add`], or the service refuses to start.
+    /// As [`Self::add`], or a service refuses to start.
     pub fn start(
         &self,
-        service: Arc<dyn Service>,
+        services: Vec<Arc<dyn Service>>,
         router: Router,
         tasks: TaskGroup,
         cluster: Box<dyn Any + Send + Sync>,
     ) -> Result<(), StartError> {
-        let guarded = Guarded::new(service, false, self.is_simulated, self.runtime.clone());
-        let name = &guarded.name;
-        lock(&self.registered).check(name)?;
         let node = ServiceNode {
             router,
             tasks,
             cluster,
         };
-        let started = Arc::clone(&guarded.service).start_on(&node);
+        let guard = |service| {
+            let mut guarded = Guarded::new(service, false, self.is_simulated, self.runtime.clone());
+            guarded.is_required = guarded.name == STATES_SERVICE;
+            guarded
+        };
+        let mut services = Vec::from_iter(services.into_iter().map(guard));
+        // The states start first, because the tasks of another service may call them at once.
+        services.sort_by_key(|guarded| !guarded.is_required);
+        services
+            .into_iter()
+            .try_for_each(|guarded| self.start_one(guarded, &node))
+    }
+
+    fn start_one(&self, guarded: Guarded, node: &ServiceNode) -> Result<(), StartError> {
+        let name = &guarded.name;
+        lock(&self.registered).check(name)?;
+        let started = Arc::clone(&guarded.service).start_on(node);
         started.map_err(|cause| invalid(name, &cause))?;
         // The lock was free during the start, in which the service may have added others.
         let mut registered = lock(&self.registered);

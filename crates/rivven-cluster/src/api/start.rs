@@ -22,38 +22,13 @@ const LOG_TARGET: &str = "rivven_cluster::start";
 pub struct ClusterBuilder<D = MetadataOnly> {
     config: ClusterConfig,
     plane: D,
-    services: Declared,
-}
-
-/// Function that starts a service which needs the inner parts of its node.
-type StartHost = Box<dyn FnOnce(HostParts) -> Arc<dyn Service> + Send>;
-
-/// Services with which a node starts.
-struct Declared {
-    host: Option<StartHost>,
-    /// Entries of the cluster's list that `host` runs.
-    hosted: Vec<String>,
-    others: Vec<Arc<dyn Service>>,
-}
-
-impl Declared {
-    fn add_to(self, cluster: &Cluster) -> Result<(), StartError> {
-        let node = &cluster.0;
-        let services = &node.context.services;
-        released::add_services(node, self.hosted)?;
-        if let Some(start) = self.host {
-            services.add(start(node.host_parts()), true)?;
-        }
-        self.others
-            .into_iter()
-            .try_for_each(|service| cluster.add_service(service))
-    }
+    services: Vec<Arc<dyn Service>>,
 }
 
 impl From<&ServiceNode> for WeakCluster {
     #[expect(
         clippy::expect_used,
-        reason = "only `Cluster::add_service` creates a `ServiceNode`"
+        reason = "only `Cluster::start_services` creates a `ServiceNode`"
     )]
     fn from(node: &ServiceNode) -> Self {
         let cluster = node.as_ref().downcast_ref::<Self>();
@@ -69,15 +44,10 @@ impl<D> fmt::Debug for ClusterBuilder<D> {
     }
 }
 
-impl<D> Hosting for ClusterBuilder<D> {
-    fn hosting(
-        mut self,
-        names: Vec<String>,
-        start: impl FnOnce(HostParts) -> Arc<dyn Service> + Send + 'static,
-    ) -> Self {
-        self.services.host = Some(Box::new(start));
-        self.services.hosted = names;
-        self
+impl Hosting for Cluster {
+    fn host_states(&self, names: Vec<String>) -> HostParts {
+        self.0.hosted_states.get_or_init(|| names);
+        self.0.host_parts()
     }
 }
 
@@ -87,11 +57,7 @@ impl Cluster {
         ClusterBuilder {
             config,
             plane: MetadataOnly,
-            services: Declared {
-                host: None,
-                hosted: Vec::new(),
-                others: Vec::new(),
-            },
+            services: Vec::new(),
         }
     }
 
@@ -102,9 +68,12 @@ impl Cluster {
     /// [`StartError::InvalidService`]: its name is not valid or in use, the node has 16 services or has stopped, or
     /// [`Service::start_on`] has failed.
     pub fn add_service(&self, service: Arc<dyn Service>) -> Result<(), StartError> {
-        let services = &self.0.context.services;
-        services.start(
-            service,
+        self.start_services(vec![service])
+    }
+
+    fn start_services(&self, services: Vec<Arc<dyn Service>>) -> Result<(), StartError> {
+        self.0.context.services.start(
+            services,
             self.router(),
             self.0.tasks.clone(),
             Box::new(self.downgrade()),
@@ -145,7 +114,7 @@ impl<D: DataPlane> ClusterBuilder<D> {
 
     /// Starts the node with `service`, which is then in each of its backups. See [`Cluster::add_service`].
     pub fn service(mut self, service: Arc<dyn Service>) -> Self {
-        self.services.others.push(service);
+        self.services.push(service);
         self
     }
 
@@ -166,7 +135,14 @@ impl<D: DataPlane> ClusterBuilder<D> {
         };
         let plane = Arc::new(plane);
         let erased = D::HOLDS_DATA.then(|| Arc::new(Erased(Arc::clone(&plane))) as Arc<dyn AnyPlane>);
-        let add_services = Box::new(|node: &Arc<LocalNode>| services.add_to(&Cluster(Arc::clone(node))));
+        let add_services = Box::new(|node: &Arc<LocalNode>| {
+            let parts = released::add_services(node)?;
+            Cluster(Arc::clone(node)).start_services(services)?;
+            if node.hosted_states.get().is_none() {
+                released::state_locator::serve(&parts);
+            }
+            Ok(())
+        });
         let node = LocalNode::start(config, plane_kind, erased, add_services).await?;
         let cluster = Cluster(node);
         let node = &cluster.0;

@@ -1,6 +1,10 @@
 //! [`StateList`]: the service that reports on all states in the cluster's log. It runs on every node.
 
-use std::{collections::BTreeMap, future::ready, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    sync::{Arc, OnceLock},
+};
 
 use rivven_cluster_runtime::bootstrap::HostParts;
 
@@ -21,7 +25,13 @@ pub(super) type Replicas<'a> = BTreeMap<NodeId, &'a StateStatus>;
 pub(super) struct StateList {
     pub(super) node: Arc<HostParts>,
     /// Names of the states that the program runs.
-    pub(super) hosted: Vec<String>,
+    pub(super) hosted: Arc<OnceLock<Vec<String>>>,
+}
+
+impl StateList {
+    fn hosted(&self) -> &[String] {
+        self.hosted.get().map_or(&[], Vec::as_slice)
+    }
 }
 
 impl Service for StateList {
@@ -42,7 +52,7 @@ impl Service for StateList {
         for (name, record) in list
             .records
             .iter()
-            .filter(|(name, _)| !self.hosted.contains(name))
+            .filter(|(name, _)| !self.hosted().contains(name))
         {
             let cause = format!(
                 "the program of this node does not run it; deploy one that does, or if no node runs it any more, run \
@@ -62,7 +72,7 @@ impl Service for StateList {
                 ProblemKind::StateMissing,
                 messages.join(". Also "),
             ));
-            if self.hosted.is_empty() {
+            if self.hosted().is_empty() {
                 report
                     .checks
                     .push(Check::new("states", true, "nothing to wait for"));
@@ -95,7 +105,7 @@ impl Service for StateList {
     fn backup(&self, _is_stale: bool) -> ServiceFuture<'_, Result<Vec<BackupPart>, String>> {
         let list = self.node.published.states();
         let records = list.records.iter();
-        let lacking = records.filter(|(name, record)| record.has_data && !self.hosted.contains(name));
+        let lacking = records.filter(|(name, record)| record.has_data && !self.hosted().contains(name));
         let cause = |name| format!("the program of this node does not run state {name}");
         let parts = lacking.map(|(name, _)| BackupPart::failed(name, cause(name)));
         Box::pin(ready(Ok(parts.collect())))

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Registers the handler of `Locate`, which tells a client which member runs replicated states. The handler works until
 /// `node` is dropped.
-pub(super) fn serve(node: &Arc<HostParts>) {
+pub(crate) fn serve(node: &Arc<HostParts>) {
     let weak = Arc::downgrade(node);
     node.router
         .register::<Locate, _, _>(move |caller, ()| locate(Weak::clone(&weak), caller));
