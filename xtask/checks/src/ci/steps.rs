@@ -88,7 +88,7 @@ const PACKAGES: &[Row] = &[
     ("licences", "xtask licences"),
     ("site", "xtask site"),
     // The excluded crates are never published, and depend on one another.
-    ("package", "package --workspace --exclude rivven-tests --exclude xtask --no-verify --allow-dirty --quiet"),
+    ("package", "package --workspace --exclude rivven-tests --exclude xtask* --no-verify --allow-dirty --quiet"),
 ];
 
 #[rustfmt::skip]
