@@ -2,10 +2,16 @@
 
 use crate::cli::output::printable;
 
-/// Wraps `text` into lines of at most `width` characters, each after `indent` spaces. Longer words stay whole.
+/// Wraps `text` into lines of at most `width` characters, each after `indent` spaces. Longer words stay whole,
+/// and so does a command between backticks, so that it can be copied or searched for.
 pub(crate) fn wrapped(text: &str, indent: usize, width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace().map(printable) {
+    let mut is_quoted = false;
+    let words = text.split(|character: char| {
+        is_quoted ^= character == '`';
+        character.is_whitespace() && !is_quoted
+    });
+    for word in words.filter(|word| !word.is_empty()).map(printable) {
         match lines.last_mut() {
             Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
                 line.push(' ');
@@ -47,6 +53,7 @@ mod tests {
 
     #[test]
     fn text_is_wrapped_at_words() {
+        assert_eq!(wrapped("run `add node 4` now", 0, 12), "run\n`add node 4`\nnow");
         assert_eq!(
             wrapped("a bb  ccc dddddddd e", 2, 8),
             "  a bb\n  ccc\n  dddddddd\n  e"
