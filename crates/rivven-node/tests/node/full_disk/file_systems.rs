@@ -159,12 +159,18 @@ async fn the_advice_works_on_every_file_system() {
 }
 
 async fn check_all(cases: &[Case]) {
-    // The test harness hides what `println!` prints.
+    #[expect(
+        clippy::explicit_write,
+        reason = "the test harness hides what `eprintln!` prints"
+    )]
     let print = |line: &str| writeln!(io::stderr(), "{line}").unwrap();
     print("\n| File system | How it is full | Pause of keys | Advice | Did it work |\n|---|---|---|---|---|");
     let mut failures = 0;
     for &case in cases {
-        // On a thread of its own, a case that fails does not end the table.
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "a case that fails must not end the table"
+        )]
         let checked = spawn_blocking(move || Handle::current().block_on(check(case)));
         let cells = checked.await.unwrap_or_else(|error| {
             failures += 1;
@@ -392,6 +398,7 @@ impl Keys {
     async fn write(shell: &Shell) -> Self {
         let client = connect(&shell.0, "keys").await;
         let (stop, mut stopped) = oneshot::channel();
+        #[expect(clippy::disallowed_methods, reason = "a load beside the test")]
         let longest_pause = tokio::spawn(async move {
             let mut longest = Duration::ZERO;
             while stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
