@@ -73,7 +73,7 @@ pub(in crate::cluster_test) async fn run(context: &mut Context<'_>) -> Result<()
 
 /// Builds the node and the client of the previous release.
 fn build_previous(root: &Path) -> Result<(PathBuf, PathBuf)> {
-    let programs = program::check_out(root, FIRST_WITH_RECORDS)?.join("tests/support/kafka/src/bin");
+    let programs = program::check_out(root, FIRST_WITH_RECORDS)?.join("tests/kafka/src/bin");
     fs::create_dir_all(&programs)?;
     fs::copy(root.join(OLD_CLIENT), programs.join("stream-client.rs"))?;
     let (node, feature) = kafka::PROGRAM;
