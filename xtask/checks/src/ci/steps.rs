@@ -267,7 +267,8 @@ const BACKUPS: &[Row] = &[
 
 #[rustfmt::skip]
 const DEPLOYS: &[Row] = &[
-    ("deploy", "xtask cluster-test deploy --nodes 4"),
+    // This program is also the nodes. Four unoptimised ones starve one another on two slow cores, and lose their leases.
+    ("deploy", "run --quiet --profile dist --bin xtask-scenarios -- cluster-test deploy --nodes 4"),
     ("nemesis-shards", "xtask cluster-test --require-hosts shards --duration 300"),
 ];
 
