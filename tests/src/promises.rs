@@ -19,7 +19,7 @@ pub mod hashring {}
 )]
 pub mod raft {}
 
-/// `SwimNode`: compiled as a user's program. It binds a fixed port on all addresses, so `tests/promises.rs` runs it
+/// `SwimNode`: compiled as a user's program. It binds a fixed port on all addresses, so `tests/promises/main.rs` runs it
 /// in a separate network namespace.
 #[doc = concat!(
     "```no_run\n# #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {\n",
