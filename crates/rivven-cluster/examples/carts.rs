@@ -1,9 +1,8 @@
 //! A cart for each customer, cached by the node that owns the customer: `cargo run --example carts`.
 #![allow(clippy::print_stdout, reason = "example")]
-use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
-
 use rivven_cluster::transport::{CallCtx, Rejection, identity::Roles, methods};
 use rivven_cluster::{Cluster, ClusterConfig, Consistency, Kv, StartError, Swap, shards::OwnerMethod};
+use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
 
 methods! {
     /// Adds text to the cart of a customer, and returns the cart. An empty text only reads it.
@@ -16,7 +15,7 @@ impl OwnerMethod for Add {
     }
 }
 
-/// Carts of one shard, each with the revision of its key.
+/// Up to 1,000 carts of one shard, each with the revision of its key.
 type Cache = tokio::sync::Mutex<HashMap<String, (Option<u64>, Vec<u8>)>>;
 
 async fn add(kv: Kv, cache: Arc<Cache>, (customer, item): (String, String)) -> Result<String, Rejection> {
@@ -24,6 +23,9 @@ async fn add(kv: Kv, cache: Arc<Cache>, (customer, item): (String, String)) -> R
     let mut cache = cache.lock().await;
     // The cart leaves the cache for now, so that a failed or cancelled call leaves no outdated copy.
     let mut cached = cache.remove(&key);
+    if cache.len() >= 1_000 {
+        cache.clear();
+    }
     if cached.is_none() {
         let stored = kv.get(&key, Consistency::Linearizable).await;
         let stored = stored.map_err(|error| Rejection::new("cart-not-read", error.to_string()))?;
