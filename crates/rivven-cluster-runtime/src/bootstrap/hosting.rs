@@ -1,5 +1,6 @@
-//! What the service `rivven-state` needs beyond [`ServiceNode`](crate::ServiceNode), because it runs Raft groups of its
-//! own, and the cluster's Raft log lists them.
+//! [`Hosting`] gives the service `rivven-state` access to the internal parts of its node.
+//!
+//! That service runs Raft groups of its own, for which [`ServiceNode`](crate::ServiceNode) does not offer enough.
 
 use std::sync::Arc;
 
