@@ -188,14 +188,13 @@ impl PeerCheck {
 
     fn summary(&self) -> Option<Summary> {
         let status = upgrade(&self.raft)?.get()?.status();
+        let is_sole_voter = status.voters.iter().eq([&self.founders.local.node]);
         Some(Summary {
             members: (status.voters.len() + status.learners.len()) as u64,
-            // After a restart, Raft reports the leader from its stored vote, even if that leader is gone. So believe
-            // that another node leads only after this process has completed a linearizable read, which needs a live
-            // leader. `is_recorded` implies that such a read has succeeded.
-            has_leader: status
-                .leader
-                .is_some_and(|leader| leader == self.founders.local.node || self.starts.is_recorded()),
+            // After a restart, Raft reports the leader from its stored vote, even if that leader has no quorum any more.
+            // That holds for the former leader too. So believe it only after this process has completed a linearizable
+            // read, which needs a quorum. `is_recorded` implies that such a read has succeeded.
+            has_leader: status.leader.is_some() && (is_sole_voter || self.starts.is_recorded()),
             entries: status.last_log_index.unwrap_or(0),
             keys: upgrade(&self.published)?.kv_use().keys,
         })
