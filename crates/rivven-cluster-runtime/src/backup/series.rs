@@ -8,7 +8,7 @@ use std::{
 };
 
 use rivven_disk::{File, remove, rename};
-use rivven_raft::{BackupReport, verify_backup};
+use rivven_raft::{BackupReport, LogPosition, verify_backup};
 use rivven_types::{ClusterId, NodeId};
 
 use super::names::{BackupName, Lacked, prefix, surplus, writer_of};
@@ -122,7 +122,7 @@ impl BackupSeries {
         rename(&self.partial_file(), &file)?;
         let mut run = BackupRun::of_keys(&report);
         run.taken_s = taken_s;
-        match self.delete_surplus(name, keep) {
+        match self.delete_surplus(name, &report, keep) {
             Ok(freed) => run.growth_bytes = report.bytes.saturating_sub(freed),
             Err(error) => {
                 let failure = format!("the new backup is good, but old ones cannot be deleted: {error}");
@@ -189,13 +189,22 @@ impl BackupSeries {
     }
 
     /// Deletes the oldest backups beyond `keep`, and sets aside those of another history. Returns the freed bytes.
-    fn delete_surplus(&self, newest: BackupName, keep: Option<NonZeroUsize>) -> io::Result<u64> {
-        let all = self.names()?;
+    fn delete_surplus(
+        &self,
+        newest: BackupName,
+        report: &BackupReport,
+        keep: Option<NonZeroUsize>,
+    ) -> io::Result<u64> {
+        let is_other_history = |name: &BackupName| {
+            let last = LogPosition {
+                term: name.term,
+                index: name.index,
+            };
+            name.is_beyond(newest.term, newest.index) || report.has_given_up(last)
+        };
+        let (others, own): (Vec<_>, Vec<_>) = self.names()?.into_iter().partition(is_other_history);
         let path = |name: &BackupName| self.dir.join(name.file_name(&self.prefix));
-        for name in all
-            .iter()
-            .filter(|name| name.is_beyond(newest.term, newest.index))
-        {
+        for name in &others {
             let aside = self.dir.join(name.set_aside_name(&self.prefix));
             rename(&path(name), &aside)?;
             tracing::warn!(
@@ -205,7 +214,7 @@ impl BackupSeries {
             );
         }
         let mut freed = 0;
-        for name in surplus(all, newest, keep.map_or(usize::MAX, NonZeroUsize::get)) {
+        for name in surplus(own, newest, keep.map_or(usize::MAX, NonZeroUsize::get)) {
             freed += size_of_file(&path(&name));
             remove(&path(&name))?;
         }

@@ -10,7 +10,7 @@ use rivven_raft_store_impl::{SnapshotError, SnapshotFile};
 use rivven_types::{ClusterId, InstanceId, NodeId, PeerAddr};
 use serde::{Deserialize, Serialize};
 
-use super::{BackupSignature, OfflineError, voters};
+use super::{BackupSignature, OfflineError, TERM_GAP, voters};
 use crate::{
     backup::attachments,
     types::{LogId, StoredMembership, TypeConfig, codec::LogCodec, term_of},
@@ -102,6 +102,18 @@ pub struct BackupReport {
     /// Other services with parts in the backup, and the size of these in bytes. `None` for a service whose parts the
     /// backup lacks; `rivven-state` then stands for all states.
     pub services: BTreeMap<String, Option<u64>>,
+}
+
+impl BackupReport {
+    /// Whether a restore or a recovery before this backup has given up the log entry at `position`. An earlier backup that
+    /// ends there has writes that this one lacks.
+    #[must_use]
+    pub fn has_given_up(&self, position: LogPosition) -> bool {
+        self.refoundings.iter().any(|refounding| {
+            let is_from_before = position.term < refounding.last_term.saturating_add(TERM_GAP);
+            is_from_before && position.index > refounding.last_index
+        })
+    }
 }
 
 /// Verifies all checksums of a backup. Changes nothing, needs no running node, and uses a few hundred kilobytes of
