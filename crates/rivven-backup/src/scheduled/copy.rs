@@ -2,7 +2,7 @@
 //!
 //! It runs beside the schedule, so a slow copy delays no backup.
 
-use std::{path::PathBuf, process::Stdio, time::Duration};
+use std::{io, path::PathBuf, process::Stdio, time::Duration};
 
 use rivven_cluster::{
     Kv,
@@ -10,7 +10,7 @@ use rivven_cluster::{
 };
 use tokio::{
     io::AsyncReadExt as _,
-    process::Command,
+    process::{Child, Command},
     sync::watch,
     time::{sleep, timeout},
 };
@@ -87,9 +87,9 @@ impl Copier {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        let started = command.kill_on_drop(true).spawn();
-        let mut child =
-            started.map_err(|error| format!("it cannot be started: {error}; name an executable file"))?;
+        let mut running = Running::start(command)
+            .map_err(|error| format!("it cannot be started: {error}; name an executable file"))?;
+        let child = &mut running.0;
         let mut output = child.stderr.take();
         let mut tail = Vec::new();
         let limit = self.interval.max(MIN_TIME_LIMIT);
@@ -123,5 +123,30 @@ impl Copier {
             "" => cause,
             tail => format!("{cause}, after writing \"{}\"", tail.escape_debug()),
         })
+    }
+}
+
+/// The copy program. If this is dropped before the program has ended, it is killed with all processes that it has started.
+/// Otherwise the children of a script would copy on, beside those of the next run.
+struct Running(Child);
+
+impl Running {
+    fn start(mut command: Command) -> io::Result<Self> {
+        #[cfg(unix)]
+        command.process_group(0);
+        command.kill_on_drop(true).spawn().map(Self)
+    }
+}
+
+#[cfg(unix)]
+impl Drop for Running {
+    fn drop(&mut self) {
+        use rustix::process::{Pid, Signal, kill_process_group};
+
+        // A program that has ended has no id, which another process may have taken since.
+        let group = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        if let Some(Err(error)) = group.map(|group| kill_process_group(group, Signal::KILL)) {
+            tracing::warn!(%error, "the processes of the copy program are not killed");
+        }
     }
 }
