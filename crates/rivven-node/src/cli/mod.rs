@@ -30,6 +30,7 @@ use std::{
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 
+pub use self::run::trim_allocator;
 use self::{
     args::{AskArgs, RunArgs},
     cert::CertCommand,

@@ -174,7 +174,7 @@ async fn start(config: ClusterConfig, stop: &mut Stop) -> Result<Option<Cluster>
             Ok(None)
         }
         started = starting.join_next() => match started {
-            Some(Ok(Some(started))) => Ok(Some(started.inspect(|cluster| cluster.return_memory(trim))?)),
+            Some(Ok(Some(started))) => Ok(Some(started.inspect(|cluster| cluster.return_memory(trim_allocator))?)),
             Some(Err(panic)) => Err(Failure::runtime("node-failed", panic)),
             Some(Ok(None)) | None => Ok(None),
         },
@@ -221,8 +221,8 @@ async fn start_node(config: ClusterConfig) -> Result<Cluster, Failure> {
     Ok(cluster)
 }
 
-/// Makes the allocator of glibc release its free pages. That of musl does so by itself.
-fn trim() {
+/// Makes the allocator of glibc release its free pages, for [`Cluster::return_memory`]. That of musl does so by itself.
+pub fn trim_allocator() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     glibc::trim();
 }

@@ -17,6 +17,7 @@ pub(super) async fn start(config: ClusterConfig, dir: &Path) -> Result<Cluster> 
     let log = Log::open(SegmentStore::open(dir.join(RECORDS))?, LogOptions::default())?;
     let builder = Release::First.builder(config.clone()).data_plane(log);
     let cluster = Box::pin(builder.start()).await?;
+    cluster.return_memory(rivven_node::cli::trim_allocator);
     rivven_group::serve(&cluster)?;
     carts::example::serve(&cluster)?;
     rivven_backup::schedule(&cluster, &config)?;

@@ -22,27 +22,74 @@ const COUNTING_INTERVAL: Duration = Duration::from_secs(2);
 /// and the producers of the last two days. The workload writes as much in two minutes.
 const EMPTY_STORE_BYTES: u64 = 1 << 20;
 
-/// Counts the nodes after their first workload. That count stands for the new cluster and for the young one.
-pub(super) async fn base(context: &Context<'_>) -> Result<Census> {
+/// Most memory for the answer to one command of the workload. A replica keeps up to 16 MiB of answers, which the workload
+/// does not reach. Their list doubles when it grows, and has about 128 bytes for each.
+const ANSWER_BYTES: u64 = 256;
+
+/// Time in which the workload fills the history of keys and the cache of the Raft log. An earlier count says nothing about
+/// the memory of an aged node.
+const FILLING_TIME: Duration = Duration::from_secs(180);
+
+/// Count of the nodes after their first workload. It stands for the new cluster and for the young one.
+pub(super) struct Base {
+    census: Census,
+    has_full_caches: bool,
+}
+
+/// Counts the nodes after a workload of `duration`.
+pub(super) async fn base(context: &Context<'_>, duration: Duration) -> Result<Base> {
     let mut count = count(context, "base").await?;
     count.raise(Figure::RecordBytes, EMPTY_STORE_BYTES);
-    Ok(Census {
+    let census = Census {
         bounds: Bounds::read(context.root)?,
         new: count.clone(),
         young: count,
+    };
+    Ok(Base {
+        census,
+        has_full_caches: duration >= FILLING_TIME,
     })
 }
 
+/// Number of commands that the states have applied.
+pub(super) async fn applied_commands(context: &Context<'_>) -> Result<u64> {
+    let health = context.harness.node(1)?.client().health().await?;
+    let sums = health
+        .nodes
+        .iter()
+        .map(|node| node.states.iter().map(|state| state.index).sum());
+    Ok(sums.max().unwrap_or(0))
+}
+
 /// Fails if a figure stays too high. A leak never goes away, so the lowest value of each figure counts.
-pub(super) async fn check(context: &Context<'_>, census: &Census) -> Result<()> {
+///
+/// `commands` is the number that the states have applied since the nodes have started.
+pub(super) async fn check(context: &Context<'_>, base: &Base, commands: u64) -> Result<()> {
+    let mut census = base.census.clone();
+    let answers_kib = commands * ANSWER_BYTES / 1_024;
+    for figure in [Figure::Memory, Figure::PeakMemory] {
+        census.new.add(figure, answers_kib);
+        census.young.add(figure, answers_kib);
+    }
+    let grown = |count: &Count| {
+        let mut grown = census.grown(count);
+        grown.retain(|figure| base.has_full_caches || ![Figure::Memory, Figure::PeakMemory].contains(figure));
+        grown
+    };
     let deadline = Instant::now() + REST_LIMIT;
     let mut lowest = count(context, "aged").await?;
-    while !census.grown(&lowest).is_empty() && Instant::now() < deadline {
+    while !grown(&lowest).is_empty() && Instant::now() < deadline {
         sleep(COUNTING_INTERVAL).await;
         lowest.lower(&count(context, "aged").await?);
     }
     say(census.table(&lowest));
-    let grown = census.grown(&lowest);
+    match base.has_full_caches {
+        true => say(format_args!(
+            "the base includes {answers_kib} KiB for the answers to {commands} commands"
+        )),
+        false => say("the run is too short to judge memory"),
+    }
+    let grown = grown(&lowest);
     ensure!(
         grown.is_empty(),
         "these figures have grown: {}; with `--keep`, the files base-node-N.txt and aged-node-N.txt list what was counted",
@@ -51,10 +98,12 @@ pub(super) async fn check(context: &Context<'_>, census: &Census) -> Result<()> 
     Ok(())
 }
 
-/// Whether `path` is the data of a state. It grows by design, because the bank and the ledger cannot close an account.
-fn is_data_of_state(path: &Path) -> bool {
+/// Whether `path` stays by design. The data of a state grows, because the bank and the ledger cannot close an account. A
+/// node keeps the last files that the nemesis has damaged.
+fn is_kept_by_design(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.starts_with("states") && name.starts_with("data-")
+    let is_data_of_state = path.starts_with("states") && name.starts_with("data-");
+    is_data_of_state || name.ends_with(".damaged")
 }
 
 /// Counts the most that any node has of each figure. Lists the files and series in files that begin with `label`.
@@ -63,7 +112,7 @@ async fn count(context: &Context<'_>, label: &str) -> Result<Count> {
     for id in context.harness.ids() {
         let node = context.harness.node(id)?;
         count_process(node.pid().context("a node has ended")?, &mut count)?;
-        let files = count_files(&node.spec().data_dir, is_data_of_state, &mut count)?;
+        let files = count_files(&node.spec().data_dir, is_kept_by_design, &mut count)?;
         let mut admin = node.client();
         count_lists(&mut admin, &mut count).await?;
         count.raise(Figure::GossipMembers, admin.members().await?.members.len() as u64);

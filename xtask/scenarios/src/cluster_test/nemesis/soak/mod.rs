@@ -34,13 +34,10 @@ use super::{
     records, restart_as,
     workload::{Extra, Workload},
 };
-use crate::{
-    cluster_test::{
-        context::{Context, STEP_LIMIT},
-        facts::Facts,
-        output::say,
-    },
-    growth::verdict::Census,
+use crate::cluster_test::{
+    context::{Context, STEP_LIMIT},
+    facts::Facts,
+    output::say,
 };
 
 /// Duration of the load without `--duration`.
@@ -101,7 +98,7 @@ struct Stage {
     program: PathBuf,
     extra: Extra,
     /// Count after [`Activity::Warm`].
-    census: Option<Census>,
+    base: Option<holdings::Base>,
 }
 
 struct Soak {
@@ -163,7 +160,7 @@ impl Soak {
         let mut stage = Stage {
             program,
             extra,
-            census: None,
+            base: None,
         };
         for &(activity, percent) in phases {
             let title = format!("phase {}, {activity:?} of {name}", self.finished_phases + 1);
@@ -195,6 +192,7 @@ impl Soak {
             Activity::Upgrade => Extra::RecordsAndLocks,
             _ => stage.extra,
         };
+        let commands_before = holdings::applied_commands(context).await?;
         let mut workload = Workload::start(context, &self.clients, extra, self.finished_phases).await?;
         let end = Instant::now() + duration;
         match activity {
@@ -217,10 +215,13 @@ impl Soak {
         }
         self.operator.delete_workload(extra).await?;
         match activity {
-            Activity::Warm => stage.census = Some(holdings::base(context).await?),
+            Activity::Warm => stage.base = Some(holdings::base(context, duration).await?),
             Activity::Age => {
-                let census = stage.census.as_ref().context("the census has no base")?;
-                holdings::check(context, census).await?;
+                let base = stage.base.as_ref().context("the census has no base")?;
+                let commands = holdings::applied_commands(context)
+                    .await?
+                    .saturating_sub(commands_before);
+                holdings::check(context, base, commands).await?;
                 backups::check(context, &self.operator).await?;
             }
             Activity::Serve => backups::check(context, &self.operator).await?,
