@@ -80,9 +80,13 @@ impl Site {
             "mkdir {VOLUME} && mount -t tmpfs -o size={LARGE_VOLUME_KIB}k backups {VOLUME}"
         ))?;
         fs::write(site.path("clock"), "+0d")?;
-        site.run("cert init --nodes 1,2,3 --out certs")?;
-        site.run("cert issue --ca certs --operator ann")?;
+        site.issue_certificates()?;
         Ok(site)
+    }
+
+    fn issue_certificates(&self) -> Result<()> {
+        self.run("cert init --nodes 1,2,3 --out certs")?;
+        self.run("cert issue --ca certs --operator ann").map(drop)
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -259,15 +263,17 @@ impl Site {
     /// Restores the keys from `dir`, starts the nodes, and runs the command that `status` then advises. Returns all that the
     /// commands have said.
     pub(super) fn restore(&mut self, dir: &str) -> Result<String> {
-        let keys = self.run(&format!(
-            "backup restore {dir} --config node1.yaml --keep-certificates"
-        ))?;
+        let keys = self.restore_keys(dir)?;
         self.start()?;
         let advice = until("`status` advises the restore of the records", || {
             let findings = self.findings()?;
-            let mut commands = findings.iter().filter_map(|finding| finding["command"].as_str());
-            let found = commands.find_map(|command| command.strip_prefix("rivven-node backup restore "));
-            found.map(str::to_owned).with_context(|| format!("{findings:?}"))
+            let commands = Vec::from_iter(findings.iter().filter_map(|finding| finding["command"].as_str()));
+            let found = commands
+                .iter()
+                .find_map(|command| command.strip_prefix("rivven-node backup restore "));
+            found
+                .map(str::to_owned)
+                .with_context(|| format!("it advises {commands:?}"))
         })?;
         until("the plan passes", || {
             self.run(&format!("backup restore {advice}"))
@@ -278,6 +284,22 @@ impl Site {
         )?;
         ensure!(records.has_succeeded, "{}", records.all());
         Ok(format!("{keys}{}", records.all()))
+    }
+
+    /// Restores the keys as the manual of the program's release says. Release 0.1.4 has no command `backup`, and needs new
+    /// certificates.
+    fn restore_keys(&self, dir: &str) -> Result<String> {
+        if self.try_with("backup --help", "")?.has_succeeded {
+            return self.run(&format!(
+                "backup restore {dir} --config node1.yaml --keep-certificates"
+            ));
+        }
+        fs::rename(self.path("certs"), self.path("old-certs"))?;
+        self.issue_certificates()?;
+        let newest = self.shell(&format!("ls {dir}/*.backup | tail -n 1"))?;
+        self.run(&format!(
+            "snapshot restore {newest} --ca old-certs --config node1.yaml"
+        ))
     }
 }
 
