@@ -4,8 +4,9 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     fmt,
     io::Read,
+    iter,
     panic::{RefUnwindSafe, UnwindSafe},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use rivven_cluster::identity::Authorities;
@@ -17,7 +18,7 @@ use crate::{
     },
     error::ArchiveError,
     manifest::{Chunk, Manifest, SavedTopic, count},
-    omission::{self, Omission},
+    omission::{self, Compared, Omission},
     progress::Progress,
     stream::StreamReader,
 };
@@ -151,16 +152,31 @@ impl Archive {
         &self.skipped
     }
 
-    /// Finds all records that an earlier backup in the directory has, and the selected one lacks, by their offsets.
+    /// Finds all records that an earlier backup has, and the selected one lacks, by their offsets. It searches the directory
+    /// of the selected backup, and `other_dirs`, which must have backups of the same cluster.
     #[must_use]
-    pub fn omissions(&self) -> Vec<Omission> {
+    pub fn omissions(&self, other_dirs: &[PathBuf]) -> Vec<Omission> {
         let Source::Directory(DirectoryReader { layout, .. }) = &self.source else {
             return Vec::new();
         };
-        // A backup whose manifest cannot be read cannot be restored either.
-        let names = layout.manifests().unwrap_or_default().into_iter().rev();
-        let earlier = names.filter_map(|name| Some((name.number, layout.manifest(name).ok()?.topics)));
-        omission::find(self.topics(), self.is_whole, earlier)
+        let others = Vec::from_iter(other_dirs.iter().map(|dir| {
+            let mut other = Layout::of(dir);
+            other.authorities.clone_from(&layout.authorities);
+            other
+        }));
+        let compared = iter::once(layout).chain(&others).flat_map(|layout| {
+            // A backup whose manifest cannot be read cannot be restored either.
+            let names = layout.manifests().unwrap_or_default().into_iter().rev();
+            names.filter_map(move |name| {
+                Some(Compared {
+                    dir: &layout.root,
+                    number: name.number,
+                    is_other_history: name.kind == Kind::OtherHistory,
+                    topics: layout.manifest(name).ok()?.topics,
+                })
+            })
+        });
+        omission::find(self.topics(), self.is_whole, compared)
     }
 
     /// Whether a restore would bring back no record. Reads until it finds one before [`Selection::until_ms`].

@@ -102,11 +102,11 @@ fn verify_in(layout: &Layout, progress: &Progress) -> Result<Vec<ArchiveError>, 
     for (topic, file, backups) in files.values() {
         if let Err(mut found) = reader::check(layout, topic, file, progress) {
             if let ArchiveError::Damaged { cause, .. } = &mut found.error {
-                *cause = format!(
-                    "{cause} (backups {} to {} use the file)",
-                    backups.start(),
-                    backups.end()
-                );
+                let users = match backups.clone().into_inner() {
+                    (first, last) if first == last => format!("backup {last} uses"),
+                    (first, last) => format!("backups {first} to {last} use"),
+                };
+                *cause = format!("{cause} ({users} the file, and so will later ones until you move it away)");
             }
             damage.push(found.error);
         }

@@ -188,7 +188,7 @@ fn remedy(error: &io::Error) -> &'static str {
         return remedy;
     }
     match error.kind() {
-        io::ErrorKind::NotFound => "create the directory, or mount its disk",
+        io::ErrorKind::NotFound => "check the path, and that its disk is mounted",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "name a directory",
         io::ErrorKind::PermissionDenied => "give the user of this process access there",
         io::ErrorKind::BrokenPipe => "discard the part that was written, and save again",

@@ -344,9 +344,9 @@ fn records_that_only_an_earlier_backup_has_are_named() {
         let archive = Archive::open(dir, &Selection::default()).unwrap();
         Vec::from_iter(
             archive
-                .omissions()
+                .omissions(&[])
                 .iter()
-                .map(|found| (found.backup, found.records)),
+                .map(|found| (found.backup, found.records, found.further_records)),
         )
     };
     save(dir, 100, 0, 0..3);
@@ -354,7 +354,9 @@ fn records_that_only_an_earlier_backup_has_are_named() {
     assert_eq!(omitted(), []);
     save(dir, 300, 0, 5..5);
     save(dir, 400, 0, 5..6);
-    assert_eq!(omitted(), [(2, 5)]);
+    assert_eq!(omitted(), [(2, 5, 0)]);
+    save(dir, 500, 0, 6..7);
+    assert_eq!(omitted(), [(2, 5, 1)]);
 }
 
 #[test]

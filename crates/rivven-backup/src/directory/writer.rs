@@ -83,7 +83,8 @@ impl DirectoryWriter {
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty() && !disk::is_dir(parent))
         {
-            return Err(ArchiveError::io(parent)(io::ErrorKind::NotFound.into()));
+            let missing = io::Error::new(io::ErrorKind::NotFound, "there is no such directory");
+            return Err(ArchiveError::io(parent)(missing));
         }
         if NODE_FILES
             .iter()

@@ -4,10 +4,11 @@ use std::{
     fs::{self, File},
     os::unix::fs::PermissionsExt as _,
     process::Command,
+    time::Duration,
 };
 
 use anyhow::ensure;
-use rivven_cluster::ClusterConfig;
+use rivven_cluster::{ClusterConfig, unix_ms};
 
 use crate::{
     record_backups::Site,
@@ -25,10 +26,14 @@ impl Site {
 
     /// Restores the keys into node 1, after its disk was lost.
     fn restore_keys(&mut self) -> String {
+        self.restore_keys_with("")
+    }
+
+    fn restore_keys_with(&mut self, options: &str) -> String {
         self.0.0.wipe(1).unwrap();
         let config = self.0.0.node(1).unwrap().spec().config.display().to_string();
         self.run(&format!(
-            "backup restore saved --ca tls --keep-certificates --config {config}"
+            "backup restore saved --ca tls --keep-certificates --config {config}{options}"
         ))
     }
 
@@ -251,4 +256,142 @@ async fn an_old_disk_does_not_hide_that_the_backup_has_more() {
     site.run("topic delete orders");
     site.run("backup restore saved");
     assert_eq!(site.read("orders").len(), 50);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_the_records_that_only_another_schedule_has() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..20);
+    fs::create_dir(site.path("saved")).unwrap();
+    let dir = site.path("saved");
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(dir.clone());
+        config.backup.records = Some(true);
+        Ok(())
+    };
+    site.0.0.configure(1, schedule).unwrap();
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    site.start_nodes(&[1]).await;
+    logged(site.0.0.node(1).unwrap(), "records saved").await;
+    site.run("topic trim orders --before latest");
+    site.run("backup save saved");
+
+    let restore = "backup restore saved orders --as copy";
+    let (text, exit) = said(site.command(restore).output().unwrap());
+    assert!(exit == Some(1) && text.contains("--backup 1"), "{text}");
+    let advised = text
+        .split([' ', ','])
+        .find(|word| word.ends_with("-node-1-records"));
+    fails(
+        &mut site.command(&format!("{restore} --backup 1")),
+        2,
+        "bad-parameter",
+    );
+    site.run(&format!(
+        "backup restore {} orders --as copy --backup 1",
+        advised.unwrap()
+    ));
+    assert_eq!(site.read("copy").len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_to_an_earlier_time_finds_trimmed_records_and_keeps_the_later_backups() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..20);
+    site.run("topic create pay --partitions 1 --replication-factor 1");
+    site.produce("pay", 0..5);
+    site.run("backup save saved --keep 2");
+    let until = format!(" --until @{}", unix_ms());
+    // Backups of keys are dated to the second.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    site.run("topic trim orders --before latest");
+    site.produce("orders", 20..21);
+    site.run("kv put late yes");
+    site.run("backup save saved --keep 2");
+
+    site.0.0.kill_all().unwrap();
+    site.restore_keys_with(&until);
+    site.start_nodes(&[1]).await;
+    let restore = format!("backup restore saved --timeout 30s{until}");
+    let (text, exit) = said(site.command(&restore).output().unwrap());
+    assert!(exit == Some(1) && text.contains("--backup 1"), "{text}");
+    site.run(&format!("{restore} orders --backup 1"));
+    site.run(&format!("{restore} --skip-existing"));
+    assert_eq!(site.read("orders").len(), 20);
+    assert_eq!(site.read("pay").len(), 5);
+
+    for _ in 0..2 {
+        site.run("backup save saved --keep 1");
+    }
+    let (text, _) = said(site.command("kv export late --backup saved").output().unwrap());
+    assert!(text.contains(".other-history.backup"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_leader_without_a_quorum_does_not_stop_the_restored_cluster() {
+    let mut site = Site::start(Shell::prepare(3)).await;
+    site.run("leader transfer --to 3");
+    site.run("backup save saved");
+    site.0.0.kill_all().unwrap();
+    site.restore_keys();
+    site.start_nodes(&[1]).await;
+    site.0.0.node_mut(3).unwrap().start().unwrap();
+    site.await_status(|text| text.contains("other-founding")).await;
+    site.run("kv put greeting hello");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_that_have_vanished_are_noticed() {
+    let site = Site::start(Shell::prepare(1)).await;
+    site.produce("orders", 0..2);
+    let save = || said(site.command("backup save saved --every 1d").output().unwrap()).0;
+    assert!(!save().contains("mounted"));
+    for entry in fs::read_dir(site.path("saved")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.extension().is_some_and(|extension| extension == "backup") {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    fails(&mut site.command("backup verify saved"), 1, "backup-incomplete");
+    fs::remove_dir_all(site.path("saved")).unwrap();
+    assert!(save().contains("check that its volume is mounted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_children_of_the_copy_program_end_with_the_node() {
+    let harness = Shell::prepare(1);
+    let dir = harness.dir().join("backups");
+    let program = harness.dir().join("copy");
+    fs::create_dir(&dir).unwrap();
+    fs::write(
+        &program,
+        "#!/bin/sh\nsleep 100 &\necho $! >\"$1/../child\"\nwait\n",
+    )
+    .unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(dir.clone());
+        config.backup.copy_program = Some(program.clone());
+        Ok(())
+    };
+    harness.configure(1, schedule).unwrap();
+    let mut site = Site::start(harness).await;
+    let is_running = |site: &Site| {
+        let child = fs::read_to_string(site.path("child")).unwrap_or_default();
+        let state = Command::new("ps")
+            .args(["-o", "args=", "-p", child.trim()])
+            .output();
+        state.unwrap().stdout.starts_with(b"sleep 100")
+    };
+    until("the child runs", async || {
+        ensure!(is_running(&site));
+        Ok(())
+    })
+    .await;
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    until("the child has ended", async || {
+        ensure!(!is_running(&site));
+        Ok(())
+    })
+    .await;
 }

@@ -5,10 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rivven_backup::{ArchiveError, SavedTopic};
-use rivven_cluster::lifecycle::{BackupSeries, SavedBackup};
+use rivven_backup::{ArchiveError, Progress, SavedTopic};
+use rivven_cluster::{
+    identity::Authorities,
+    lifecycle::{BackupSeries, SavedBackup},
+};
 
-use crate::cli::failure::Failure;
+use crate::cli::{failure::Failure, streams::records::common::verify_dir};
 
 pub(crate) struct Directory {
     pub(super) path: PathBuf,
@@ -64,6 +67,20 @@ impl Directory {
         };
         cluster.map_or(Ok(()), |prefix| directory.keep_cluster(prefix))?;
         Ok(directory)
+    }
+
+    /// Reads all backups of records. Returns an error for each damaged file, and with `authorities` for each backup of unproven
+    /// origin.
+    pub(super) fn verify_records(
+        &self,
+        authorities: Option<&Authorities>,
+        progress: &Progress,
+    ) -> Result<Vec<ArchiveError>, ArchiveError> {
+        let mut damage = Vec::new();
+        for series in self.series.iter().filter(|series| series.has_records()) {
+            damage.extend(verify_dir(&series.records_dir, authorities, progress)?);
+        }
+        Ok(damage)
     }
 
     /// Leaves out the series of other clusters than the one whose id begins with `prefix`.

@@ -17,7 +17,7 @@ use crate::cli::{
     failure::Failure,
     output::{Output, counted, joined, or_dash, printable, sizes::size, table},
     status::text::ago,
-    streams::records::common::{remark, verify_dir, with_progress},
+    streams::records::common::{remark, with_progress},
 };
 
 /// Versions of the keys, or of one state, service or topic.
@@ -153,24 +153,22 @@ pub(super) fn verify(
 ) -> Result<(), Failure> {
     let directory = Directory::read(dir, cluster)?;
     let authorities = origin.authorities()?;
-    let mut failures = Vec::new();
-    let mut files = 0;
-    let (verified, read) = with_progress("verified", |progress| {
-        for series in &directory.series {
-            files += series.keys.len() as u64;
-            let of_keys = series
-                .keys
-                .iter()
-                .filter_map(|saved| origin.verify(&saved.file).err());
-            failures.extend(of_keys.map(Failure::from));
-            if series.has_records() {
-                let damage = verify_dir(&series.records_dir, authorities.as_ref(), progress)?;
-                failures.extend(damage.into_iter().map(Failure::from));
-            }
-        }
-        Ok::<(), Failure>(())
+    let keys = Vec::from_iter(directory.series.iter().flat_map(|series| &series.keys));
+    let files = keys.len() as u64;
+    let of_keys = keys.iter().filter_map(|saved| origin.verify(&saved.file).err());
+    let mut failures = Vec::from_iter(of_keys.map(Failure::from));
+    let (damage, read) = with_progress("verified", |progress| {
+        directory.verify_records(authorities.as_ref(), progress)
     });
-    verified?;
+    failures.extend(damage?.into_iter().map(Failure::from));
+    // Only `records save` writes records without keys.
+    if keys.is_empty() && directory.series.iter().any(|series| series.cluster.is_some()) {
+        let message = format!(
+            "{} has records, but no backup of keys; use another copy of it, or save again",
+            dir.display()
+        );
+        failures.push(Failure::runtime("backup-incomplete", message));
+    }
     if let Some(last) = failures.pop() {
         failures.iter().for_each(|failure| remark(&failure.message()));
         return Err(last);
@@ -180,11 +178,11 @@ pub(super) fn verify(
         None => "--ca checks the origin too",
     };
     let result = json!({ "keys": files, "records": read.records(), "bytes": read.bytes(), "is_proven": authorities.is_some() });
-    let amount = format!(
-        "{} of keys, {}",
-        counted(files, "backup"),
-        counted(read.records(), "record")
-    );
+    let records = match directory.series.iter().any(Series::has_records) {
+        true => counted(read.records(), "record"),
+        false => "and NO backup of records".to_owned(),
+    };
+    let amount = format!("{} of keys, {records}", counted(files, "backup"));
     out.done(
         &result,
         format_args!("all checked, nothing is damaged ({amount}); {origin}"),

@@ -17,7 +17,7 @@ use crate::cli::{
     output::{Output, counted, joined, printable},
     snapshot::target::{Target, origin_warning},
     streams::records::{
-        common::{Session, remark},
+        common::{Session, remark, with_progress},
         restore::{self as records, Caller},
     },
 };
@@ -57,8 +57,8 @@ pub(super) fn run(mut args: RestoreArgs, out: &mut Output) -> Result<(), Failure
         return restore_keys(&directory, &target, &args, out);
     }
     let mut records = args.records;
-    let choose = async |session: &mut Session| choose_records(session, directory, &records.topics).await;
-    records.path = Session::run(&records.connection, choose)?;
+    let choose = async |session: &mut Session| choose_records(session, directory, &records).await;
+    (records.path, records.other_dirs) = Session::run(&records.connection, choose)?;
     records.target.fill = true;
     records::run(&records, Caller::Backup, out)
 }
@@ -128,6 +128,13 @@ fn restore_keys(
         if let Some(warning) = origin_warning(report.signature.as_ref()) {
             out.line(format_args!("warning: {warning}"));
         }
+        let authorities = origin.authorities()?;
+        let (damage, _) = with_progress("verified", |progress| {
+            directory.verify_records(authorities.as_ref(), progress)
+        });
+        for error in damage? {
+            out.line(format_args!("warning: {error}"));
+        }
         out.line("nothing was changed");
         return Ok(());
     }
@@ -168,13 +175,14 @@ fn describe_records(directory: &Directory, chosen: &Chosen, out: &mut Output) ->
     !times_ms.is_empty()
 }
 
-/// Chooses the directory of records that has most of the `named` topics, or else of those that wait for their records. Among
-/// equals, the newest wins. Warns of the topics that it lacks.
+/// Chooses the directory of records that has most of the named topics, or else of those that wait for their records. Among
+/// equals, the newest wins. Warns of the topics that it lacks. Returns it, and the other directories of the cluster.
 async fn choose_records(
     session: &mut Session,
     directory: Directory,
-    named: &[String],
-) -> Result<PathBuf, Failure> {
+    args: &records::RestoreArgs,
+) -> Result<(PathBuf, Vec<PathBuf>), Failure> {
+    let named = &args.topics;
     let refoundings = session.admin.refoundings().await?.refoundings;
     if refoundings.is_empty()
         && named.is_empty()
@@ -194,6 +202,10 @@ async fn choose_records(
         series.retain(|series| series.cluster.as_ref().is_none_or(|id| lineage.contains(id)));
     } else if clusters.len() > 1 {
         return Err(several_clusters(clusters));
+    }
+    let mut other_dirs = Vec::from_iter(series.iter().map(|series| series.records_dir.clone()));
+    if let Some(number) = args.backup {
+        keep_series_with(&mut series, number)?;
     }
     let mut wanted = BTreeSet::from_iter(named.iter().cloned());
     if named.is_empty() {
@@ -239,5 +251,28 @@ async fn choose_records(
              {name} --accept-loss --reason restore`"
         ));
     }
-    Ok(dir)
+    other_dirs.retain(|other| *other != dir);
+    Ok((dir, other_dirs))
+}
+
+/// Leaves only the series that has a backup `number`, if there is one. Fails if several have, since each counts from 1.
+fn keep_series_with(series: &mut Vec<Series>, number: u64) -> Result<(), Failure> {
+    let has_backup = |series: &Series| {
+        let mut backups = rivven_backup::list(&series.records_dir).into_iter().flatten();
+        backups.any(|listed| listed.number == number)
+    };
+    if series.iter().any(has_backup) {
+        series.retain(has_backup);
+        if series.len() > 1 {
+            let dirs = series
+                .iter()
+                .map(|series| shell_quoted(&series.records_dir.to_string_lossy()));
+            let message = format!(
+                "several schedules or jobs have a backup {number}; name the directory of one: {}",
+                joined(dirs, " or ")
+            );
+            return Err(Failure::usage("bad-parameter", message));
+        }
+    }
+    Ok(())
 }

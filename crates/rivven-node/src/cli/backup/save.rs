@@ -148,6 +148,21 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
         );
     }
     let _lock = lock?;
+    let own = note(BackupKind::Keys).place;
+    let is_own = |note: &BackupNote| note.node.is_none() && note.place == own;
+    let has_saved_here = health
+        .backups
+        .iter()
+        .any(|note| is_own(note) && note.taken_s.is_some());
+    if has_saved_here
+        && series.list().is_ok_and(|backups| backups.is_empty())
+        && !series.records_dir().is_dir()
+    {
+        warnings.push(format!(
+            "the earlier backups are no longer in {}; check that its volume is mounted",
+            args.dir.display()
+        ));
+    }
     // A node that does not answer may be the only one that stores records.
     let has_records = health.nodes.iter().any(|node| node.store.is_some()) || series.records_dir().is_dir();
     if has_records {
@@ -173,14 +188,13 @@ async fn save(session: &mut Session, args: &SaveArgs, progress: &Progress) -> Re
         };
         saved_records = Some(Box::pin(save).await);
     }
-    let own = note(BackupKind::Keys).place;
     let mut notes = session
         .admin
         .health()
         .await
         .map(|health| health.backups)
         .unwrap_or_default();
-    notes.retain(|note| note.node.is_none() && note.place == own && note.failure.is_none());
+    notes.retain(|note| is_own(note) && note.failure.is_none());
     let problems = BackupOutlook::new(notes).problems(unix_ms() / 1_000);
     warnings.extend(problems.into_iter().map(|problem| problem.message));
     Ok(Results {
@@ -206,7 +220,10 @@ fn lock(dir: &Path, series: &BackupSeries) -> Result<File, ArchiveError> {
     let created = if has_parent {
         disk::create_dir(dir)
     } else {
-        Err(io::ErrorKind::NotFound.into())
+        Err(io::Error::new(
+            io::ErrorKind::NotFound,
+            "its parent directory does not exist",
+        ))
     };
     let file = created.and_then(|()| File::update(&series.partial_file().with_extension("lock"), MODE));
     match file.map(|file| (file.try_lock(false), file)) {

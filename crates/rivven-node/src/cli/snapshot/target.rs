@@ -102,7 +102,7 @@ fn advise_new_cluster(restored: &Restored, out: &mut Output) {
     ));
     out.line(format_args!(
         "start node {} with this configuration; others join it with empty data directories and certificates of the \
-         new authority. Keep their former directories: this backup has no records",
+         new authority. Keep their former directories, which have their records",
         restored.node
     ));
 }

@@ -99,10 +99,11 @@ fn without_backup(health: &HealthBody) -> Option<String> {
     if health.state == HealthState::Healthy && !has_schedule && !has_job {
         lines.push("no scheduled backup of keys and states; set `backup.dir`".to_owned());
     }
+    // A topic without any leader cannot be saved. After a restore, its backup may be newer than the keys that would note it.
     let mut topics = health
         .topics
         .iter()
-        .filter(|topic| topic.backup_taken_s.is_none());
+        .filter(|topic| topic.backup_taken_s.is_none() && topic.counted_partitions != Some(0));
     if let Some(first) = topics.next() {
         let more = match topics.count() {
             0 => String::new(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod common;
 mod inspect;
+mod lacks;
 mod obstacles;
 pub(crate) mod restore;
 pub(crate) mod save;

@@ -179,7 +179,7 @@ pub(crate) fn fail_with_any(mut errors: Vec<ArchiveError>, advice: &str) -> Resu
 }
 
 /// Row for one topic in the output of a backup command.
-#[derive(Serialize)]
+#[derive(Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct TopicRow {
     pub(crate) name: String,
     pub(crate) partitions: usize,

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use rivven_backup::{Archive, ArchiveError, Progress, RestoreTarget, SavedTopic, Selection};
-use rivven_cluster::identity::date_text;
 use rivven_consumer::StartAt;
 use rivven_log::RESTORING_SETTING;
 use serde_json::json;
 
 use super::{
     common::{Session, TopicRow, fail_with_any, is_standard, open, remark, show_topics, with_progress},
+    lacks::Comparison,
     obstacles::{self, Defaults, RETENTION_TIME},
     target::{Planner, Target, TargetArgs},
 };
@@ -42,7 +42,7 @@ pub(crate) struct RestoreArgs {
     /// Number of the backup, from `backup list`. Default: the newest backup, or with --until the first one taken after
     /// that time.
     #[arg(long, value_name = "N")]
-    backup: Option<u64>,
+    pub(crate) backup: Option<u64>,
     #[command(flatten)]
     pub(crate) target: TargetArgs,
     /// Restore even if files in the backup directory are damaged. Reading the offsets of the missing records will then
@@ -59,6 +59,9 @@ pub(crate) struct RestoreArgs {
     pub(crate) plan: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectArgs,
+    /// Directories in which other schedules and jobs keep the records of the same cluster.
+    #[arg(skip)]
+    pub(crate) other_dirs: Vec<PathBuf>,
 }
 
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
@@ -98,8 +101,7 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         .skipped()
         .iter()
         .for_each(|error| remark(&format!("warning: {error}")));
-    name_earlier_records(&archive, args)?;
-    require_records(&archive, args, caller, &selection)?;
+    require_topics(&archive)?;
     // Plan the restore before verifying the backup. Verifying a large backup takes long, and the user should not have
     // to wait for it only to have the restore refused.
     let planned = Session::run(&args.connection, async |session| {
@@ -119,13 +121,27 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
         selection.topics = Vec::from_iter(planned.iter().map(|(saved, _)| saved.info.name.clone()));
         archive = open(&args.path, &selection)?;
     }
-    if caller == Caller::Backup && !args.plan && !out.is_json() {
+    let comparison = Comparison {
+        archive: &archive,
+        selection: &selection,
+        path: &args.path,
+        other_dirs: &args.other_dirs,
+        named: &args.topics,
+    };
+    comparison.name_earlier_records()?;
+    // `records restore` only warns of this, because released scripts create empty topics that way.
+    if caller == Caller::Backup {
+        comparison.require_records_before_time()?;
+    }
+    let shows_plan = caller == Caller::Backup && !args.plan && !out.is_json();
+    if shows_plan {
         let part = args
             .until
-            .map_or("", |_| " those of these records that are from before --until");
+            .map_or("", |_| "; the numbers include the records from --until on");
         out.line(format_args!("plan: restore from {}{part}", args.path.display()));
         show_topics(&rows, out);
     }
+    let planned_rows = rows.clone();
     with_progress("verified", |progress| {
         verify(&mut archive, args, &selection, progress)
     })
@@ -142,7 +158,12 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     }
     let is_empty = rows.iter().all(|row| row.records == 0);
     if !out.json(&json!({ "topics": rows, "is_plan": args.plan })) {
-        show_topics(&rows, out);
+        if !shows_plan {
+            show_topics(&rows, out);
+        } else if rows != planned_rows {
+            out.line("result:");
+            show_topics(&rows, out);
+        }
         out.line(match (args.plan, args.until) {
             (true, Some(_)) => "nothing was changed; the numbers include the records from --until on",
             (true, None) => "nothing was changed",
@@ -156,76 +177,9 @@ pub(crate) fn run(args: &RestoreArgs, caller: Caller, out: &mut Output) -> Resul
     Ok(())
 }
 
-/// Names the records that an earlier backup has, and the chosen one lacks.
-///
-/// Fails if the restore would bring back nothing of a topic whose records were lost, or nothing at all, unless the user has
-/// chosen the backup by its number.
-fn name_earlier_records(archive: &Archive, args: &RestoreArgs) -> Result<(), Failure> {
-    let lost = archive.earlier_records();
-    let omissions = archive.omissions();
-    let is_empty = archive.topics().iter().all(|topic| topic.records() == 0);
-    let has_records = |name: &String| {
-        let topic = archive.topics().iter().find(|topic| topic.info.name == *name);
-        topic.map(|topic| topic.records() > 0)
-    };
-    let others = omissions
-        .iter()
-        .filter(|omission| !lost.contains_key(&omission.topic));
-    let others = others.map(|omission| (&omission.topic, omission.backup, Some(omission)));
-    for (name, number, omission) in lost
-        .iter()
-        .map(|(name, number)| (name, *number, None))
-        .chain(others)
-    {
-        let has_records = has_records(name);
-        let is_needed = is_empty || omission.is_none() || args.topics.contains(name);
-        if args.backup.is_none() && has_records != Some(true) && is_needed {
-            let message = format!(
-                "the chosen backup has no records of {name}, but backup {number} has; add --backup {number}, or another number \
-                 of `backup list`"
-            );
-            return Err(Failure::runtime("backup-not-found", message));
-        }
-        remark(&match (omission, has_records) {
-            (None, _) => format!(
-                "warning: backup {number} has records of {name} that the chosen one lacks; --backup {number} restores that instead"
-            ),
-            (Some(omission), None) => format!(
-                "warning: backup {number} of {} has topic {name} with {} records, and the chosen one lacks it; name that topic \
-                 to restore it",
-                date_text(omission.taken_ms / 1_000),
-                omission.records
-            ),
-            (Some(omission), Some(_)) => format!(
-                "warning: backup {number} of {} has {} records of {name} that have expired or were deleted since; --backup \
-                 {number} restores that instead",
-                date_text(omission.taken_ms / 1_000),
-                omission.records
-            ),
-        });
-    }
-    Ok(())
-}
-
-/// Fails if the backup has no topic, or if `--until` leaves out all its records. `records restore` only warns of the
-/// latter, because released scripts create empty topics that way.
-fn require_records(
-    archive: &Archive,
-    args: &RestoreArgs,
-    caller: Caller,
-    selection: &Selection,
-) -> Result<(), Failure> {
+fn require_topics(archive: &Archive) -> Result<(), Failure> {
     if archive.topics().is_empty() {
         let message = "the chosen backup has no topic; `backup list` shows what the others have";
-        return Err(Failure::runtime("nothing-to-restore", message));
-    }
-    let has_records = archive.topics().iter().any(|topic| topic.records() > 0);
-    // A pipe can be read only once. Damage is reported by the verification.
-    let may_check =
-        caller == Caller::Backup && has_records && args.until.is_some() && !is_standard(&args.path);
-    if may_check && open(&args.path, selection)?.is_empty().unwrap_or(false) {
-        let message = "the chosen backup has no record from before --until; choose a later time, or an earlier backup with \
-                       --backup N";
         return Err(Failure::runtime("nothing-to-restore", message));
     }
     Ok(())

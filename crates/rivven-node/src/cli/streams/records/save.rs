@@ -48,11 +48,16 @@ pub(crate) struct SaveArgs {
 #[derive(Debug, Args)]
 pub(crate) struct JobArgs {
     /// Number of backups to keep of the keys, and of each topic, state and service. Default: all.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = versions)]
     pub(crate) keep: Option<NonZeroUsize>,
     /// Interval of the job that runs this command, such as 1d. `status` then reports a backup that fails or is overdue.
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub(crate) every: Option<Duration>,
+}
+
+fn versions(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse()
+        .map_err(|_| "name a number from 1 on, or leave out --keep to keep all backups".to_owned())
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

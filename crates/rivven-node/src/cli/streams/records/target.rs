@@ -428,7 +428,7 @@ fn empty_replica(partition: &PartitionBody, positions: &[PositionBody]) -> Resul
     node.ok_or_else(|| {
         let message = format!(
             "no replica of {topic}/{number} answers; start the nodes that `rivven-node topic list {topic}` shows, with records \
-             enabled, or delete the topic"
+             enabled. Only if they are lost for good, delete the topic, and repeat this command"
         );
         Failure::runtime("no-replica-to-elect", message)
     })
