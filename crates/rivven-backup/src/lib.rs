@@ -40,6 +40,6 @@ pub use scheduled::schedule;
 /// Number of partitions that are copied at a time. Each partition holds a few chunks in memory.
 const AT_ONCE: usize = 8;
 
-/// Maximum size of the batches in one chunk, unless a single batch is larger. The limit makes a chunk fit into one call
-/// to a leader.
-const CHUNK_BYTES: usize = 900 << 10;
+/// Maximum size of the batches in one chunk, unless a single batch is larger. A chunk must fit into one call to a leader.
+/// Larger chunks are no faster, and each is in memory twice while it travels.
+const CHUNK_BYTES: usize = 640 << 10;

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs::TryLockError,
-    io,
+    io::{self, BufWriter, Write},
     num::NonZeroUsize,
     path::Path,
     sync::{Arc, Mutex},
@@ -38,6 +38,9 @@ const FILE_BYTES: u64 = 64 << 20;
 /// When a partition's backup file reaches this age, the partition continues in a new file. Only whole files are
 /// removed, so a partition with few records would otherwise keep expired records for years.
 const FILE_AGE_MS: u64 = 7 * 86_400_000;
+
+/// Size of the write buffer, so that one system call writes many small batches.
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// A partition's backup file is synced after this many bytes. An interrupted backup loses the unsynced bytes.
 const SYNC_BYTES: usize = 8 << 20;
@@ -421,19 +424,16 @@ pub(crate) struct PartitionWriter {
 
 impl PartitionWriter {
     pub(crate) fn append(mut self, batches: &[Batch]) -> Result<Self, ArchiveError> {
-        let bytes = batches
-            .iter()
-            .map(|batch| batch.bytes().as_ref())
-            .collect::<Vec<&[u8]>>()
-            .concat();
-        if let Err(error) = self.directory.check_room(bytes.len()) {
+        let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
+        if let Err(error) = self.directory.check_room(bytes) {
             // Sync the batches written so far, so that the next run continues after them.
             return Err(ArchiveError::io(&self.sync()?.directory.layout.root)(error));
         }
         if let Some(last) = batches.last() {
-            self.write(&bytes, batches, last)
+            self.write(batches, last)
                 .map_err(ArchiveError::io(&self.directory.layout.root))?;
         }
+        self.unsynced_bytes += bytes;
         match self.unsynced_bytes >= SYNC_BYTES {
             true => self.sync(),
             false => Ok(self),
@@ -462,15 +462,23 @@ impl PartitionWriter {
         Ok(self)
     }
 
-    fn write(&mut self, bytes: &[u8], batches: &[Batch], last: &Batch) -> io::Result<()> {
+    fn write(&mut self, batches: &[Batch], last: &Batch) -> io::Result<()> {
         let output = match self.output.take().or_else(|| self.reopen()) {
             Some(output) => output,
             None => self.create()?,
         };
         if let Some(file) = self.saved.files.last_mut() {
-            output.write_all_at(bytes, file.bytes)?;
-            file.bytes += bytes.len() as u64;
-            file.crc32c = crc32c::crc32c_append(file.crc32c, bytes);
+            let mut buffer = BufWriter::with_capacity(
+                BUFFER_BYTES,
+                FileEnd {
+                    output: &output,
+                    file,
+                },
+            );
+            batches
+                .iter()
+                .try_for_each(|batch| buffer.write_all(batch.bytes()))?;
+            let FileEnd { file, .. } = buffer.into_inner().map_err(io::IntoInnerError::into_error)?;
             file.offsets.end = last.end();
             file.sha256 = file.sha256.as_deref().and_then(Chain::parse).map(|mut chain| {
                 batches.iter().for_each(|batch| chain.add(batch.bytes()));
@@ -480,7 +488,6 @@ impl PartitionWriter {
         self.saved.offsets.end = last.end();
         self.saved.epoch = last.epoch();
         self.saved.time_ms = last.time_ms();
-        self.unsynced_bytes += bytes.len();
         self.output = Some(output);
         Ok(())
     }
@@ -515,5 +522,24 @@ impl PartitionWriter {
         file.crc32c = crc32c::crc32c(&header);
         self.saved.files.push(file);
         Ok(output)
+    }
+}
+
+/// Appends to a backup file, and keeps its recorded size and checksum up to date.
+struct FileEnd<'a> {
+    output: &'a File,
+    file: &'a mut SavedFile,
+}
+
+impl Write for FileEnd<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.output.write_all_at(bytes, self.file.bytes)?;
+        self.file.bytes += bytes.len() as u64;
+        self.file.crc32c = crc32c::crc32c_append(self.file.crc32c, bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
