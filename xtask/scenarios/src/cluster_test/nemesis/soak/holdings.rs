@@ -26,28 +26,33 @@ const EMPTY_STORE_BYTES: u64 = 1 << 20;
 /// does not reach. Their list doubles when it grows, and has about 128 bytes for each.
 const ANSWER_BYTES: u64 = 256;
 
-/// Time in which the workload fills the history of keys and the cache of the Raft log. An earlier count says nothing about
-/// the memory of an aged node.
-const FILLING_TIME: Duration = Duration::from_secs(180);
+/// Memory that a node under load fills by design, and that the first workload is too short to fill: the cache of the Raft log,
+/// and the history of keys. A node at rest has neither.
+const CACHES_KIB: u64 = (48 + 16) << 10;
 
-/// Count of the nodes after their first workload. It stands for the new cluster and for the young one.
-pub(super) struct Base {
-    census: Census,
-    has_full_caches: bool,
-}
+/// Memory that a node keeps once it has needed it, above all the 14 MiB into which it receives packets.
+const FIRST_USE_KIB: u64 = 16 << 10;
 
-/// Counts the nodes after a workload of `duration`.
-pub(super) async fn base(context: &Context<'_>, duration: Duration) -> Result<Base> {
-    let mut count = count(context, "base").await?;
-    count.raise(Figure::RecordBytes, EMPTY_STORE_BYTES);
-    let census = Census {
+/// Time after a large delete within which a node returns the freed memory.
+const TRIM_TIME: Duration = Duration::from_secs(20);
+
+/// Counts the nodes after their first workload.
+pub(super) async fn base(context: &Context<'_>) -> Result<Census> {
+    let mut base = count(context, "base").await?;
+    base.raise(Figure::RecordBytes, EMPTY_STORE_BYTES);
+    base.add(Figure::PeakMemory, CACHES_KIB);
+    // Memory that is freed but not returned yet would hide a leak of the same size.
+    sleep(TRIM_TIME).await;
+    let mut rested = Count::default();
+    let rested_kib = count(context, "rested").await?.get(Figure::Memory);
+    rested.add(Figure::Memory, rested_kib.context("the memory was not counted")?);
+    base.lower(&rested);
+    let mut young = base.clone();
+    young.add(Figure::Memory, FIRST_USE_KIB);
+    Ok(Census {
         bounds: Bounds::read(context.root)?,
-        new: count.clone(),
-        young: count,
-    };
-    Ok(Base {
-        census,
-        has_full_caches: duration >= FILLING_TIME,
+        new: base,
+        young,
     })
 }
 
@@ -64,32 +69,24 @@ pub(super) async fn applied_commands(context: &Context<'_>) -> Result<u64> {
 /// Fails if a figure stays too high. A leak never goes away, so the lowest value of each figure counts.
 ///
 /// `commands` is the number that the states have applied since the nodes have started.
-pub(super) async fn check(context: &Context<'_>, base: &Base, commands: u64) -> Result<()> {
-    let mut census = base.census.clone();
+pub(super) async fn check(context: &Context<'_>, base: &Census, commands: u64) -> Result<()> {
+    let mut census = base.clone();
     let answers_kib = commands * ANSWER_BYTES / 1_024;
     for figure in [Figure::Memory, Figure::PeakMemory] {
         census.new.add(figure, answers_kib);
         census.young.add(figure, answers_kib);
     }
-    let grown = |count: &Count| {
-        let mut grown = census.grown(count);
-        grown.retain(|figure| base.has_full_caches || ![Figure::Memory, Figure::PeakMemory].contains(figure));
-        grown
-    };
     let deadline = Instant::now() + REST_LIMIT;
     let mut lowest = count(context, "aged").await?;
-    while !grown(&lowest).is_empty() && Instant::now() < deadline {
+    while !census.grown(&lowest).is_empty() && Instant::now() < deadline {
         sleep(COUNTING_INTERVAL).await;
         lowest.lower(&count(context, "aged").await?);
     }
     say(census.table(&lowest));
-    match base.has_full_caches {
-        true => say(format_args!(
-            "the base includes {answers_kib} KiB for the answers to {commands} commands"
-        )),
-        false => say("the run is too short to judge memory"),
-    }
-    let grown = grown(&lowest);
+    say(format_args!(
+        "the memory of the base includes {answers_kib} KiB for the answers to {commands} commands"
+    ));
+    let grown = census.grown(&lowest);
     ensure!(
         grown.is_empty(),
         "these figures have grown: {}; with `--keep`, the files base-node-N.txt and aged-node-N.txt list what was counted",

@@ -34,10 +34,13 @@ use super::{
     records, restart_as,
     workload::{Extra, Workload},
 };
-use crate::cluster_test::{
-    context::{Context, STEP_LIMIT},
-    facts::Facts,
-    output::say,
+use crate::{
+    cluster_test::{
+        context::{Context, STEP_LIMIT},
+        facts::Facts,
+        output::say,
+    },
+    growth::verdict::Census,
 };
 
 /// Duration of the load without `--duration`.
@@ -98,7 +101,7 @@ struct Stage {
     program: PathBuf,
     extra: Extra,
     /// Count after [`Activity::Warm`].
-    base: Option<holdings::Base>,
+    base: Option<Census>,
 }
 
 struct Soak {
@@ -215,7 +218,7 @@ impl Soak {
         }
         self.operator.delete_workload(extra).await?;
         match activity {
-            Activity::Warm => stage.base = Some(holdings::base(context, duration).await?),
+            Activity::Warm => stage.base = Some(holdings::base(context).await?),
             Activity::Age => {
                 let base = stage.base.as_ref().context("the census has no base")?;
                 let commands = holdings::applied_commands(context)
