@@ -25,7 +25,8 @@ const LOG_TARGET: &str = "rivven_cluster::founding::resolver";
 
 /// Initial and maximum timeout for all answers from one address; doubles with each attempt. If some of its nodes are
 /// down, the answers of the others are processed only after this time.
-const ANSWER_TIMEOUT: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(3));
+const ANSWER_TIMEOUT: Backoff = Backoff::new(Duration::from_millis(500), MAX_ANSWER_TIMEOUT);
+const MAX_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Initial and maximum delay between two attempts at one address; doubles with each attempt.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -97,6 +98,17 @@ impl Resolver {
                 backoff.grow();
             }
         }
+    }
+
+    /// Tells the transport which nodes answer at the configured names now.
+    pub(crate) async fn look_up_names(&self) {
+        let names = self.addrs.iter().filter(|addr| addr.as_socket_addr().is_none());
+        let ask = |name: &PeerAddr| {
+            self.transport
+                .discover_all(name.clone(), CallCtx::timeout(MAX_ANSWER_TIMEOUT))
+        };
+        // The caller notices by itself whether a node is reached afterwards.
+        join_all(names.map(ask)).await;
     }
 
     /// Whether another node has answered at any address.

@@ -240,17 +240,24 @@ async fn introduce_regularly(raft: &RaftHandle, context: &Context, published: &P
             let nodes = state.map().nodes().map(|node| node.registration.node);
             nodes.filter(|node| *node != local.node).collect()
         });
+        let mut voters = BTreeSet::new();
         if let Some(status) = raft.get().map(RaftNode::status) {
             if nodes.len() >= MAX_CALLING_MEMBERS && status.leader != Some(local.node) {
                 nodes.clear();
             }
-            // The log names the voters before its entries are applied.
-            nodes.extend(status.voters.into_iter().filter(|node| *node != local.node));
+            voters = status.voters;
         }
-        let compared = nodes
-            .into_iter()
-            .map(|node| introduce_to(founders, transport, node));
-        join_all(compared).await;
+        let is_voter = voters.remove(&local.node);
+        // The log names the voters before its entries are applied.
+        nodes.extend(&voters);
+        let compared = nodes.iter().map(|node| introduce_to(founders, transport, *node));
+        let answers = join_all(compared).await;
+        let mut answered = nodes.iter().zip(&answers);
+        let misses_voter = answered.any(|(node, answer)| answer.is_none() && voters.contains(node));
+        // A voter that was recovered never tells this cluster its new address, and one name may stand for all nodes.
+        if is_voter && misses_voter {
+            context.resolver.look_up_names().await;
+        }
         sleep_until(next).await;
     }
 }
