@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::ensure;
 use rivven_cluster::{ClusterConfig, unix_ms};
+use rivven_node::harness::Harness;
 
 use crate::{
     record_backups::Site,
@@ -169,15 +170,13 @@ async fn an_import_notices_that_a_restore_has_lost_its_records() {
     );
 }
 
-/// Provokes and resolves `backup-copy-failed`.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_failed_copy_is_reported_with_the_words_of_its_program() {
+/// Prepares one node with scheduled backups, whose copy program is the shell script `script`.
+fn with_copy_program(script: &str) -> Harness {
     let harness = Shell::prepare(1);
     let dir = harness.dir().join("backups");
     let program = harness.dir().join("copy");
     fs::create_dir(&dir).unwrap();
-    fs::write(&program, "#!/bin/sh\ncp -r \"$1\" \"$1/../remote/\"\n").unwrap();
-    fs::write(harness.dir().join("remote"), "").unwrap();
+    fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let schedule = |config: &mut ClusterConfig| {
         config.backup.dir = Some(dir.clone());
@@ -185,6 +184,14 @@ async fn a_failed_copy_is_reported_with_the_words_of_its_program() {
         Ok(())
     };
     harness.configure(1, schedule).unwrap();
+    harness
+}
+
+/// Provokes and resolves `backup-copy-failed`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_copy_is_reported_with_the_words_of_its_program() {
+    let harness = with_copy_program("cp -r \"$1\" \"$1/../remote/\"");
+    fs::write(harness.dir().join("remote"), "").unwrap();
     let mut site = Site::start(harness).await;
     site.await_status(|text| text.contains("backup-copy-failed") && text.contains("cp:"))
         .await;
@@ -359,22 +366,7 @@ async fn backups_that_have_vanished_are_noticed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_children_of_the_copy_program_end_with_the_node() {
-    let harness = Shell::prepare(1);
-    let dir = harness.dir().join("backups");
-    let program = harness.dir().join("copy");
-    fs::create_dir(&dir).unwrap();
-    fs::write(
-        &program,
-        "#!/bin/sh\nsleep 100 &\necho $! >\"$1/../child\"\nwait\n",
-    )
-    .unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    let schedule = |config: &mut ClusterConfig| {
-        config.backup.dir = Some(dir.clone());
-        config.backup.copy_program = Some(program.clone());
-        Ok(())
-    };
-    harness.configure(1, schedule).unwrap();
+    let harness = with_copy_program("sleep 100 &\necho $! >\"$1/../child\"\nwait");
     let mut site = Site::start(harness).await;
     let is_running = |site: &Site| {
         let child = fs::read_to_string(site.path("child")).unwrap_or_default();
