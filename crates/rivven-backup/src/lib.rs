@@ -41,5 +41,5 @@ pub use scheduled::schedule;
 const AT_ONCE: usize = 8;
 
 /// Maximum size of the batches in one chunk, unless a single batch is larger. A chunk must fit into one call to a leader.
-/// Larger chunks are no faster, and each is in memory twice while it travels.
+/// Larger chunks are no faster on one machine, and each is in memory twice while it travels.
 const CHUNK_BYTES: usize = 640 << 10;
