@@ -210,6 +210,10 @@ impl FitnessSimulation {
             .collect()
     }
 
+    pub(crate) fn is_ready(&self, node: NodeId) -> bool {
+        self.node(node).readiness().iter().all(|check| check.ok)
+    }
+
     pub(crate) fn cut(&self, one: NodeId, other: NodeId) {
         self.world.network().partition(&[one], &[other]);
     }

@@ -198,6 +198,45 @@ fn a_leader_that_is_too_far_for_its_lease_releases_followers_with_longer_timeout
 }
 
 #[test]
+fn all_nodes_stay_ready_while_the_leader_is_as_far_as_its_profile_allows() {
+    rivven_sim::run(0..2, |world| async move {
+        let round_trip_ms = if world.seed() % 2 == 0 { 830 } else { 1_100 };
+        let sim = FitnessSimulation::with_profiles(world, Kind::Metadata, vec![Profile::Wan; 3]).await;
+        sim.node(1).transfer_leader(1).await.unwrap();
+        sleep(ms(1_000)).await;
+        for other in [2, 3] {
+            sim.world.network().link(1, other, link(round_trip_ms));
+            sim.world.network().link(other, 1, link(round_trip_ms));
+        }
+        sim.throughout(30_000, "all are ready", || sim.ids().all(|id| sim.is_ready(id)))
+            .await;
+        assert_eq!(sim.node(2).status().controller, Some(1));
+        sim.node(2).kv().put("k", "v").await.unwrap();
+    });
+}
+
+#[test]
+fn followers_with_long_timeouts_stay_ready_during_an_election_but_not_without_a_quorum() {
+    rivven_sim::run(0..2, |world| async move {
+        let sim = FitnessSimulation::with_profiles(world, Kind::Metadata, vec![Profile::Wan; 3]).await;
+        let [leader, one, other] = sim.roles()[..] else {
+            panic!("three nodes")
+        };
+        sim.world.network().partition(&[leader], &[one, other]);
+        sim.throughout(8_000, "both are ready", || {
+            sim.is_ready(one) && sim.is_ready(other)
+        })
+        .await;
+        assert!(!sim.is_ready(leader));
+        sim.cut(one, other);
+        sim.within(7_000, "none is ready", || {
+            !sim.is_ready(one) && !sim.is_ready(other)
+        })
+        .await;
+    });
+}
+
+#[test]
 fn a_leader_whose_quorum_needs_a_hung_disk_releases_a_follower_with_longer_timeouts() {
     rivven_sim::run(0, |world| async move {
         let profiles = [vec![Profile::Local], vec![Profile::Wan; 4]].concat();

@@ -359,8 +359,7 @@ impl Inner {
     pub(crate) async fn start(factory: CoreFactory, fabric: Option<Fabric>) -> Result<Arc<Self>, StartError> {
         let core = factory.start().await?;
         let metrics = core.raft.metrics();
-        let heartbeat = Duration::from_millis(factory.config.heartbeat_interval);
-        let limits = (factory.min_failover_time(), tolerance(heartbeat));
+        let limits = (factory.min_failover_time(), tolerance(factory.timing.lease()));
         let source = StatusSource::new(metrics, factory.snapshot_state.subscribe(), limits);
         source.set_refilling(core.raft.refill().is_active());
         let source = Arc::new(source);

@@ -66,8 +66,9 @@ pub struct RaftStatus {
     pub leader: Option<NodeId>,
     /// Reason why no known leader has a quorum. Meanwhile writes and linearizable reads fail.
     ///
-    /// Set from the start of a member until it hears of a quorum, and after a quorum was silent for 2.5 s, or for
-    /// three heartbeats if that is longer. An ordinary election takes less time, so it does not set this field.
+    /// Set from the start of a member until it hears of a quorum, and after a quorum was silent for 2.5 s. With an
+    /// election timeout that ends above 1.5 s, that time is 1.6 to 2 times its end. An ordinary election takes less
+    /// time, so it does not set this field.
     #[serde(default)]
     pub no_quorum: Option<String>,
     /// Last index known to be committed. A node that was away learns it before it receives the entries.

@@ -13,7 +13,7 @@ use crate::{RaftStatus, status::StatusSource};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time without a quorum or without progress after which a node counts as cut off. A quorum counts as lost only after
-/// 2.5 s, so the two together outlast an election.
+/// 2.5 s or more, so the two together outlast an election.
 pub(crate) const GRACE: Duration = Duration::from_secs(3);
 
 /// Time without progress after which the watches of clients are better served by another node.

@@ -8,13 +8,15 @@ use tokio::time::Instant;
 /// less, and status and readiness report the loss within three seconds.
 pub(crate) const TOLERANCE: Duration = Duration::from_millis(2_500);
 
-/// Number of heartbeats that may be lost in a row before the quorum counts as lost. Applies if the heartbeat
-/// interval is long.
-const TOLERATED_HEARTBEATS: u32 = 3;
+/// Number of leases of a leader without a sign of a quorum after which it counts as lost, if that is longer.
+///
+/// An election begins within two leases. And a follower's last sign can be four round trips old before the next one
+/// arrives, while a round trip may take three quarters of a lease.
+const TOLERATED_LEASES: u32 = 4;
 
-/// Time without a sign of a quorum after which it counts as lost, for this heartbeat interval.
-pub(crate) fn tolerance(heartbeat: Duration) -> Duration {
-    TOLERANCE.max(heartbeat.saturating_mul(TOLERATED_HEARTBEATS))
+/// Time without a sign of a quorum after which it counts as lost, for this length of the leader's lease.
+pub(crate) fn tolerance(lease: Duration) -> Duration {
+    TOLERANCE.max(lease.saturating_mul(TOLERATED_LEASES))
 }
 
 /// Last sign of a quorum that follows a leader known to this node.
@@ -94,10 +96,10 @@ mod tests {
     }
 
     #[test]
-    fn rare_heartbeats_are_waited_for() {
-        for (heartbeat, expected) in [(50, 2_500), (650, 2_500), (10_000, 30_000)] {
-            let found = tolerance(Duration::from_millis(heartbeat));
-            assert_eq!(found, Duration::from_millis(expected), "{heartbeat} ms");
+    fn the_tolerance_grows_with_a_long_lease() {
+        for (lease, expected) in [(120, 2_500), (400, 2_500), (1_600, 6_400)] {
+            let found = tolerance(Duration::from_millis(lease));
+            assert_eq!(found, Duration::from_millis(expected), "{lease} ms");
         }
     }
 }
