@@ -25,10 +25,13 @@ const PROBE_LIMIT: Duration = Duration::from_millis(300);
 
 /// Adds one item to the cart `pair`. Returns the operation and whether its outcome is known, or `None` if it certainly
 /// had no effect.
-pub(super) async fn add(client: &Client, pair: u64) -> Option<(Operation, bool)> {
+///
+/// `time_factor` multiplies the time limit. The owner must read a cart again after a cancelled call, so a limit below five
+/// round trips would cancel every further call too.
+pub(super) async fn add(client: &Client, pair: u64, time_factor: u32) -> Option<(Operation, bool)> {
     let request = (pair.to_string(), "x".to_owned());
     let added = client
-        .call_owner::<Add>("carts", &request, CallCtx::timeout(LIMIT))
+        .call_owner::<Add>("carts", &request, CallCtx::timeout(LIMIT * time_factor))
         .await;
     if added
         .as_ref()

@@ -157,6 +157,7 @@ impl Nemesis {
         round: &Round,
     ) -> anyhow::Result<()> {
         self.disturb(context, round.before).await?;
+        workload.set_time_factor(self.time_factor());
         let mut links = Vec::new();
         let mut sick = Vec::new();
         let mut healthy = context.harness.ids();
@@ -246,7 +247,11 @@ impl Nemesis {
     }
 
     fn scaled(&self, time: Duration) -> Duration {
-        time * if self.wan.is_empty() { 1 } else { WAN_FACTOR }
+        time * self.time_factor()
+    }
+
+    fn time_factor(&self) -> u32 {
+        if self.wan.is_empty() { 1 } else { WAN_FACTOR }
     }
 
     /// Checks that keys are written, all partitions are served, and all states or partitions take writes.

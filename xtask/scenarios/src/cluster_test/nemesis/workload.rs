@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -122,6 +122,8 @@ struct Shared {
     state_writes: Vec<AtomicU64>,
     cart_writes: Vec<AtomicU64>,
     partition_writes: Vec<AtomicU64>,
+    /// Factor of the time limit of a write to a cart.
+    time_factor: AtomicU32,
     /// Number of times that a worker has got the lock.
     lock_grants: AtomicU64,
     /// Counts of the clients over TCP. They are separate, because those clients get more time to make progress.
@@ -166,6 +168,7 @@ impl Workload {
             state_writes: counters(extra.has_states(), STATES),
             cart_writes: counters(extra.has_shards(), CART_WORKERS),
             partition_writes: counters(extra.has_records(), usize::try_from(PARTITIONS)?),
+            time_factor: AtomicU32::new(1),
             lock_grants: AtomicU64::new(0),
             tcp_counts: TcpCounts {
                 state_writes: counters(extra.has_states(), TCP_STATES),
@@ -199,6 +202,11 @@ impl Workload {
         };
         until("the workload runs", STEP_LIMIT, works).await?;
         Ok(workload)
+    }
+
+    /// Multiplies the time limit of a write to a cart, which needs more round trips than any other operation.
+    pub(super) fn set_time_factor(&self, factor: u32) {
+        self.shared.time_factor.store(factor, Relaxed);
     }
 
     /// Number of acknowledged writes of each state or partition.
@@ -487,7 +495,7 @@ impl Shared {
         for round in (self.first..).take_while(|_| !self.stopped.load(Relaxed)) {
             let pair = FIRST_CART + round / OPERATIONS_PER_PAIR * CART_WORKERS as u64 + worker;
             let called_us = self.now_us();
-            let added = carts::add(client, pair).await;
+            let added = carts::add(client, pair, self.time_factor.load(Relaxed)).await;
             if let Some(added @ (_, is_answered)) = added {
                 adds.fetch_add(is_answered.into(), Relaxed);
                 self.record(pair, called_us, added);
