@@ -2,10 +2,12 @@
 
 use std::{
     net::{IpAddr, Ipv6Addr},
+    process::Command,
     time::Duration,
 };
 
 use anyhow::Context as _;
+use rivven_cluster::NodeId;
 use rivven_node::harness::STOP_GRACE;
 
 use super::{
@@ -25,15 +27,10 @@ const APART: Duration = Duration::from_millis(500);
 /// configured.
 pub(super) async fn one_name(context: &mut Context<'_>) -> anyhow::Result<()> {
     let ids = context.harness.ids();
-    let network = context.network()?.clone();
     know_one_name(context, None)?;
     context.harness.start_all()?;
     tokio::time::sleep(LATE).await;
-    let mut all = Vec::new();
-    for id in &ids {
-        all.extend(context.host(*id)?.addresses());
-    }
-    network.set_alias(ONE_NAME, &all)?;
+    resolve_one_name_to(context, &ids)?;
     for id in &ids {
         context.problem(*id, "founders-unset").await?;
     }
@@ -41,12 +38,57 @@ pub(super) async fn one_name(context: &mut Context<'_>) -> anyhow::Result<()> {
     know_one_name(context, Some(u32::try_from(ids.len())?))?;
     // The name resolves only to the node itself when it starts.
     for id in &ids {
-        network.set_alias(ONE_NAME, &context.host(*id)?.addresses())?;
+        resolve_one_name_to(context, &[*id])?;
         context.harness.node_mut(*id)?.start()?;
         tokio::time::sleep(APART).await;
     }
-    network.set_alias(ONE_NAME, &all)?;
+    resolve_one_name_to(context, &ids)?;
     smoke::brief(context).await
+}
+
+/// All nodes get new addresses, as pods do. One node is recovered, and starts after the old majority has begun to serve
+/// again. It has no peers, so the old nodes can find it only by looking up their shared name once more.
+pub(super) async fn recovered_elsewhere(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let ids = context.harness.ids();
+    let (&recovered, old) = ids.split_last().context("there is no node")?;
+    know_one_name(context, Some(u32::try_from(ids.len())?))?;
+    resolve_one_name_to(context, &ids)?;
+    context.formed().await?;
+    context.harness.stop_all().await?;
+    for id in &ids {
+        context.network()?.readdress(&*context.host(*id)?)?;
+    }
+    context.harness.configure(recovered, |config| {
+        config.raft.peers.clear();
+        config.founding.founders = None;
+        Ok(())
+    })?;
+    let mut recover = Command::new(context.harness.binary());
+    recover.args(["recover", "--yes-data-may-be-lost", "--config"]);
+    recover.arg(&context.harness.node(recovered)?.spec().config);
+    context.host(recovered)?.output(&mut recover)?;
+
+    resolve_one_name_to(context, old)?;
+    for id in old {
+        context.harness.node_mut(*id)?.start()?;
+    }
+    context.harness.wait_ready(old, STEP_LIMIT).await?;
+    tokio::time::sleep(LATE).await;
+    resolve_one_name_to(context, &ids)?;
+    context.harness.node_mut(recovered)?.start()?;
+    for id in old {
+        context.problem(*id, "cluster-recovered").await?;
+    }
+    context.harness.wait_ready(&[recovered], STEP_LIMIT).await?;
+    context.harness.stop_all().await
+}
+
+fn resolve_one_name_to(context: &Context<'_>, nodes: &[NodeId]) -> anyhow::Result<()> {
+    let mut addresses = Vec::new();
+    for node in nodes {
+        addresses.extend(context.host(*node)?.addresses());
+    }
+    context.network()?.set_alias(ONE_NAME, &addresses)
 }
 
 fn know_one_name(context: &Context<'_>, founders: Option<u32>) -> anyhow::Result<()> {

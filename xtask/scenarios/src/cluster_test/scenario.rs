@@ -34,6 +34,8 @@ pub(super) enum Scenario {
     Members,
     /// all nodes share one name, which resolves late: they found one cluster once the number of founders is set
     OneName,
+    /// a node is recovered, and returns with a new address behind the shared name: the old majority stops serving
+    RecoveredElsewhere,
     /// nodes listen on one address, while the own name of each host resolves to loopback
     OwnName,
     /// the cluster forms and works with IPv6 only
@@ -265,6 +267,7 @@ impl Scenario {
             Self::Members => members::run(context).await,
             Self::WrongClock => clocks::run(context).await,
             Self::OneName => addresses::one_name(context).await,
+            Self::RecoveredElsewhere => addresses::recovered_elsewhere(context).await,
             Self::OwnName => addresses::own_name(context).await,
             Self::Ipv6Only => addresses::ipv6_only(context).await,
             Self::SilentNameserver => addresses::silent_nameserver(context).await,
