@@ -39,6 +39,9 @@ const PROGRESS_LIMIT: Duration = Duration::from_secs(10);
 const TCP_RECOVERY: Duration = Duration::from_secs(20);
 /// Age at which the verdict must name a fault, on the default profile.
 const NAMED_AFTER: Duration = Duration::from_secs(5);
+/// Age at which the verdict must allow for a flapping link. The Raft leader needs several outages to recognise one, and
+/// the first outages may change the leader.
+const FLAPPING_KNOWN_AFTER: Duration = Duration::from_secs(12);
 /// Additional time for the verdict, because all nodes share the cores of one machine.
 const VERDICT_MARGIN: Duration = Duration::from_secs(3);
 /// Factor of all these times while a node has the profile `wan`.
@@ -181,7 +184,7 @@ impl Nemesis {
         }
         self.progress(context, workload, &sick).await?;
         sleep_until(injected + self.scaled(NAMED_AFTER)).await;
-        let verdict = self.truth(context, &sick, round.victim).await?;
+        let mut verdict = self.truth(context, &sick, round.victim).await?;
         if round.large_value {
             large_value(&probes(&context.harness, &sick)).await?;
         }
@@ -192,6 +195,10 @@ impl Nemesis {
             Box::pin(self.progress_over_tcp(workload))
         )?;
         context.facts.time("over TCP", over_tcp);
+        if verdict.tolerance.failures >= Some(1) && sick.iter().any(|sick| sick.fault == Fault::Flapping) {
+            sleep_until(injected + self.scaled(FLAPPING_KNOWN_AFTER)).await;
+            verdict = self.truth(context, &sick, round.victim).await?;
+        }
         if verdict.tolerance.failures >= Some(1) {
             self.further_failures += 1;
             sick.push(Fault::Killed.inject(context, round.victim).await?);
