@@ -122,11 +122,11 @@ impl Network {
         host.run("tc qdisc del dev eth0 root").map(drop)
     }
 
-    /// Takes `host` off the switch for 0.7 s of every 1.4 s.
-    pub fn flap(&self, host: &Host) -> anyhow::Result<Lasting> {
+    /// Takes `host` off the switch for `outage_s` seconds, puts it back for as long, and repeats that.
+    pub fn flap(&self, host: &Host, outage_s: f32) -> anyhow::Result<Lasting> {
         let commands = ("ip link set $0 nomaster", "ip link set $0 master bridge");
         let spawn = |shell: &mut Command| self.0.switch.inside(|| shell.spawn());
-        Lasting::start(commands, Some((0.7, 0.7)), host.port(), spawn)
+        Lasting::start(commands, Some((outage_s, outage_s)), host.port(), spawn)
     }
 
     /// Sets the MTU of `host` and of the routes to it, as a tunnel does, or restores them.

@@ -44,8 +44,8 @@ pub(super) enum Fault {
     ThinInbound { kbit: u32 },
     /// Packets to the node beyond this rate are dropped, without a queue.
     Policed { kbit: u32 },
-    /// The link is away for 0.7 s of every 1.4 s.
-    Flapping,
+    /// The link is away for this time, and then works for as long.
+    Flapping { outage_ms: u16 },
     /// The node's interface and the routes to it carry 1,220 bytes.
     SmallMtu,
     /// Writes to the disk return only every 0.6 s.
@@ -78,6 +78,19 @@ pub(super) struct Injected {
 }
 
 impl Fault {
+    /// Link whose outages are a little too long for the default profile.
+    pub(super) const FLAPPING: Self = Self::Flapping { outage_ms: 700 };
+
+    /// This fault for nodes whose timeouts are `time_factor` times as long, and which would ride out a shorter outage.
+    pub(super) fn stretched(&self, time_factor: u16) -> Self {
+        match self {
+            Self::Flapping { outage_ms } => Self::Flapping {
+                outage_ms: outage_ms * time_factor,
+            },
+            other => other.clone(),
+        }
+    }
+
     /// Codes of the findings that name the cause correctly. Empty if the cluster may stay healthy, because the node
     /// still serves or heals by itself.
     pub(super) const fn causes(&self) -> &'static [&'static str] {
@@ -148,7 +161,7 @@ impl Fault {
             Self::LossyInbound { percent } => network.lose_inbound(&host, *percent)?,
             Self::ThinInbound { kbit } => network.throttle_inbound(&host, *kbit)?,
             Self::Policed { kbit } => network.police(&host, *kbit)?,
-            Self::Flapping => shell = Some(network.flap(&host)?),
+            Self::Flapping { outage_ms } => shell = Some(network.flap(&host, f32::from(*outage_ms) / 1e3)?),
             Self::SmallMtu => network.set_mtu(&host, Some(1_220))?,
             Self::SlowDisk => shell = Some(host.disk.slow_down()?),
             Self::ReadOnlyDisk => host.disk.refuse_writes()?,

@@ -45,7 +45,7 @@ const FLAPPING_KNOWN_AFTER: Duration = Duration::from_secs(12);
 /// Additional time for the verdict, because all nodes share the cores of one machine.
 const VERDICT_MARGIN: Duration = Duration::from_secs(3);
 /// Factor of all these times while a node has the profile `wan`.
-const WAN_FACTOR: u32 = 3;
+const WAN_FACTOR: u16 = 3;
 /// Time after which the leases that a node with that profile has granted are known to have expired.
 const WAN_LEASE_END: Duration = Duration::from_secs(7);
 
@@ -160,7 +160,7 @@ impl Nemesis {
         round: &Round,
     ) -> anyhow::Result<()> {
         self.disturb(context, round.before).await?;
-        workload.set_time_factor(self.time_factor());
+        workload.set_time_factor(self.time_factor().into());
         let mut links = Vec::new();
         let mut sick = Vec::new();
         let mut healthy = context.harness.ids();
@@ -176,7 +176,8 @@ impl Nemesis {
             }
         }
         for (node, fault) in &round.sick {
-            sick.push(fault.clone().inject(context, *node).await?);
+            let fault = fault.stretched(self.time_factor());
+            sick.push(fault.inject(context, *node).await?);
         }
         let injected = Instant::now();
         for fault in sick.iter().map(|sick| &sick.fault).chain(&round.links) {
@@ -195,7 +196,8 @@ impl Nemesis {
             Box::pin(self.progress_over_tcp(workload))
         )?;
         context.facts.time("over TCP", over_tcp);
-        if verdict.tolerance.failures >= Some(1) && sick.iter().any(|sick| sick.fault == Fault::Flapping) {
+        let flaps = |sick: &Injected| matches!(sick.fault, Fault::Flapping { .. });
+        if verdict.tolerance.failures >= Some(1) && sick.iter().any(flaps) {
             sleep_until(injected + self.scaled(FLAPPING_KNOWN_AFTER)).await;
             verdict = self.truth(context, &sick, round.victim).await?;
         }
@@ -254,10 +256,10 @@ impl Nemesis {
     }
 
     fn scaled(&self, time: Duration) -> Duration {
-        time * self.time_factor()
+        time * self.time_factor().into()
     }
 
-    fn time_factor(&self) -> u32 {
+    fn time_factor(&self) -> u16 {
         if self.wan.is_empty() { 1 } else { WAN_FACTOR }
     }
 

@@ -138,7 +138,7 @@ impl Schedule {
             10 => take(random, &mut vec![Fault::SlowDisk, Fault::ReadOnlyDisk]),
             9 => take(
                 random,
-                &mut vec![Fault::Flapping, Fault::Starved, Fault::SmallMtu],
+                &mut vec![Fault::FLAPPING, Fault::Starved, Fault::SmallMtu],
             ),
             _ => Fault::Delayed {
                 delay_ms: take(random, &mut vec![100, 400]),

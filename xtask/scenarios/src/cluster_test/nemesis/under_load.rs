@@ -63,8 +63,8 @@ fn rows(wanted: &[String]) -> Vec<Row> {
         ("follower's link has 2 Mbit/s", Follower, Fault::Thin { kbit: 2_000 }, thin),
         ("leader's link is policed at 3 Mbit/s", Leader, Fault::Policed { kbit: 3_000 }, thin),
         ("import fills equal links of 20 Mbit/s", All, Fault::Thin { kbit: 20_000 }, &[]),
-        ("follower's link flaps", Follower, Fault::Flapping, &["link-flapping"]),
-        ("leader's link flaps", Leader, Fault::Flapping, &["link-flapping"]),
+        ("follower's link flaps", Follower, Fault::FLAPPING, &["link-flapping"]),
+        ("leader's link flaps", Leader, Fault::FLAPPING, &["link-flapping"]),
         ("leader loses 60 % of what it receives", Leader, Fault::LossyInbound { percent: 60 }, &["link-flapping", "bandwidth-low"]),
         ("leader's syncs take 0.6 s", Leader, Fault::SlowDisk, &["disk-slow"]),
         ("all syncs take 0.6 s", All, Fault::SlowDisk, &["disk-slow"]),
@@ -190,7 +190,7 @@ async fn measure(context: &mut Context<'_>, row: &Row) -> anyhow::Result<Vec<Str
     for (second, (verdict, service)) in (0..).zip(&mut samples) {
         *service = (*service).max(worst_in(second, &writes));
         // The partitions of a flapping leader are unreachable half of the time, so they do not count as prompt.
-        if matches!(row.2, Fault::Flapping) && verdict.as_ref().is_some_and(leads) {
+        if matches!(row.2, Fault::Flapping { .. }) && verdict.as_ref().is_some_and(leads) {
             *service = (*service).max(Service::Slow);
         }
     }
