@@ -279,12 +279,8 @@ impl Controller<'_> {
             finalized.get(RIVVEN_FEATURE).filter(|level| **level >= 2)?;
         }
         let shortest_ms = lease::shortest_ms(self.context.config.election_timeout_ms.end);
-        // A distant node needs a lease of two round trips, which is four times this value.
-        let round_trips = state
-            .map()
-            .nodes()
-            .map(|node| self.context.round_trip(node.id()) / 2);
-        let answered = round_trips.fold(answered, Duration::max);
+        let round_trips = state.map().nodes().map(|node| self.context.round_trip(node.id()));
+        leases.set_round_trip(round_trips.max().unwrap_or_default());
         leases.decide(state.map(), shortest_ms, (answered, Instant::now()))
     }
 

@@ -13,6 +13,12 @@ const MAX_SLOW: u32 = 10;
 /// Weight of an answer that takes more than half of the lease.
 const VERY_SLOW: u32 = 4;
 
+/// Interval at which a long round trip counts as a slow answer.
+///
+/// The controller decides many times a second after a fault. If each decision counted, the lease would double just when
+/// the partitions of the distant node fail over, and delay that.
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Longest lease that a slow quorum gets, in ms.
 const MAX_DOUBLED_MS: u64 = 4 * LEADER_LEASE_MS;
 
@@ -39,9 +45,18 @@ pub(crate) struct LeaseKeeper {
     fast: u32,
     /// Time at which the lease was last too short, or of the first call.
     calm_since: Option<Instant>,
+    /// Longest round trip from the controller to a node.
+    round_trip: Duration,
+    /// Time at which the round trip last counted as a slow answer.
+    round_trip_counted: Option<Instant>,
 }
 
 impl LeaseKeeper {
+    /// Sets the longest round trip from the controller to a node, for the next decisions.
+    pub(crate) const fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
+    }
+
     /// Next change of the lease, if one is due. `answered` is the time that a quorum took to confirm this controller,
     /// and `now` a time after `map` was read.
     pub(crate) fn decide(
@@ -74,8 +89,9 @@ impl LeaseKeeper {
         let current = Duration::from_millis(current_ms);
         let default_ms = LEADER_LEASE_MS.max(shortest_ms);
         let is_first = self.calm_since.is_none();
-        let calm_since = self.calm_since.get_or_insert(now);
-        self.fast = if answered * 16 < current {
+        let calm_since = *self.calm_since.get_or_insert(now);
+        let latency = answered.max(self.round_trip_as_answer());
+        self.fast = if latency * 16 < current {
             self.fast.saturating_add(1)
         } else {
             0
@@ -83,23 +99,47 @@ impl LeaseKeeper {
         // An earlier controller may also have had a longer election timeout.
         if current_ms > default_ms && self.fast >= if is_first { 1 } else { MIN_FAST } {
             self.slow = 0;
-            return shortest_ms.max((answered * 8).as_millis().try_into().unwrap_or(current_ms));
+            return shortest_ms.max((latency * 8).as_millis().try_into().unwrap_or(current_ms));
         }
-        // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
-        self.slow = match answered {
-            _ if answered * 2 > current => self.slow + VERY_SLOW,
-            _ if answered * 4 > current => self.slow + 1,
-            _ => self.slow.saturating_sub(1),
-        };
+        self.count_slow(current, answered, now);
         if self.slow >= MAX_SLOW {
             self.slow = 0;
-            *calm_since = now;
+            self.calm_since = Some(now);
             return current_ms.saturating_mul(2).min(MAX_DOUBLED_MS.max(shortest_ms));
         }
-        if now - *calm_since > CALM {
+        if now - calm_since > CALM {
             return shortest_ms;
         }
         current_ms.max(shortest_ms)
+    }
+
+    /// Counts the answer of a quorum, and the round trip if it is due.
+    fn count_slow(&mut self, lease: Duration, answered: Duration, now: Instant) {
+        // A partition leader needs a round trip to the controller besides, and two renewals may follow each other.
+        let weight = |latency: Duration| match latency {
+            _ if latency * 2 > lease => VERY_SLOW,
+            _ if latency * 4 > lease => 1,
+            _ => 0,
+        };
+        let of_answer = weight(answered);
+        let of_round_trip = weight(self.round_trip_as_answer());
+        let is_due = self
+            .round_trip_counted
+            .is_none_or(|counted| now - counted >= ROUND_TRIP_INTERVAL);
+        if of_round_trip > of_answer && is_due {
+            self.round_trip_counted = Some(now);
+            self.slow += of_round_trip;
+        } else if of_round_trip > 0 || of_answer > 0 {
+            self.slow += of_answer;
+        } else {
+            self.slow = self.slow.saturating_sub(1);
+        }
+    }
+
+    /// Latency of an answer that needs as long a lease as the most distant node. That node needs a lease of two round
+    /// trips, and an answer one of four times its latency.
+    fn round_trip_as_answer(&self) -> Duration {
+        self.round_trip / 2
     }
 }
 
@@ -211,6 +251,18 @@ mod tests {
         assert_eq!(leases(3, ms(200)), 750);
         assert_eq!(leases(600, FAST), 750);
         assert_eq!(leases(1, FAST), 375);
+    }
+
+    #[test]
+    fn a_distant_node_doubles_the_lease_after_nine_seconds_however_often_the_controller_decides() {
+        for interval_ms in [10, 1_000] {
+            let mut world = world();
+            world.after(ms(0), FAST);
+            world.keeper.set_round_trip(ms(250));
+            let is_doubled = |_: &u64| world.after(ms(interval_ms), FAST).0 == 750;
+            let earlier_decisions = (0..10_000).find(is_doubled).unwrap();
+            assert_eq!(earlier_decisions * interval_ms, 9_000);
+        }
     }
 
     #[test]
