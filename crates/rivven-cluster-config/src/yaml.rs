@@ -3,5 +3,6 @@
 pub(super) mod document;
 mod remedies;
 mod syntax;
+mod tags;
 mod types;
 pub(super) mod value;

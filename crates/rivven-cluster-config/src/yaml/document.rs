@@ -6,7 +6,7 @@ use encoding_rs::Encoding;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{DuplicateKeyPolicy, Spanned};
 
-use super::syntax;
+use super::{syntax, tags::with_standard_tags};
 use crate::{
     ConfigError, ConfigErrorKind,
     error::origin::{File, Origin},
@@ -63,17 +63,19 @@ impl Document {
     pub(crate) fn parse(text: &str, origin: &str) -> Result<Self, ConfigError> {
         let file = Arc::new(File {
             name: origin.to_owned(),
-            text: text.to_owned(),
+            text: with_standard_tags(text),
         });
         // The parser passes duplicate keys through; the reader reports them with both positions.
         let options = serde_saphyr::options! {
             duplicate_keys: DuplicateKeyPolicy::PassThrough,
             with_snippet: false,
             strict_booleans: true,
+            // `0X1F` is a text in the configurations of releases up to 0.1.4.
+            lowercase_radix_prefixes_only: true,
         };
         // Templates may leave a line `---` at the end; it begins an empty document, which is skipped.
         let documents: Result<Vec<Spanned<Tree>>, _> =
-            serde_saphyr::from_multiple_with_options(text, options);
+            serde_saphyr::from_multiple_with_options(&file.text, options);
         let mut documents = documents
             .map_err(|error| syntax::explain(&error, &file))?
             .into_iter();
