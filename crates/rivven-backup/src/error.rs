@@ -41,8 +41,8 @@ pub enum ArchiveError {
     },
     /// Nothing proves the origin of a backup, or of some of its records.
     #[error(
-        "{}: {cause}, as when a release before 0.1.5 has saved it; leave out --ca if you trust the files, and save into a new \
-         directory to get a signed backup", path.display()
+        "{}: {cause}, as when a release before 0.1.5 has saved it; leave out --ca if you trust the files. The next backup \
+         signs all records, if a second copy of them takes at most half of the free space", path.display()
     )]
     NotSigned {
         /// Path of the file or directory, or name of the stream.
