@@ -20,6 +20,7 @@ use std::{
 
 use rivven_cluster::{
     Cluster, ClusterConfig, ProblemKind, StartError, WeakCluster,
+    advice::shell_quoted,
     lifecycle::{BackupKind, BackupNote, BackupSeries},
     services::{Service, ServiceBudget, ServiceFinding, ServiceReport},
     unix_ms,
@@ -80,7 +81,8 @@ pub fn schedule(cluster: &Cluster, config: &ClusterConfig) -> Result<(), StartEr
             kv: cluster.kv(),
         };
         let failures = Arc::clone(&failures);
-        let report = move |failure| *lock(&failures.copy) = failure;
+        let finding = |message| ServiceFinding::of(ProblemKind::BackupCopyFailed, message);
+        let report = move |failure: Option<String>| *lock(&failures.copy) = failure.map(finding);
         cluster.tasks().spawn(copier.run(saved, report));
     }
     let schedule = Schedule {
@@ -123,6 +125,7 @@ impl Schedule {
             .max();
         let mut found_s = before_start.complete_s();
         let mut rounds = Rounds::new(self.interval, before_start);
+        let mut failure = None;
         loop {
             sleep(CHECK_INTERVAL).await;
             let status = self.cluster.upgrade()?.status();
@@ -146,13 +149,16 @@ impl Schedule {
             let due = rounds.poll_due(keys, Instant::now(), unix_ms());
             if let Some(round) = due.filter(|_| self.note.is_some()) {
                 let saved_before = round.saved.len();
-                let failure = Box::pin(self.save(&mut round.saved)).await.err();
+                failure = Box::pin(self.save(&mut round.saved)).await.err();
+                if let Some(error) = &failure {
+                    tracing::warn!(error = ?error.to_string(), "the records are not saved");
+                }
                 round.failed_at = failure.is_some().then(Instant::now);
                 if round.saved.len() > saved_before {
                     records_s = Some(unix_ms() / 1_000);
                 }
-                *lock(&self.failures.records) = failure.as_ref().map(describe_failure);
             }
+            *lock(&self.failures.records) = failure.as_ref().and_then(|error| finding(error, keys));
             let newest_s = keys.taken_s.max(incomplete_s).max(records_s);
             self.saves
                 .send_if_modified(|known| std::mem::replace(known, newest_s) != newest_s);
@@ -212,14 +218,23 @@ impl Schedule {
     }
 }
 
-fn describe_failure(error: &ArchiveError) -> String {
-    let alternative = match error {
+/// Finding about a failed backup of records; `None` if the finding about the backup of the keys has the same cause.
+fn finding(error: &ArchiveError, keys: KeysBackup) -> Option<ServiceFinding> {
+    let message = format!("scheduled backup of records: it failed, and is repeated every minute: {error}");
+    let mut finding = ServiceFinding::of(ProblemKind::BackupFailed, message);
+    match error {
+        // Both backups need the same volume, and a quorum.
+        ArchiveError::Io { .. } | ArchiveError::Groups(_) if keys.has_failed => return None,
         ArchiveError::Log { cause, .. } if matches!(**cause, LogError::NotStored) => {
-            ". If this cluster is to store no records, remove `backup.records`"
+            finding.message += ". If this cluster is to store no records, remove `backup.records`";
+            finding.command = Some("rivven-node config check FILE".to_owned());
         }
-        _ => "",
-    };
-    format!("scheduled backup of records: it failed, and is repeated every minute: {error}{alternative}")
+        ArchiveError::Log { topic, .. } | ArchiveError::Changed { topic, .. } => {
+            finding.command = Some(format!("rivven-node topic describe {}", shell_quoted(topic)));
+        }
+        _ => {}
+    }
+    Some(finding)
 }
 
 /// Newest backup of records at the start of the node.
@@ -332,11 +347,11 @@ impl Rounds {
     }
 }
 
-/// Error messages of the last attempts; `None` for one that has succeeded.
+/// Findings about the last attempts; `None` for one that has succeeded.
 #[derive(Default)]
 struct LastFailures {
-    records: Mutex<Option<String>>,
-    copy: Mutex<Option<String>>,
+    records: Mutex<Option<ServiceFinding>>,
+    copy: Mutex<Option<ServiceFinding>>,
 }
 
 impl Service for LastFailures {
@@ -352,13 +367,8 @@ impl Service for LastFailures {
 
     fn report(&self) -> ServiceReport {
         let mut report = ServiceReport::default();
-        for (kind, failure) in [
-            (ProblemKind::BackupFailed, &self.records),
-            (ProblemKind::BackupCopyFailed, &self.copy),
-        ] {
-            let finding = |message| ServiceFinding::of(kind, message);
-            report.findings.extend(lock(failure).clone().map(finding));
-        }
+        report.findings.extend(lock(&self.records).clone());
+        report.findings.extend(lock(&self.copy).clone());
         report
     }
 }

@@ -206,6 +206,26 @@ fn a_recovered_node_is_to_be_reset_before_it_starts_beside_the_old_history() {
 }
 
 #[test]
+fn the_command_of_a_service_is_not_advised_for_another_problem_with_the_same_code() {
+    let mut survey = healthy();
+    survey.report_problem(1, "backup-failed", "a state has failed");
+    survey.report_problem(1, "backup-failed", "a topic has failed");
+    let of_service = HealthFinding {
+        code: "backup-failed".into(),
+        message: "a topic has failed".into(),
+        command: "rivven-node topic describe orders".into(),
+        ..HealthFinding::default()
+    };
+    survey.change(1, |report| report.service_findings.push(of_service.clone()));
+    let findings = judge(&survey, NOW_S).findings;
+    assert_eq!(findings.len(), 2, "{findings:?}");
+    for found in &findings {
+        let has_its_command = found.command == of_service.command;
+        assert_eq!(has_its_command, found.message == of_service.message, "{found:?}");
+    }
+}
+
+#[test]
 fn a_healthy_cluster_says_what_it_survives() {
     check(
         |_| {},

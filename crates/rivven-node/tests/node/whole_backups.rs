@@ -427,6 +427,48 @@ async fn backups_that_have_vanished_are_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_cause_of_a_failed_schedule_is_one_finding_with_its_own_command() {
+    let mut site = Site::start(Shell::prepare(1)).await;
+    let dir = site.path("saved");
+    let failures = async |site: &Site| {
+        let mut findings = site.0.0.node(1)?.client().health().await?.findings;
+        findings.retain(|finding| finding.code == "backup-failed");
+        anyhow::Ok(findings)
+    };
+
+    // The directory is missing, so the keys and the records fail for one reason.
+    let schedule = |config: &mut ClusterConfig| {
+        config.backup.dir = Some(dir.clone());
+        config.backup.records = Some(true);
+        Ok(())
+    };
+    site.0.0.configure(1, schedule).unwrap();
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    site.start_nodes(&[1]).await;
+    logged(site.0.0.node(1).unwrap(), "the records are not saved").await;
+    let findings = failures(&site).await.unwrap();
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert!(findings[0].command.starts_with("mkdir"), "{findings:?}");
+
+    // The directory works, but the node stores no records.
+    fs::create_dir(&dir).unwrap();
+    let store_nothing = |config: &mut ClusterConfig| {
+        config.records.enabled = Some(false);
+        Ok(())
+    };
+    site.0.0.configure(1, store_nothing).unwrap();
+    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+    site.start_nodes(&[1]).await;
+    until("the finding leads to the configuration", async || {
+        let findings = failures(&site).await?;
+        let commands = Vec::from_iter(findings.iter().map(|finding| &finding.command));
+        ensure!(commands == ["rivven-node config check FILE"], "{findings:?}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_children_of_the_copy_program_end_with_the_node() {
     let harness = with_copy_program("sleep 100 &\necho $! >\"$1/../child\"\nwait");
     let mut site = Site::start(harness).await;

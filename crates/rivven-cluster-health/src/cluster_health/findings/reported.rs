@@ -4,7 +4,7 @@ use rivven_cluster_runtime::{Action, ActionKind, BackupNote, HealthState, Proble
 use rivven_types::NodeId;
 
 use crate::{
-    cluster_health::{HealthFinding, HealthProblem, survey::Survey},
+    cluster_health::{HealthFinding, HealthProblem, report::NodeReport, survey::Survey},
     node_health::shell_quoted,
 };
 
@@ -73,13 +73,7 @@ pub(super) fn of(survey: &Survey) -> Vec<HealthFinding> {
 
 fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFinding {
     let show_node = |finding: HealthFinding| finding.command(SHOW_NODE).run_on(survey.machine(node));
-    // A service may report a code several times, and may have changed its message since the problem was taken.
-    let of_services = survey
-        .report(node)
-        .into_iter()
-        .flat_map(|report| &report.service_findings);
-    let of_services = of_services.filter(|found| found.code == problem.code);
-    let of_service = of_services.max_by_key(|found| found.message == problem.message);
+    let of_service = survey.report(node).and_then(|report| details_of(report, problem));
     let causes = survey.report(node).map(|report| &report.causes);
     let finding = match problem.kind() {
         // A node that goes on may be the intact one, and must not be replaced.
@@ -118,6 +112,20 @@ fn finding(survey: &Survey, node: NodeId, problem: &HealthProblem) -> HealthFind
     };
     let title = format!("node {node}: {}", finding.title);
     finding.title(title).message(&problem.message)
+}
+
+/// Finding of a service from which `problem` was made.
+///
+/// A node may report a code several times, and a service may have changed its message since the problem was taken. So
+/// a finding with another message counts too, unless that is the message of another problem.
+fn details_of<'a>(report: &'a NodeReport, problem: &HealthProblem) -> Option<&'a HealthFinding> {
+    let mut same_code = report
+        .service_findings
+        .iter()
+        .filter(|found| found.code == problem.code);
+    let is_reported = |message: &String| report.problems.iter().any(|other| other.message == *message);
+    let same_message = same_code.clone().find(|found| found.message == problem.message);
+    same_message.or_else(|| same_code.rfind(|found| !is_reported(&found.message)))
 }
 
 /// Takes the command and the actions that a service has set. Only the service knows their arguments.
