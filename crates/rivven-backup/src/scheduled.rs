@@ -372,3 +372,36 @@ impl Service for LastFailures {
         report
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_a_topic_has_its_own_command_even_while_the_keys_fail() {
+        let keys = KeysBackup {
+            taken_s: None,
+            has_failed: true,
+        };
+        let command = |error| finding(&error, keys).unwrap().command.unwrap();
+        let changed = ArchiveError::Changed {
+            topic: "orders".to_owned(),
+            partition: 0,
+        };
+        assert_eq!(command(changed), "rivven-node topic describe orders");
+        let not_stored = ArchiveError::log("orders")(LogError::NotStored);
+        assert_eq!(command(not_stored), "rivven-node config check FILE");
+    }
+
+    #[test]
+    fn a_failure_of_the_volume_is_reported_unless_the_keys_fail_too() {
+        let error = ArchiveError::io("saved".as_ref())(std::io::ErrorKind::StorageFull.into());
+        for has_failed in [false, true] {
+            let keys = KeysBackup {
+                taken_s: None,
+                has_failed,
+            };
+            assert_eq!(finding(&error, keys).is_none(), has_failed);
+        }
+    }
+}

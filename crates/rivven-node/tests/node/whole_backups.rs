@@ -427,16 +427,9 @@ async fn backups_that_have_vanished_are_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_cause_of_a_failed_schedule_is_one_finding_with_its_own_command() {
+async fn a_missing_directory_is_one_finding_although_keys_and_records_fail() {
     let mut site = Site::start(Shell::prepare(1)).await;
-    let dir = site.path("saved");
-    let failures = async |site: &Site| {
-        let mut findings = site.0.0.node(1)?.client().health().await?.findings;
-        findings.retain(|finding| finding.code == "backup-failed");
-        anyhow::Ok(findings)
-    };
-
-    // The directory is missing, so the keys and the records fail for one reason.
+    let dir = site.path("missing");
     let schedule = |config: &mut ClusterConfig| {
         config.backup.dir = Some(dir.clone());
         config.backup.records = Some(true);
@@ -445,27 +438,13 @@ async fn each_cause_of_a_failed_schedule_is_one_finding_with_its_own_command() {
     site.0.0.configure(1, schedule).unwrap();
     site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
     site.start_nodes(&[1]).await;
-    logged(site.0.0.node(1).unwrap(), "the records are not saved").await;
-    let findings = failures(&site).await.unwrap();
+    let node = site.0.0.node(1).unwrap();
+    logged(node, "the records are not saved").await;
+
+    let mut findings = node.client().health().await.unwrap().findings;
+    findings.retain(|finding| finding.code == "backup-failed");
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert!(findings[0].command.starts_with("mkdir"), "{findings:?}");
-
-    // The directory works, but the node stores no records.
-    fs::create_dir(&dir).unwrap();
-    let store_nothing = |config: &mut ClusterConfig| {
-        config.records.enabled = Some(false);
-        Ok(())
-    };
-    site.0.0.configure(1, store_nothing).unwrap();
-    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
-    site.start_nodes(&[1]).await;
-    until("the finding leads to the configuration", async || {
-        let findings = failures(&site).await?;
-        let commands = Vec::from_iter(findings.iter().map(|finding| &finding.command));
-        ensure!(commands == ["rivven-node config check FILE"], "{findings:?}");
-        Ok(())
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
