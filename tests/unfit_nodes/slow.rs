@@ -183,6 +183,31 @@ fn a_node_whose_link_flaps_gives_way() {
 }
 
 #[test]
+fn a_follower_whose_link_flaps_is_named_while_the_leaders_link_is_full() {
+    rivven_sim::run(0..2, |world| async move {
+        let sim = FitnessSimulation::start(world, 3).await;
+        let roles = sim.roles();
+        let sick = roles[2];
+        let failed = AtomicU32::new(0);
+        sim.world.network().default_link(thin(125_000));
+        let flap = async {
+            loop {
+                sim.ids().for_each(|other| sim.cut(sick, other));
+                sleep(ms(700)).await;
+                sim.world.network().heal();
+                sleep(ms(700)).await;
+            }
+        };
+        let check = async {
+            says(&sim, roles[1], ("link-full", roles[0]), 20_000).await;
+            let named = says(&sim, roles[1], ("link-flapping", sick), 12_000);
+            assert_eq!(during(flap, named).await.tolerance.failures, Some(0));
+        };
+        during(load(&sim, &roles[..1], (50_000, 100), &failed), check).await;
+    });
+}
+
+#[test]
 fn a_leader_that_loses_most_answers_gives_way_and_no_follower_is_blamed() {
     rivven_sim::run(0..4, |world| async move {
         let sim = FitnessSimulation::start(world, 5).await;

@@ -99,7 +99,7 @@ impl Seen {
 /// | a node is silent while some follower answers | that node |
 /// | no follower answers | the controller |
 /// | most voters have had a gap within [`MIN_CALM`] | the controller, except for nodes that are avoided already |
-/// | the controller's link is full | nobody, except for a single follower that is known to flap |
+/// | the controller's link is full, and several followers have had a gap within [`MIN_CALM`] | nobody |
 /// | the controller's link is much slower than the others | nobody |
 ///
 /// A link that loses most packets seldom causes an outage, because some answer soon gets through. It causes many short
@@ -199,7 +199,7 @@ impl Ranking {
             .filter(|voter| **voter != local && seen.get(voter).is_some_and(|seen| seen.answers))
             .count();
         let own_link = OwnLink::of(seen.get(&local));
-        let at_most_one_follower_has_gap = self.followers_with_gap(voters) <= 1;
+        let several_followers_have_gaps = self.followers_with_gap(voters) > 1;
         let is_first_observation = self.nodes.is_empty();
 
         let mut ended_outages = Vec::new();
@@ -211,10 +211,9 @@ impl Ranking {
             // then say nothing about the other nodes, so do not count outages against those nodes.
             let is_excused = match own_link {
                 OwnLink::Free => false,
-                // The controller's link is saturated, so blame no node for its outages. The exception is a follower
-                // that is already known to flap while all other followers answer in time. The answers of the others
-                // show that the saturated link is not the cause.
-                OwnLink::Full => !(at_most_one_follower_has_gap && !is_controller && history.flaps(now)),
+                // A saturated link delays the answers of all followers. If only one follower misses answers, that link
+                // is not the cause.
+                OwnLink::Full => is_controller || several_followers_have_gaps,
                 OwnLink::Slow => true,
             };
             if is_excused {

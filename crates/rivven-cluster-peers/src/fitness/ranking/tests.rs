@@ -190,12 +190,14 @@ fn a_controller_with_a_full_link_blames_no_follower_for_late_heartbeats() {
 }
 
 #[test]
-fn a_link_that_becomes_full_does_not_excuse_the_one_follower_that_flapped_before() {
+fn a_full_link_does_not_excuse_the_only_follower_with_outages() {
     let flaps = Flaps(500, 1_400);
     let before = (6, [Well, flaps, Well]);
     let full = (30, [Full, flaps, Well]);
     assert_eq!(after(&[before, full]), (vec![(2, Flapping)], vec![2]));
-    assert_eq!(after(&[full]), (vec![], vec![]));
+    assert_eq!(after(&[(6, [Full, flaps, Well])]), (vec![(2, Flapping)], vec![2]));
+    let in_turn = [Full, flaps, Flaps(500, 1_900)];
+    assert_eq!(after(&[(300, in_turn)]), (vec![], vec![]));
     assert_eq!(after(&[before, (9, [Full, flaps, flaps])]), (vec![], vec![]));
 }
 
