@@ -218,7 +218,7 @@ impl Schedule {
     }
 }
 
-/// Finding about a failed backup of records; `None` if the finding about the backup of the keys has the same cause.
+/// Finding about a failed backup of records; `None` if the finding about the keys probably has the same cause.
 fn finding(error: &ArchiveError, keys: KeysBackup) -> Option<ServiceFinding> {
     let message = format!("scheduled backup of records: it failed, and is repeated every minute: {error}");
     let mut finding = ServiceFinding::of(ProblemKind::BackupFailed, message);

@@ -25,6 +25,19 @@ impl Site {
         command
     }
 
+    /// Restarts node 1 with scheduled backups of keys and records into the directory `name`.
+    async fn restart_with_schedule(&mut self, name: &str) {
+        let dir = self.path(name);
+        let schedule = |config: &mut ClusterConfig| {
+            config.backup.dir = Some(dir.clone());
+            config.backup.records = Some(true);
+            Ok(())
+        };
+        self.0.0.configure(1, schedule).unwrap();
+        self.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
+        self.start_nodes(&[1]).await;
+    }
+
     /// Restores the keys into node 1, after its disk was lost.
     fn restore_keys(&mut self) -> String {
         self.restore_keys_with("")
@@ -270,15 +283,7 @@ async fn a_restore_names_the_records_that_only_another_schedule_has() {
     let mut site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..20);
     fs::create_dir(site.path("saved")).unwrap();
-    let dir = site.path("saved");
-    let schedule = |config: &mut ClusterConfig| {
-        config.backup.dir = Some(dir.clone());
-        config.backup.records = Some(true);
-        Ok(())
-    };
-    site.0.0.configure(1, schedule).unwrap();
-    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
-    site.start_nodes(&[1]).await;
+    site.restart_with_schedule("saved").await;
     logged(site.0.0.node(1).unwrap(), "records saved").await;
     site.run("topic trim orders --before latest");
     site.run("backup save saved");
@@ -335,19 +340,10 @@ async fn a_restored_cluster_does_not_lead_to_a_directory_with_older_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_tells_the_cluster_of_backups_that_it_has_forgotten() {
-    let harness = Shell::prepare(1);
-    let dir = harness.dir().join("saved");
-    fs::create_dir(&dir).unwrap();
-    let schedule = |config: &mut ClusterConfig| {
-        config.backup.dir = Some(dir.clone());
-        config.backup.records = Some(true);
-        Ok(())
-    };
-    let mut site = Site::start(harness).await;
+    let mut site = Site::start(Shell::prepare(1)).await;
     site.produce("orders", 0..2);
-    site.0.0.configure(1, schedule).unwrap();
-    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
-    site.start_nodes(&[1]).await;
+    fs::create_dir(site.path("saved")).unwrap();
+    site.restart_with_schedule("saved").await;
     logged(site.0.0.node(1).unwrap(), "records saved").await;
 
     // No backup has the note about itself.
@@ -429,15 +425,7 @@ async fn backups_that_have_vanished_are_noticed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_directory_is_one_finding_although_keys_and_records_fail() {
     let mut site = Site::start(Shell::prepare(1)).await;
-    let dir = site.path("missing");
-    let schedule = |config: &mut ClusterConfig| {
-        config.backup.dir = Some(dir.clone());
-        config.backup.records = Some(true);
-        Ok(())
-    };
-    site.0.0.configure(1, schedule).unwrap();
-    site.0.0.node_mut(1).unwrap().terminate(LIMIT).await.unwrap();
-    site.start_nodes(&[1]).await;
+    site.restart_with_schedule("missing").await;
     let node = site.0.0.node(1).unwrap();
     logged(node, "the records are not saved").await;
 
