@@ -30,12 +30,40 @@ pub(crate) struct Summary {
     pub(crate) keys: u64,
 }
 
-/// Identity and size of a cluster. `summary` holds the size. It may be `None`, because nodes of earlier releases do not
-/// report it.
+/// What a node has reported about its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reported {
+    Summary(Summary),
+    /// Raft has not started on the node, so the node knows neither the members nor a leader yet.
+    Starting,
+    /// The node runs an earlier release, which reports no [`Summary`].
+    Nothing,
+}
+
+impl Reported {
+    /// Interprets the answer of a node. `is_started` says whether Raft runs on that node.
+    pub(crate) const fn of(summary: Option<Summary>, is_started: bool) -> Self {
+        match summary {
+            Some(summary) => Self::Summary(summary),
+            None if is_started => Self::Nothing,
+            None => Self::Starting,
+        }
+    }
+
+    const fn lacks_leader(self) -> bool {
+        match self {
+            Self::Summary(summary) => !summary.has_leader,
+            Self::Starting => true,
+            Self::Nothing => false,
+        }
+    }
+}
+
+/// Identity and size of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct History {
     pub(crate) id: FoundingId,
-    pub(crate) summary: Option<Summary>,
+    pub(crate) reported: Reported,
 }
 
 impl History {
@@ -45,15 +73,18 @@ impl History {
         // A cluster's id includes the time at which the cluster was created. If an earlier release created the cluster,
         // the id lacks that time, and the cluster counts as older than any cluster whose id has a time.
         let age = |history: &Self| Reverse((history.id.unix_ms(), history.id.0));
-        match (self.summary, other.summary) {
-            (Some(mine), Some(theirs)) => {
+        let Reported::Summary(mine) = self.reported else {
+            return false;
+        };
+        match other.reported {
+            Reported::Summary(theirs) => {
                 theirs.has_leader && (mine.members, age(self)) < (theirs.members, age(other))
             }
+            Reported::Starting => false,
             // The other cluster has not reported its size, so it may be just one leftover node. Such a node must not
             // stop a larger cluster. This cluster therefore stops serving only if it is a single node too, and is the
             // newer of the two clusters.
-            (Some(mine), None) => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
-            (None, _) => false,
+            Reported::Nothing => mine.members == 1 && self.id.unix_ms() > other.id.unix_ms(),
         }
     }
 
@@ -62,15 +93,13 @@ impl History {
             Some(at_ms) => format!("founded {} ago", span(now_ms.saturating_sub(at_ms) / 1000)),
             None => "founded by an earlier release".to_owned(),
         };
-        let size = self.summary.map_or_else(
-            || "size unknown".to_owned(),
-            |summary| {
-                format!(
-                    "members: {}, keys: {}, log entries: {}",
-                    summary.members, summary.keys, summary.entries
-                )
-            },
-        );
+        let size = match self.reported {
+            Reported::Summary(summary) => format!(
+                "members: {}, keys: {}, log entries: {}",
+                summary.members, summary.keys, summary.entries
+            ),
+            Reported::Starting | Reported::Nothing => "size unknown".to_owned(),
+        };
         format!("founding {} ({age}, {size})", self.id)
     }
 }
@@ -138,7 +167,7 @@ impl Rivals {
         let Some(rival) = self.running.get_mut(&peer).filter(|rival| rival.id == theirs.id) else {
             return;
         };
-        let is_electing = theirs.summary.is_some_and(|summary| !summary.has_leader);
+        let is_electing = theirs.reported.lacks_leader();
         rival.outranked = match mine.gives_way_to(&theirs) {
             true => Some(now),
             false => rival
@@ -226,7 +255,58 @@ mod tests {
             entries: 0,
             keys: 0,
         });
-        History { id, summary }
+        let reported = Reported::of(summary, true);
+        History { id, reported }
+    }
+
+    /// Cluster of one node, which has met node 3 of an older cluster.
+    struct Meeting {
+        rivals: Rivals,
+        older: Founding,
+        began: Instant,
+    }
+
+    impl Meeting {
+        fn new() -> Self {
+            Self {
+                rivals: Rivals::default(),
+                older: Founding::new(FoundingId::at(1, [255; 16]), BTreeMap::new()),
+                began: Instant::now(),
+            }
+        }
+
+        /// Whether the single node gives way once node 3 has answered with `reported`, at the time `after`.
+        fn gives_way(&mut self, after: Duration, reported: Reported) -> bool {
+            let now = self.began + after;
+            let mine = history(Some(2), Some((1, true)));
+            let theirs = History {
+                id: self.older.id,
+                reported,
+            };
+            self.rivals.note(3, Some(&self.older), now);
+            self.rivals.compare((1, mine), (3, theirs), (now, 0));
+            self.rivals.gives_way().is_some()
+        }
+    }
+
+    fn three_members(has_leader: bool) -> Reported {
+        history(Some(1), Some((3, has_leader))).reported
+    }
+
+    #[test]
+    fn a_leftover_node_that_is_still_starting_stops_no_cluster() {
+        let mut meeting = Meeting::new();
+        assert!(!meeting.gives_way(Duration::ZERO, Reported::of(None, false)));
+        assert!(!meeting.gives_way(Duration::from_secs(1), three_members(false)));
+    }
+
+    #[test]
+    fn a_cluster_gives_way_during_a_restart_in_the_other_cluster_but_not_for_ever() {
+        let mut meeting = Meeting::new();
+        let starting = Reported::of(None, false);
+        assert!(meeting.gives_way(Duration::ZERO, three_members(true)));
+        assert!(meeting.gives_way(Duration::from_secs(1), starting));
+        assert!(!meeting.gives_way(STOPPED_AFTER, starting));
     }
 
     #[test]

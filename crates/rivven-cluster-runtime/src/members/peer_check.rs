@@ -33,7 +33,7 @@ use crate::{
     context::Context,
     founding::{
         Founders, FoundingId, Introduce, MAX_MESSAGE, Starts, View,
-        rival::{History, Summary, TOLD_FOR},
+        rival::{History, Reported, Summary, TOLD_FOR},
     },
     raft_handle::RaftHandle,
 };
@@ -174,7 +174,7 @@ impl PeerCheck {
         let raft = upgrade(&self.raft)?;
         let mine = History {
             id: self.founders.accepted()?.id,
-            summary: self.summary(),
+            reported: self.summary().map_or(Reported::Starting, Reported::Summary),
         };
         let comparison = self.founders.compare_histories(mine, node, theirs)?;
         // Tell the leader that the other cluster takes precedence. Only the leader can refuse all writes. It may not
@@ -369,7 +369,7 @@ impl PeerCheck {
         let id = self.learn(peer, &theirs);
         Ok(id.map(|id| History {
             id,
-            summary: theirs.summary,
+            reported: Reported::of(theirs.summary, theirs.is_started),
         }))
     }
 
