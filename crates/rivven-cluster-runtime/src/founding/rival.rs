@@ -30,7 +30,7 @@ pub(crate) struct Summary {
     pub(crate) keys: u64,
 }
 
-/// What a node has reported about its cluster.
+/// A node's report of the size of its cluster, or the reason why the node has reported none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reported {
     Summary(Summary),
