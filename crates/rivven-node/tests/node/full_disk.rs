@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use self::volume::{VOLUME_MIB, Volume};
+use self::volume::Volume;
 use crate::{
     streams::Shell,
     support::{LIMIT, prints, set_ulimit, until},
@@ -19,10 +19,10 @@ use crate::{
 const FREED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Starts nodes whose data directories are volumes, and fills these with the topic `logs`.
-async fn filled(nodes: u64, topic: &str) -> Option<(Shell, Vec<Volume>)> {
+async fn filled(nodes: u64, volume_mib: u64, topic: &str) -> Option<(Shell, Vec<Volume>)> {
     let harness = Shell::prepare(nodes);
     let Some(volumes) = (1..=nodes)
-        .map(|_| Volume::mount(harness.dir()))
+        .map(|_| Volume::mount(harness.dir(), volume_mib))
         .collect::<Option<Vec<_>>>()
     else {
         eprintln!("skipped: this system allows no mount of a small file system");
@@ -70,7 +70,11 @@ async fn frees(volume: &Volume, mib: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_leave_room_for_keys_and_the_command_of_the_status_ends_a_full_disk() {
-    let Some((mut shell, volumes)) = filled(3, "--partitions 3 --set min-in-sync-replicas=2").await else {
+    // Replicas keep whole batches, and may exceed their retention size, so the advice is only sure to free a tenth of
+    // the store. The store gets a quarter of the volume. At this size, that tenth is over 2 MiB and one batch.
+    const VOLUME_MIB: u64 = 128;
+    let topic = "--partitions 3 --set min-in-sync-replicas=2";
+    let Some((mut shell, volumes)) = filled(3, VOLUME_MIB, topic).await else {
         return;
     };
     let free: Vec<u64> = volumes.iter().map(Volume::free_mib).collect();
@@ -111,7 +115,7 @@ async fn records_leave_room_for_keys_and_the_command_of_the_status_ends_a_full_d
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_goes_on_starts_and_frees_space_although_another_program_takes_every_byte() {
-    let Some((mut shell, volumes)) = filled(1, "--partitions 3 --replication-factor 1").await else {
+    let Some((mut shell, volumes)) = filled(1, 48, "--partitions 3 --replication-factor 1").await else {
         return;
     };
     let volume = &volumes[0];

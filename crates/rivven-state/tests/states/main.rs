@@ -258,7 +258,7 @@ fn the_encoding_of_the_ledger_is_pinned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_leave_the_reserve_of_the_disk_to_keys_and_go_on_once_there_is_room() {
     let rig = Rig::new(1);
-    let Some(volume) = volume::Volume::mount(rig.path()) else {
+    let Some(volume) = volume::Volume::mount(rig.path(), 48) else {
         return println!("skipped: this system allows no mount of a small file system");
     };
     let mut config = rig.config(1);

@@ -9,8 +9,6 @@ use std::{
 
 use rivven_cluster::disk;
 
-pub(crate) const VOLUME_MIB: u64 = 48;
-
 /// File system in memory or in an image. It is mounted in the namespace of a process that ends with its input.
 pub(crate) struct Volume {
     holder: Child,
@@ -21,8 +19,8 @@ pub(crate) struct Volume {
 
 impl Volume {
     /// Mounts a volume over `dir`, which other processes still see. `None` if the system forbids that.
-    pub(crate) fn mount(dir: &Path) -> Option<Self> {
-        let mount = format!("mount -t tmpfs -o size={VOLUME_MIB}m tmpfs \"$0\"");
+    pub(crate) fn mount(dir: &Path, mib: u64) -> Option<Self> {
+        let mount = format!("mount -t tmpfs -o size={mib}m tmpfs \"$0\"");
         let namespaces = [&["--mount"][..], &["--user", "--map-root-user", "--mount"]];
         namespaces
             .into_iter()
