@@ -347,7 +347,7 @@ fn names(verdict: &ClusterHealth, node: NodeId, fault: &Fault) -> Attempt {
     let found = verdict
         .findings
         .iter()
-        .map(|finding| (&finding.code, &finding.nodes));
+        .map(|finding| (&finding.code, &finding.nodes, &finding.message));
     Err(format!(
         "node {node} lacks one of {causes:?} in {:?}: {}",
         found.collect::<Vec<_>>(),
