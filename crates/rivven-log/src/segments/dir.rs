@@ -150,7 +150,7 @@ impl Root {
         }
         tracing::warn!(path = %self.path.display(), "the store was away while it was in use, and may lack later records");
         self.write_essential(|| set_all_incomplete(&self.path))?;
-        self.lock.set_len(0)?;
+        self.write_essential(|| self.lock.set_len(0))?;
         self.lock.sync_data()
     }
 

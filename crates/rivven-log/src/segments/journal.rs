@@ -90,7 +90,7 @@ impl Journal {
             mut tails,
             mut lost_batches,
             has_lost_bytes,
-        } = Replayed::recover(root.path())?;
+        } = root.write_essential(|| Replayed::recover(root.path()))?;
         format.upgrade_if(|| !ends.is_empty())?;
         lost_batches
             .retain(|key, end| State::peek(&root.path_of(*key)).is_none_or(|state| state.end.offset < *end));
@@ -106,7 +106,7 @@ impl Journal {
         }
         if has_lost_bytes {
             root.write_essential(|| dir::set_all_incomplete(root.path()))?;
-            writer.write_list()?;
+            root.write_essential(|| writer.write_list())?;
         }
         tails.file = writer.current.number;
         let flushing = Flushing {

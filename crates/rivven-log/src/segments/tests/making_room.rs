@@ -1,8 +1,10 @@
 //! Removal of records that share a segment or a file of the journal with others.
 
+use std::io::ErrorKind;
+
 use rivven_cluster::{
     TopicId,
-    disk::{self, SimulatedFiles},
+    disk::{self, Ballast, SimulatedFiles, SimulatedVolume},
 };
 
 use super::{KEEP_ALL, REPLICA, content, files, fill, open, sized};
@@ -122,6 +124,29 @@ fn batches_in_the_journal_are_removed_without_room_for_them() {
     drop((log, store));
     disk.cut_power();
     assert_eq!(open(disk.path(), 200_000).unwrap().offsets(), 70..70);
+}
+
+/// On btrfs, even the truncation of a journal file needs space.
+#[test]
+fn a_store_releases_its_ballast_if_the_recovery_of_its_journal_lacks_space() {
+    let disk = SimulatedFiles::mount(0);
+    let mut log = open(disk.path(), 200_000).unwrap();
+    log.append_shared(&[sized(0, 100)]).unwrap();
+    log.sync().unwrap();
+    drop(log);
+    let volume = SimulatedVolume::of(&[disk.path()]);
+    volume.set_size(1 << 30);
+    let ballast = Ballast::of(disk.path());
+    ballast.hold(64 << 10).unwrap();
+    assert!(ballast.held() > 0);
+
+    // The simulated fault outlasts the release of the ballast.
+    disk.fail_all_syncs(Some(ErrorKind::StorageFull));
+    let error = SegmentStore::open(disk.path()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::StorageFull);
+    assert_eq!(ballast.held(), 0);
+    disk.make_room();
+    assert_eq!(open(disk.path(), 200_000).unwrap().offsets(), 0..1);
 }
 
 #[test]
