@@ -215,6 +215,8 @@ async fn check(case: Case) -> String {
     // `store trim` deletes only records that a checkpoint names as committed.
     let checkpoint = site.records_dir.join("1-0/checkpoint");
     until("a checkpoint is saved", async || Ok(fs::metadata(&checkpoint)?)).await;
+    // The file counts only once the replica's state names it. An append waits for that.
+    site.produce(16).unwrap();
 
     // The last resort and the deletion of a topic work although another program has taken what the advice has freed.
     site.shell.0.kill_all().unwrap();
