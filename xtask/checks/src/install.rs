@@ -9,6 +9,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::publishing;
+
 /// Environment variables through which build scripts find C tools.
 const TOOLS: [&str; 6] = ["CC", "CXX", "AR", "CMAKE", "HOST_CC", "TARGET_CC"];
 
@@ -113,13 +115,8 @@ impl Work<'_> {
         let target = self.dir.join("packaged");
         let mut cargo = self.cargo(self.root);
         cargo
-            .args([
-                "package",
-                "--workspace",
-                "--exclude=rivven-tests",
-                "--exclude=xtask",
-            ])
-            .args(["--no-verify", "--quiet", "--target-dir"])
+            .args(publishing::PACKAGE.split(' '))
+            .arg("--target-dir")
             .arg(&target);
         run(&mut cargo)?;
         let unpacked = self.dir.join("unpacked");

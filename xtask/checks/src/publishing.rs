@@ -18,6 +18,11 @@ pub(crate) const LICENCE: &str = "LICENSE";
 /// File with the front page of a package, on crates.io and mostly also on docs.rs.
 pub(crate) const README: &str = "README.md";
 
+/// Arguments with which cargo creates the packages, separated by spaces. The excluded crates are never published, and
+/// depend on one another.
+pub(crate) const PACKAGE: &str =
+    "package --workspace --exclude rivven-tests --exclude xtask* --no-verify --allow-dirty --quiet";
+
 /// Packages of a checkout.
 pub(crate) struct Packages {
     /// All packages in `crates`, sorted by their folders.

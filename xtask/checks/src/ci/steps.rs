@@ -4,6 +4,7 @@ use self::{
     Mode::{Bench, Lint, Optimised, Plain, Sweep},
     Queue::{Background, Drills, Foreground},
 };
+use crate::publishing;
 use xtask_support::program::SWEEP;
 
 /// Name of a step, and the arguments of cargo, separated by spaces.
@@ -87,8 +88,7 @@ const PACKAGES: &[Row] = &[
     ("cross", "xtask cross"),
     ("licences", "xtask licences"),
     ("site", "xtask site"),
-    // The excluded crates are never published, and depend on one another.
-    ("package", "package --workspace --exclude rivven-tests --exclude xtask* --no-verify --allow-dirty --quiet"),
+    ("package", publishing::PACKAGE),
 ];
 
 #[rustfmt::skip]
