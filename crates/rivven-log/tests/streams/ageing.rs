@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use rivven_cluster::{NodeId, TopicSpec, unix_ms};
 use rivven_log::{LogClient, LogError, PartitionLog, Sequence, SetAside};
 
-use crate::nodes::{LogNodes, TIMEOUT, append, check, until};
+use crate::nodes::{LogNodes, TIMEOUT, append, check, flip_a_bit_at, until};
 
 /// Whether the checkpoint of a replica names no producer. It has 20 bytes then, and over 30 with one.
 fn has_no_producer(rig: &LogNodes, node: NodeId, log: &PartitionLog) -> bool {
@@ -206,9 +206,7 @@ async fn the_scrub_resumes_after_a_crash_where_it_has_stopped() {
     // A segment has three batches of ten records.
     let offset = place().unwrap();
     let segment = &rig.segments(1)[offset / 30];
-    let mut bytes = std::fs::read(segment).unwrap();
-    bytes[offset % 30 * 10_000 + 50_000] ^= 1;
-    std::fs::write(segment, bytes).unwrap();
+    flip_a_bit_at(segment, (offset % 30 * 10_000 + 50_000) as u64);
     // At this rate only the first read of the pass can find it.
     rig.options.scrub_bytes_per_second = 1;
     rig.boot(1).await;

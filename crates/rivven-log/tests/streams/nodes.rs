@@ -15,7 +15,10 @@ use std::{
 use bytes::Bytes;
 use cluster_rig::Rig;
 pub(crate) use cluster_rig::TIMEOUT;
-use rivven_cluster::{Client, DataPlane, NodeId, StartError, TopicId, TopicSpec, disk::Space};
+use rivven_cluster::{
+    Client, DataPlane, NodeId, StartError, TopicId, TopicSpec,
+    disk::{File, Space},
+};
 use rivven_log::{
     Batch, Log, LogClient, LogObserver, LogOptions, LogStore, PartitionLog, ReplicaStatus, Retention,
     SegmentStore, StoredLog,
@@ -300,10 +303,19 @@ fn open_log(rig: &Rig, node: NodeId, options: &LogOptions, is_plain: bool) -> (L
     (log, Store { observer, disk })
 }
 
-pub(crate) fn flip_a_bit(file: &Path) {
-    let mut bytes = std::fs::read(file).unwrap();
-    bytes[50_000] ^= 1;
-    std::fs::write(file, bytes).unwrap();
+/// Damages the first batch of a segment. A second call undoes the damage.
+pub(crate) fn flip_a_bit(segment: &Path) {
+    flip_a_bit_at(segment, 50_000);
+}
+
+/// Changes the byte at `position` in place. `fs::write` would empty the file first, and a running node could then
+/// report the whole segment as damaged.
+pub(crate) fn flip_a_bit_at(segment: &Path, position: u64) {
+    let file = File::change(segment).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, position).unwrap();
+    byte[0] ^= 1;
+    file.write_all_at(&byte, position).unwrap();
 }
 
 pub(crate) async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
