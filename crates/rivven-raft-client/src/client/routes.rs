@@ -37,7 +37,7 @@ use self::{
 
 pub(super) use self::question::{MIN_PAUSE, Question};
 
-/// Maximum number of members that a client remembers: the limit of a cluster.
+/// Maximum number of members that a client remembers. A cluster has far fewer, so this only bounds the client's memory.
 const MAX_MEMBERS: usize = 10_000;
 
 /// Longest pause between two questions to a member during a search.
