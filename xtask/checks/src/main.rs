@@ -16,7 +16,6 @@ mod manifests;
 mod openraft;
 mod providers;
 mod publishing;
-mod released_api;
 mod site;
 mod tidy;
 #[cfg(unix)]
@@ -71,8 +70,6 @@ enum Command {
     Python(python::Args),
     /// Test the cryptography providers that need a C compiler against the default one. Skipped without a compiler.
     Providers(providers::Args),
-    /// Write the checks that keep the public API of a released commit, into tests/released.
-    ReleasedApi(released_api::Args),
     #[cfg(unix)]
     #[command(flatten)]
     Unix(unix::Command),
@@ -99,7 +96,6 @@ fn main() -> ExitCode {
         Command::Manifests(args) => manifests::main(root, args).map(|()| true),
         Command::Python(args) => python::check(root, args).map(|()| true),
         Command::Providers(args) => providers::main(root, args).map(|()| true),
-        Command::ReleasedApi(args) => released_api::main(root, &args).map(|()| true),
         #[cfg(unix)]
         Command::Unix(command) => unix::main(root, command).map(|()| true),
         #[cfg(not(unix))]

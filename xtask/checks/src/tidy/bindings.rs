@@ -4,15 +4,12 @@
 //! every value reads a name that another part of the pattern binds.
 
 use super::finding::Finding;
-use crate::{files::Files, released_api};
+use crate::files::Files;
 
-/// Checks every Rust file that is not generated, and the snippets of the manual.
+/// Checks every Rust file, and the snippets of the manual.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, text) in files.rust.iter().chain(&files.markdown) {
-        if path.starts_with(released_api::DIRECTORY) {
-            continue;
-        }
         let path = path.display();
         for line in packed_lines(text) {
             findings.push(Finding::fatal(format!(

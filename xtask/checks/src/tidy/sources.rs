@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::finding::Finding;
-use crate::{files::Files, released_api};
+use crate::files::Files;
 
 /// Length in lines above which a file causes a warning.
 const WARN_LINES: usize = 500;
@@ -16,12 +16,11 @@ const ALLOCATORS: [&str; 2] = [
     "crates/rivven-node/src/cli/run/glibc.rs",
 ];
 
-/// Checks every Rust file that is not generated.
+/// Checks every Rust file.
 pub(super) fn check(files: &Files) -> Vec<Finding> {
     files
         .rust
         .iter()
-        .filter(|(path, _)| !path.starts_with(released_api::DIRECTORY))
         .flat_map(|(path, text)| check_file(path, text))
         .collect()
 }
