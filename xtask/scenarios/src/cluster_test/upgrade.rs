@@ -11,7 +11,7 @@ use super::{
 };
 
 /// Commit of the release before this one.
-pub(super) const PREVIOUS_RELEASE: &str = "44cb7210455dec32cca5b7093a3c4bf8d83b7128";
+pub(super) const PREVIOUS_RELEASE: &str = "ee99fb3e834e9e160d095df8d33cb44621ea795a";
 
 /// First release with records, whose clients and nodes lack the later methods for them.
 pub(super) const FIRST_WITH_RECORDS: &str = "1f99e114831cac050d1b90882f864ed9c47377dc";
