@@ -273,17 +273,17 @@ async fn a_feature_level_is_shown_and_finalised_from_the_command_line() {
     let harness = cluster(1).await;
     check(
         &harness,
-        "feature finalize rivven 10",
+        "feature finalize rivven 11",
         1,
         &["error[feature-not-supported]"],
     );
     // A new cluster begins with the newest level, perhaps a moment after it is ready.
     let (text, code) = ask(&harness, "feature finalize rivven 1");
     assert!(text.starts_with("level ") && code == Some(0), "{text}");
-    let (text, code) = ask(&harness, "feature finalize rivven 9");
+    let (text, code) = ask(&harness, "feature finalize rivven 10");
     assert_eq!(
         (text.trim(), code),
-        ("level 9 of feature rivven is finalised", Some(0))
+        ("level 10 of feature rivven is finalised", Some(0))
     );
     check(&harness, "feature list", 0, &["nothing is left to finalise"]);
 }

@@ -9,7 +9,7 @@ use rivven_kv::Refusal;
 pub const RIVVEN_FEATURE: &str = "rivven";
 
 /// Highest level of [`RIVVEN_FEATURE`] that this release supports.
-pub const RIVVEN_LEVEL: u32 = 9;
+pub const RIVVEN_LEVEL: u32 = 10;
 
 /// Maximum number of features with a finalised level.
 pub const MAX_FEATURES: usize = 64;
