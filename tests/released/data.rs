@@ -6,13 +6,14 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use rivven_backup::{Archive, Backups, Progress, RestoreTarget};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, HealthState, KvOp, KvTxn,
+    Cluster, ClusterConfig, Consistency, HealthState, KvOp, KvTxn, TopicChange, TopicSpec,
     identity::{CA_FILE, CERT_FILE, CertificateAuthority, KEY_FILE},
     raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
 };
 use rivven_group::{Groups, Offset, PartitionId, Subscription};
-use rivven_log::{Log, LogClient, LogOptions, SegmentStore, Sequence};
+use rivven_log::{Log, LogClient, LogOptions, RESTORING_SETTING, SegmentStore, Sequence};
 use rivven_state::prelude::*;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -148,6 +149,41 @@ pub(crate) async fn check_events(node: &Cluster) {
     assert_eq!(event.key.unwrap(), "ann");
     assert_eq!(event.headers, [("trace".to_owned(), "4b".into())]);
     assert_eq!(event.producer_time_ms, Some(5));
+}
+
+/// Restores the records that a release has saved into new topics, and checks them.
+pub(crate) async fn check_restored_records(node: &Cluster, archive: Archive) {
+    let topics = node.partitions();
+    let mut targets = Vec::new();
+    for topic in archive.topics() {
+        let spec = TopicSpec::new(topic.partitions.len().try_into().unwrap());
+        let closed = spec.setting(RESTORING_SETTING, "test");
+        topics.create_topic(&topic.info.name, closed).await.unwrap();
+        targets.push(RestoreTarget::new(&topic.info.name));
+    }
+    let backups = Backups::from(node);
+    backups
+        .restore(archive, &targets, &Progress::default())
+        .await
+        .unwrap();
+    for target in targets {
+        let open = TopicChange {
+            settings: [(RESTORING_SETTING.to_owned(), None)].into(),
+            ..TopicChange::default()
+        };
+        topics.change_topic(&target.name, open).await.unwrap();
+    }
+
+    check_events(node).await;
+    let orders = LogClient::from(node).partition("orders", 1).await.unwrap();
+    assert_eq!(orders.offsets().await.unwrap(), 0..20);
+    let mut records = orders.follow(0);
+    for number in 0..20 {
+        assert_eq!(records.next().await.unwrap().value, format!("record {number}"));
+    }
+    let billing = Groups::from(node).group("billing").unwrap();
+    let offset = billing.offset(PartitionId::of(orders.topic_id(), 1)).await;
+    assert_eq!(offset.unwrap(), Some(Offset::new(4, "note")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,17 +9,17 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use rivven_backup::{Archive, Backups, Progress, RestoreTarget, Selection};
+use rivven_backup::{Archive, Progress, Selection};
 use rivven_cluster::{
-    Cluster, ClusterConfig, Consistency, TopicChange, TopicSpec, offline,
+    Cluster, ClusterConfig, Consistency, offline,
     raft::{RIVVEN_FEATURE, RIVVEN_LEVEL},
 };
 use rivven_group::{Groups, Offset, PartitionId};
-use rivven_log::{Log, LogClient, LogOptions, RESTORING_SETTING, SegmentStore};
+use rivven_log::{Log, LogOptions, SegmentStore};
 use rivven_state::{Context, prelude::*};
 use serde::{Deserialize, Serialize};
 
-use crate::data::{LIMIT, Words, check, check_events, check_words, config, unpack};
+use crate::data::{LIMIT, Words, check, check_events, check_restored_records, check_words, config, unpack};
 
 const BACKUPS: &str = include_str!("../golden/44cb7210-backups.rows");
 
@@ -169,41 +169,16 @@ async fn a_backup_of_records_of_release_0_1_4_is_restored() {
     let dir = dir.path();
     unpack(BACKUPS, dir);
     let saved = dir.join("saved-records");
-    let progress = Progress::default();
-    assert!(rivven_backup::verify(&saved, &progress).unwrap().is_empty());
+    assert!(
+        rivven_backup::verify(&saved, &Progress::default())
+            .unwrap()
+            .is_empty()
+    );
     // Each start of the release has added one backup.
     assert_eq!(rivven_backup::list(&saved).unwrap().count(), 2);
 
     let config = ClusterConfig::dev_cluster(dir.join("new"), 1).unwrap().remove(0);
     let node = start(config, dir).await;
-    let topics = node.partitions();
-    let archive = Archive::open(&saved, &Selection::default()).unwrap();
-    let mut targets = Vec::new();
-    for topic in archive.topics() {
-        let spec = TopicSpec::new(topic.partitions.len().try_into().unwrap());
-        let closed = spec.setting(RESTORING_SETTING, "test");
-        topics.create_topic(&topic.info.name, closed).await.unwrap();
-        targets.push(RestoreTarget::new(&topic.info.name));
-    }
-    let backups = Backups::from(&node);
-    backups.restore(archive, &targets, &progress).await.unwrap();
-    for target in targets {
-        let open = TopicChange {
-            settings: [(RESTORING_SETTING.to_owned(), None)].into(),
-            ..TopicChange::default()
-        };
-        topics.change_topic(&target.name, open).await.unwrap();
-    }
-
-    check_events(&node).await;
-    let orders = LogClient::from(&node).partition("orders", 1).await.unwrap();
-    assert_eq!(orders.offsets().await.unwrap(), 0..20);
-    let mut records = orders.follow(0);
-    for number in 0..20 {
-        assert_eq!(records.next().await.unwrap().value, format!("record {number}"));
-    }
-    let billing = Groups::from(&node).group("billing").unwrap();
-    let offset = billing.offset(PartitionId::of(orders.topic_id(), 1)).await;
-    assert_eq!(offset.unwrap(), Some(Offset::new(4, "note")));
+    check_restored_records(&node, Archive::open(&saved, &Selection::default()).unwrap()).await;
     node.shutdown().await;
 }
