@@ -107,8 +107,15 @@ fn copied_keys(shell: &Shell) {
     let exported = shell.app("kv export", b"");
     assert_eq!(
         exported,
-        "{\"key\":\"a\",\"value_base64\":\"/w==\"}\n{\"key\":\"b\",\"value\":\"text\"}\n"
+        "{\"key\":\"a\",\"value_base64\":\"/w==\",\"first\":true}\n{\"key\":\"b\",\"value\":\"text\",\"last\":true}\n"
     );
+    let cut = exported.lines().next().unwrap().as_bytes();
+    fails(
+        &mut shell.client("app", "kv import - --prefix cut/", cut),
+        2,
+        "bad-import",
+    );
+    shell.app("kv import - --prefix cut/ --expect 1", cut);
     shell.app("kv put x/b other", b"");
     let import = |flags: &str| {
         shell.client(

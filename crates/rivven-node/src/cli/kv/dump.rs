@@ -1,7 +1,7 @@
 //! Text formats of key dumps: the JSON lines of `kv export`, and the output of `etcdctl get -w json` and
 //! `consul kv export`. Does no I/O.
 
-use std::ops::Range;
+use std::ops::{Not, Range};
 
 use data_encoding::BASE64;
 use rivven_cluster::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
@@ -23,16 +23,44 @@ pub(super) struct Line {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// Marks the first line of an export. An import that finds no [`Self::last`] for it knows that the export was cut.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    first: bool,
+    /// Marks the last line of a complete export.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    last: bool,
 }
 
 impl Line {
-    pub(super) fn new(key: &str, value: &[u8]) -> Self {
+    fn new(key: &str, value: &[u8]) -> Self {
         let text = std::str::from_utf8(value).ok();
         Self {
             key: key.to_owned(),
             value: text.map(str::to_owned),
             value_base64: text.is_none().then(|| BASE64.encode(value)),
+            first: false,
+            last: false,
         }
+    }
+}
+
+/// Makes the lines of one export. Holds each line back until it is known whether the line is the last one.
+#[derive(Default)]
+pub(super) struct Lines {
+    held: Option<Line>,
+}
+
+impl Lines {
+    /// Adds a key, and returns the line of the key before it.
+    pub(super) fn push(&mut self, key: &str, value: &[u8]) -> Option<Line> {
+        let mut line = Line::new(key, value);
+        line.first = self.held.is_none();
+        self.held.replace(line)
+    }
+
+    /// Returns the last line of a complete export.
+    pub(super) fn finish(self) -> Option<Line> {
+        self.held.map(|line| Line { last: true, ..line })
     }
 }
 
@@ -104,6 +132,8 @@ pub(super) struct Dump {
     pub(super) flagged: u64,
     /// Number of keys that had a Consul namespace or partition. The import drops both.
     pub(super) scoped: u64,
+    /// Whether the input has the first line of an export without its last one.
+    pub(super) is_cut: bool,
 }
 
 impl Dump {
@@ -125,12 +155,17 @@ impl Dump {
         {
             documents(text).try_for_each(|range| dump.add_range(prefix, range?))?;
         } else {
+            // The lines are counted, so that exports may be sorted or joined.
+            let mut open_exports = 0_i64;
             for line in documents(text) {
                 let Line {
                     key,
                     value,
                     value_base64,
+                    first,
+                    last,
                 } = line?;
+                open_exports += i64::from(first) - i64::from(last);
                 let value = match (value, value_base64) {
                     (Some(text), None) => text.into_bytes(),
                     (None, Some(encoded)) => base64(&key, &encoded)?,
@@ -138,6 +173,7 @@ impl Dump {
                 };
                 dump.add(prefix, &key, &value);
             }
+            dump.is_cut = open_exports > 0;
         }
         dump.sort()?;
         Ok(dump)
@@ -239,6 +275,28 @@ mod tests {
                 [("x/a", &[0xff][..]), ("x/b", &[])]
             );
             assert_eq!((dump.leased, dump.flagged), (leased, flagged));
+        }
+    }
+
+    #[test]
+    fn an_export_that_ends_after_any_line_but_its_last_is_cut() {
+        let mut export = Lines::default();
+        let mut lines = Vec::from_iter(
+            ["a", "b", "c"]
+                .into_iter()
+                .filter_map(|key| export.push(key, b"v")),
+        );
+        lines.extend(export.finish());
+        let lines = Vec::from_iter(lines.iter().map(|line| serde_json::to_string(line).unwrap()));
+        for (numbers, is_cut) in [
+            (&[0][..], true),
+            (&[0, 1], true),
+            (&[0, 1, 2], false),
+            (&[2, 1, 0], false),
+            (&[0, 1, 0, 1, 2], true),
+        ] {
+            let text = String::from_iter(numbers.iter().map(|&number| lines[number].as_str()));
+            assert_eq!(Dump::parse(&text, "").unwrap().is_cut, is_cut, "{text}");
         }
     }
 

@@ -10,7 +10,7 @@ use rivven_cluster::{Consistency, KeyRange, advice::shell_quoted, offline};
 
 use super::{
     connection::{ConnectArgs, with_kv},
-    dump::{Line, OWN_KEYS},
+    dump::{Lines, OWN_KEYS},
 };
 use crate::cli::{
     backup::{directory::Directory, keys::user_keys},
@@ -48,6 +48,7 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
     }
     let wants_own = args.prefix.starts_with(OWN_KEYS);
     let mut leased = 0_u64;
+    let mut lines = Lines::default();
     block_on(with_kv(&args.connection, async |kv| {
         let mut range = KeyRange::prefix(&args.prefix);
         let mut revision = None;
@@ -61,9 +62,10 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
                 .iter()
                 .filter(|(key, _)| wants_own || !key.starts_with(OWN_KEYS))
             {
-                match entry.lease {
-                    Some(_) => leased += 1,
-                    None => out.json_line(&Line::new(key, &entry.value)),
+                if entry.lease.is_some() {
+                    leased += 1;
+                } else if let Some(line) = lines.push(key, &entry.value) {
+                    out.json_line(&line);
                 }
             }
             match page.entries.last() {
@@ -72,6 +74,9 @@ pub(super) fn run(args: &ExportArgs, out: &mut Output) -> Result<(), Failure> {
             }
         }
     }))?;
+    if let Some(line) = lines.finish() {
+        out.json_line(&line);
+    }
     if leased > 0 {
         let _ = writeln!(
             io::stderr(),
@@ -93,9 +98,15 @@ fn export_backup(path: &Path, args: &ExportArgs, out: &mut Output) -> Result<(),
     };
     lacks.iter().for_each(|lack| remark(&format!("warning: {lack}")));
     let mut count = 0_u64;
+    let mut lines = Lines::default();
     for (key, value) in user_keys(&content, &args.prefix) {
-        out.json_line(&Line::new(key, value));
+        if let Some(line) = lines.push(key, value) {
+            out.json_line(&line);
+        }
         count += 1;
+    }
+    if let Some(line) = lines.finish() {
+        out.json_line(&line);
     }
     if count == 0 {
         let other = lacks.first().map_or_else(

@@ -46,8 +46,8 @@ pub(crate) struct ImportArgs {
     /// Import the other keys if some are not UTF-8, or exceed the limits of a key or a value.
     #[arg(long)]
     skip_invalid: bool,
-    /// Fail unless the input has exactly this many keys to import. An input that is cut at the end of a line looks complete
-    /// otherwise. Only 0 accepts an input without keys.
+    /// Fail unless the input has exactly this many keys to import. An export from which you have removed the last line
+    /// needs this, and so does an input without keys.
     #[arg(long, value_name = "N")]
     expect: Option<usize>,
     /// Let an input in which all values are empty overwrite values.
@@ -167,6 +167,9 @@ fn check(dump: &Dump, args: &ImportArgs) -> Result<(), Failure> {
         (_, Some(expected)) if expected != count => {
             format!("it has {count} keys, and not {expected}; export it again")
         }
+        (_, None) if dump.is_cut => format!(
+            "the export lacks its last line; export it again, or add --expect {count} if you have removed that line"
+        ),
         (_, None) if count == 0 => {
             "it has no key; check the command that has written it, or add --expect 0".to_owned()
         }
