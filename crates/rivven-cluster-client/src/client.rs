@@ -387,12 +387,14 @@ impl Client {
         self.endpoint.0.call::<M>(to, request, ctx).await
     }
 
-    /// Calls method `M` of any node that can be reached, preferably the Raft leader. The call is repeated at other nodes
-    /// until one answers, so it may be executed more than once. It is also repeated after the rejections `request-quota`
-    /// and `overloaded`.
+    /// Calls method `M` of any node that can be reached, preferably the Raft leader. The request is executed at most once,
+    /// unless the method is [idempotent](Method::IS_IDEMPOTENT).
+    ///
+    /// Until the deadline, the call goes on to other nodes if it certainly had no effect: the node is unreachable, stopping or
+    /// overloaded, or the client is at its quota. An idempotent request that crashes its node goes on to all others.
     ///
     /// # Errors
-    /// [`CallError`] of the last attempt, if no node has answered in time, or one has refused the call.
+    /// [`CallError`]; its [`outcome`](CallError::outcome) says whether a node may have acted in any attempt.
     pub async fn call_any<M: Method>(
         &self,
         request: &M::Request,

@@ -7,7 +7,9 @@ use rivven_types::internal::encoding;
 use tokio::time::sleep;
 
 use crate::{
-    Client, Lapsed, LeaderError, Requester, Retry, client::call_leader::not_called, requester::NodeRequester,
+    Client, Lapsed, LeaderError, Requester, Retry,
+    client::call_leader::{REPLACED_GRACE, not_called},
+    requester::NodeRequester,
 };
 
 /// Set and number of a shard.
@@ -58,7 +60,7 @@ pub trait OwnerMethod: Method {
 
 impl Requester {
     /// Calls method `M` of the node that owns the request's key, in the set of shards named `set`. The request is executed
-    /// at most once.
+    /// at most once, unless the method is [idempotent](Method::IS_IDEMPOTENT).
     ///
     /// Until the deadline, the call follows a shard that moves, and waits for a set that no node serves yet.
     ///
@@ -67,6 +69,16 @@ impl Requester {
     /// # Errors
     /// As [`Client::call_leader`].
     pub async fn call_owner<M: OwnerMethod>(
+        &self,
+        set: &str,
+        request: &M::Request,
+        ctx: CallCtx,
+    ) -> Result<M::Response, CallError> {
+        let attempt = || self.call_owner_at_most_once::<M>(set, request, ctx);
+        self.repeat_if_idempotent::<M, _>(ctx, attempt).await
+    }
+
+    async fn call_owner_at_most_once<M: OwnerMethod>(
         &self,
         set: &str,
         request: &M::Request,
@@ -106,7 +118,9 @@ impl Requester {
             .filter(|_| self.node_id().is_some());
         let body = from.and_then(|_| encoding::to_vec(request).ok());
         let Some((from, body)) = from.zip(body.filter(|body| body.len() <= M::MAX_REQUEST)) else {
-            return self.call_leader::<M>(set, shard, request, ctx).await;
+            return self
+                .call_leader_at_most_once::<M>(set, shard, request, ctx, REPLACED_GRACE)
+                .await;
         };
         let nested = (from, M::ID, M::NAME.to_owned(), body.into());
         let answer = Box::pin(self.call_leader::<NestedCall>(set, shard, &nested, ctx)).await?;

@@ -124,10 +124,6 @@ impl Requester {
     /// Calls method `M` without naming a node. A requester on a node calls that same node. A requester in a client
     /// calls any node, like [`Client::call_any`].
     ///
-    /// Do not use this method for a request that might crash a node. A client retries the call on one node after the
-    /// other, so such a request could crash them all. Instead, use this method for a harmless call that returns a node
-    /// id. Then send the risky request to that node, with [`Self::call`] inside [`Self::retry`].
-    ///
     /// # Errors
     /// As [`Client::call_any`].
     pub async fn call_any<M: Method>(
@@ -141,8 +137,7 @@ impl Requester {
         }
     }
 
-    /// Calls method `M` of the node that leads a partition, by the rules of [`Client::call_leader`]. The request is
-    /// executed at most once.
+    /// Calls method `M` of the node that leads a partition, by the rules of [`Client::call_leader`].
     ///
     /// # Errors
     /// As [`Client::call_leader`].
@@ -170,14 +165,43 @@ impl Requester {
         ctx: CallCtx,
         grace: Duration,
     ) -> Result<M::Response, CallError> {
+        let attempt = || self.call_leader_at_most_once::<M>(topic, partition, request, ctx, grace);
+        self.repeat_if_idempotent::<M, _>(ctx, attempt).await
+    }
+
+    /// Calls the leader, and repeats only attempts that certainly had no effect.
+    pub(crate) async fn call_leader_at_most_once<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
         match &*self.0 {
             Side::Node(node) => node.call_leader::<M>(topic, partition, request, ctx, grace).await,
             Side::Client(client) => {
                 client
-                    .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+                    .call_leader_at_most_once::<M>(topic, partition, request, ctx, grace)
                     .await
             }
         }
+    }
+
+    /// Runs `attempt`, which executes a request of `M` at most once. Repeats it after unknown outcomes if `M` allows that.
+    pub(crate) async fn repeat_if_idempotent<M: Method, F>(
+        &self,
+        ctx: CallCtx,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<M::Response, CallError>
+    where
+        F: Future<Output = Result<M::Response, CallError>>,
+    {
+        if !M::IS_IDEMPOTENT {
+            return attempt().await;
+        }
+        let mut retry = Retry::for_method::<M>(ctx.deadline).only_after_unknown();
+        Box::pin(self.retry(&mut retry, attempt)).await
     }
 
     /// Runs `attempt` until it succeeds. Gives up if `retry` allows no further attempt, or if this node or client has
@@ -188,8 +212,27 @@ impl Requester {
     /// restarted, or if it does not answer a ping within a second.
     ///
     /// # Errors
-    /// The error of the last attempt. [`Retry::outcome`] says whether any attempt may have had an effect.
-    pub async fn retry<T, F>(&self, retry: &mut Retry, mut attempt: impl FnMut() -> F) -> Result<T, CallError>
+    /// The error of the last attempt that may have had an effect, or else that of the last attempt. So its
+    /// [outcome](CallError::outcome) covers all attempts.
+    pub async fn retry<T, F>(&self, retry: &mut Retry, attempt: impl FnMut() -> F) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let result = self.retry_with_last_error(retry, attempt).await;
+        result.map_err(|last| retry.error(last))
+    }
+
+    /// Like [`Self::retry`], for the services of this project, whose errors have both the last cause and
+    /// [`Retry::outcome`].
+    ///
+    /// # Errors
+    /// The error of the last attempt, whose outcome says nothing about the earlier ones.
+    #[doc(hidden)]
+    pub async fn retry_with_last_error<T, F>(
+        &self,
+        retry: &mut Retry,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, CallError>>,
     {

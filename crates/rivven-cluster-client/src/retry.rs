@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rivven_transport::{CallError, Method, Outcome};
+use rivven_transport_rpc::internal::FailedAttempts;
 use rivven_types::internal::encoding;
 use tokio::time::Instant;
 
@@ -50,7 +51,9 @@ pub struct Retry {
     further_codes: &'static [&'static str],
     is_idempotent: bool,
     pub(crate) stops_at_lost_nodes: bool,
-    outcome: Outcome,
+    /// Whether an attempt that certainly had no effect is repeated.
+    repeats_not_done: bool,
+    attempts: FailedAttempts,
 }
 
 impl Retry {
@@ -63,8 +66,22 @@ impl Retry {
             further_codes: &[],
             is_idempotent: false,
             stops_at_lost_nodes: true,
-            outcome: Outcome::NotDone,
+            repeats_not_done: true,
+            attempts: FailedAttempts::new(),
         }
+    }
+
+    /// Creates the policy that the method `M` declares.
+    pub(crate) const fn for_method<M: Method>(deadline: Instant) -> Self {
+        let mut retry = Self::until(deadline);
+        retry.is_idempotent = M::IS_IDEMPOTENT;
+        retry
+    }
+
+    /// Retries only after unknown outcomes. For attempts that repeat everything else themselves.
+    pub(crate) const fn only_after_unknown(mut self) -> Self {
+        self.repeats_not_done = false;
+        self
     }
 
     /// Also retries the call after an attempt with an unknown outcome. Use this for reads, and for writes whose handler
@@ -96,21 +113,24 @@ impl Retry {
 
     /// Records a failed attempt. Returns the pause before the next attempt, or `None` if the call must not be repeated.
     pub fn pause_after(&mut self, error: &CallError) -> Option<Duration> {
+        self.attempts.record(error);
+        let is_named = self.further_codes.contains(&error.code());
         let may_repeat = match error.outcome() {
-            Outcome::Unknown => {
-                self.outcome = Outcome::Unknown;
-                self.is_idempotent
-            }
-            Outcome::NotDone => is_temporary(error) || self.further_codes.contains(&error.code()),
+            Outcome::Unknown => self.is_idempotent,
+            Outcome::NotDone => self.repeats_not_done && (is_temporary(error) || is_named),
         };
         may_repeat.then(|| self.next_pause())?
     }
 
-    /// Whether any of the failed attempts may have had an effect. The last error is not enough to decide this, because
-    /// it describes only the last attempt.
+    /// Whether any of the failed attempts may have had an effect, also if a later one has succeeded.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
-        self.outcome
+        self.attempts.outcome()
+    }
+
+    /// Error of the whole call, whose last attempt has failed with `last`.
+    pub(crate) fn error(&self, last: CallError) -> CallError {
+        self.attempts.error(last)
     }
 
     /// Returns to the first pause, because a new leader is about to serve.

@@ -18,7 +18,10 @@ use rivven_raft_proto::{
     limits::ProposalLimits,
     wire::{ProposeResponse, WireQuery, WireWait},
 };
-use rivven_transport_rpc::{CallCtx, CallError, Method, TaskGroup, Transport, internal::TransportParts as _};
+use rivven_transport_rpc::{
+    CallCtx, CallError, Method, Outcome, TaskGroup, Transport,
+    internal::{FailedAttempts, TransportParts as _},
+};
 use rivven_types::{NodeId, PeerAddr};
 use tokio::time::Instant;
 
@@ -274,12 +277,13 @@ impl<S: StateMachine> Client<S> {
 
     /// Calls method `M` of any member that can be reached, preferably the leader.
     ///
-    /// Repeats the call at other members until one answers, so a member may execute it more than once. A call that
-    /// takes long leaves a member that has lost contact with the leader. If the leader is drained or stops, the call goes
-    /// to the others at once.
+    /// Goes on to other members while the request certainly has had no effect, so it is executed at most once. A request of
+    /// an [idempotent](Method::IS_IDEMPOTENT) method also goes on if its answer is lost. A call that takes long gives up on a
+    /// member that has lost contact with the leader. If the leader is drained or stops, the call goes to the others at once.
     ///
     /// # Errors
-    /// That of the last attempt, if no member has answered within `within`, or one has refused the call.
+    /// No member has answered within `within`, or one has rejected the call. The [outcome](CallError::outcome) covers all
+    /// attempts.
     pub async fn call_any<M: Method>(
         &self,
         request: &M::Request,
@@ -288,6 +292,7 @@ impl<S: StateMachine> Client<S> {
         let deadline = Instant::now() + within;
         let search = &self.inner.search;
         let mut stand_ins = Vec::new();
+        let mut attempts = FailedAttempts::new();
         loop {
             let stand_in = stand_ins.pop();
             let node = match stand_in {
@@ -302,7 +307,10 @@ impl<S: StateMachine> Client<S> {
                     }
                     node
                 }
-                None => search.find(Need::Member, deadline).await?.node,
+                None => {
+                    let found = search.find(Need::Member, deadline).await;
+                    found.map_err(|error| attempts.error(error.into()))?.node
+                }
             };
             let call = self
                 .inner
@@ -317,7 +325,7 @@ impl<S: StateMachine> Client<S> {
                 Some(Ok(answer)) => return Ok(answer),
                 // A node that refuses a call can still be the leader.
                 Some(Err(CallError::Rejected(refusal))) if refusal.code != "shutting-down" => {
-                    return Err(CallError::Rejected(refusal));
+                    return Err(attempts.error(CallError::Rejected(refusal)));
                 }
                 Some(Err(error)) => {
                     if stand_in.is_none() && error.code() == "shutting-down" {
@@ -331,9 +339,13 @@ impl<S: StateMachine> Client<S> {
                     cause: "it has lost contact with the leader".into(),
                 },
             };
+            if error.outcome() == Outcome::Unknown && !M::IS_IDEMPOTENT {
+                return Err(error);
+            }
+            attempts.record(&error);
             let goes_on = !stand_ins.is_empty() && Instant::now() < deadline;
             if !goes_on && !may_retry(deadline).await {
-                return Err(error);
+                return Err(attempts.error(error));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Calls: context, deadline, and errors that say whether the peer may have acted.
 
+pub(crate) mod attempts;
 pub(crate) mod check;
 pub(crate) mod deadline;
 pub mod failures;

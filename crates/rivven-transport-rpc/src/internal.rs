@@ -2,6 +2,7 @@
 
 pub use crate::{
     call::{
+        attempts::FailedAttempts,
         failures,
         limits::{CallLimits, Waiting},
     },

@@ -81,6 +81,11 @@ pub trait Method: Send + Sync + 'static {
     /// Whether callers have a fallback for nodes of a release without the method. `call_leader` then fails with
     /// `unknown-method` at once. By default it takes such a node for one that is starting, and repeats the call.
     const HAS_FALLBACK: bool = false;
+    /// Whether a request may be executed twice without harm: it only reads, or the handler recognises a repeat.
+    ///
+    /// `call_any` of a client, `call_leader` and `call_owner` repeat such a request after an unknown outcome, until their
+    /// deadline. Default: `false`, and they execute a request at most once.
+    const IS_IDEMPOTENT: bool = false;
     /// Whether a node answers the method while a client connects, so that the client's first call needs no round trip.
     ///
     /// Only for a cheap read with the request `()`: the handler runs for every connection of a client, and the answer

@@ -2,22 +2,28 @@
 
 use rivven_cluster_state::machine::ClusterState;
 use rivven_raft_client::Client;
-use rivven_transport::{CallCtx, CallError, Method};
+use rivven_transport::{CallCtx, CallError, Method, Outcome};
 use tokio::time::sleep;
 
 use crate::retry::{Retry, is_refused_for_load};
 
-/// Like [`Client::call_any`], but also retries while the node refuses the call because of load or quota.
+/// Like [`Client::call_any`], but also retries while the node refuses the call because of load or quota, and after a
+/// handler of an idempotent method has failed.
 pub(super) async fn call_any<M: Method>(
     raft: &Client<ClusterState>,
     request: &M::Request,
     ctx: CallCtx,
 ) -> Result<M::Response, CallError> {
-    let mut retry = Retry::until(ctx.deadline);
+    let mut retry = Retry::for_method::<M>(ctx.deadline);
     loop {
-        match raft.call_any::<M>(request, ctx.remaining()).await {
-            Err(error) if is_refused_for_load(&error) => sleep(retry.next_pause().ok_or(error)?).await,
-            answer => return answer,
+        let error = match raft.call_any::<M>(request, ctx.remaining()).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let is_final = error.outcome() == Outcome::NotDone && !is_refused_for_load(&error);
+        match retry.pause_after(&error).filter(|_| !is_final) {
+            Some(pause) => sleep(pause).await,
+            None => return Err(retry.error(error)),
         }
     }
 }

@@ -7,13 +7,14 @@ use rivven_transport::{CallCtx, CallError, Method, Outcome, PeerStatus, Rejectio
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, LeaderWatch};
-use crate::{LeaderError, PartitionLeader, Retry, retry::is_temporary_for};
+use crate::{LeaderError, PartitionLeader, Requester, Retry, retry::is_temporary_for};
 
 /// Time for which the answer of a replaced leader is still awaited.
 pub(crate) const REPLACED_GRACE: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Calls method `M` of the node that leads a partition. The request is executed at most once.
+    /// Calls method `M` of the node that leads a partition. The request is executed at most once, unless the method is
+    /// [idempotent](Method::IS_IDEMPOTENT).
     ///
     /// Until the deadline, the call waits for a partition without a leader, and is repeated if it certainly had no
     /// effect: the node is unreachable, overloaded, starting or stopping, the client is at its quota, or the
@@ -39,7 +40,7 @@ impl Client {
     /// Cancel safety: if the future is dropped, the leader may have acted.
     ///
     /// # Errors
-    /// [`CallError`] of the last attempt; its [`outcome`](CallError::outcome) says whether a leader may have acted.
+    /// [`CallError`]; its [`outcome`](CallError::outcome) says whether a leader may have acted in any attempt.
     /// That is also the case if the leader is replaced and does not answer within a further second. A [`LeaderError`]
     /// arrives as a rejection with its code, and so does `unknown-topic` if the topic is deleted meanwhile, even if it
     /// is created again.
@@ -60,6 +61,20 @@ impl Client {
     /// # Errors
     /// As [`Self::call_leader`].
     pub async fn call_leader_with_grace<M: Method>(
+        &self,
+        topic: &str,
+        partition: u32,
+        request: &M::Request,
+        ctx: CallCtx,
+        grace: Duration,
+    ) -> Result<M::Response, CallError> {
+        Requester::from(self)
+            .call_leader_with_grace::<M>(topic, partition, request, ctx, grace)
+            .await
+    }
+
+    /// Calls the leader, and repeats only attempts that certainly had no effect.
+    pub(crate) async fn call_leader_at_most_once<M: Method>(
         &self,
         topic: &str,
         partition: u32,

@@ -28,10 +28,12 @@ methods! {
     /// Leaders of a topic's partitions, once they have changed since a generation.
     pub(crate) AskLeaders = 0x0208, "cluster.leaders", Client, 512 => 4 << 20, (String, Option<u64>) => TopicLeaders, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+        const IS_IDEMPOTENT: bool = true;
     };
     /// Changes of the leaders of many topics, once there are some. `None`: the node lags behind the client.
     pub(super) FollowLeaders = 0x0230, "cluster.follow-leaders", Client, 3 << 20 => 4 << 20, Request => Option<Delta>, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+        const IS_IDEMPOTENT: bool = true;
     };
 }
 
