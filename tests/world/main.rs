@@ -5,6 +5,7 @@ mod checks;
 mod deploys;
 mod failing_items;
 mod groups;
+mod outcomes;
 mod requesters;
 mod restarts;
 mod shards;

@@ -25,6 +25,7 @@ methods! {
         // A heartbeat is charged as a core call, because a worker loses its partitions if its heartbeats are throttled.
         const DECLARATION: Option<Declaration<Request, Reply>> =
             Declaration::writes(|request| group_prefix(&request.group), not_granted, Cost::CORE_WRITE);
+        const IS_IDEMPOTENT: bool = true;
 
         // It is safe to skip the wait: the worker then learns of changes with its next heartbeat.
         fn without_wait(request: &Request) -> Option<Request> {

@@ -38,6 +38,7 @@ methods! {
     /// Read of the application's state.
     pub Query = 0x0117, "raft.query", Client, MAX_QUERY_BYTES => MAX_QUERY_BYTES, WireQuery => WireQueryResponse, USERS, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::checks_each_item(Cost::CORE_READ);
+        const IS_IDEMPOTENT: bool = true;
         fn without_wait(query: &WireQuery) -> Option<WireQuery> {
             let wait = Some(WireWait { at_most_ms: 0, ..query.wait? });
             Some(WireQuery { wait, ..query.clone() })

@@ -20,6 +20,7 @@ methods! {
     /// answers with the id of a member that runs them.
     pub Locate = 0x0702, "state.locate", Client, 16 => 16, () => NodeId, Roles::ANY, {
         const DECLARATION: Option<Declaration<Self::Request, Self::Response>> = Declaration::open(Cost::CORE_READ);
+        const IS_IDEMPOTENT: bool = true;
     };
 }
 

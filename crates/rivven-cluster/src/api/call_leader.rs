@@ -24,7 +24,7 @@ impl From<&Cluster> for Requester {
 
 impl Cluster {
     /// Calls method `M` of the node that leads a partition, which may be this one, by the rules of
-    /// [`Client::call_leader`](crate::Client::call_leader). The request is executed at most once.
+    /// [`Client::call_leader`](crate::Client::call_leader).
     ///
     /// Cancel safety: if the future is dropped, the leader may have acted.
     ///
